@@ -75,7 +75,9 @@ TRIO = _TrioThread("trio", {})
 
 
 def _arguments_of(original: Callable[P, Any]) -> Callable[[Callable[..., T]], Callable[P, T]]:
-    """Declare that a function takes the arguments of another."""
+    """Return a decorator that gives a function the parameters of ``original``, for type checkers
+    and ``inspect.signature``.
+    """
     return wraps(original, assigned=())
 
 
@@ -95,8 +97,8 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
     asyncio is not running.
 
     If one of the peer's internal tasks fails, the peer closes and logs the cause. Pending calls and
-    subscriptions, and all later calls in the block, raise the cause in an ExceptionGroup. If none
-    of them has raised it, leaving the block does.
+    subscriptions, and all later calls in the ``async with`` block, raise the cause in an
+    ExceptionGroup. If none of them has raised it, leaving the block does.
     """
     try:
         asyncio.get_running_loop()
@@ -112,7 +114,9 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
 
 
 class _Aborted(Exception):
-    """Raised in trio to close a peer without a goodbye, after its asyncio block has raised."""
+    """The exception that aborts a peer, with no goodbye to linked peers, after the body of its
+    ``async with`` block has raised in asyncio.
+    """
 
 
 class _Supervisor:
@@ -135,7 +139,7 @@ class _Supervisor:
         self._traceback: TracebackType | None = None
         self.failure: Exception | None = None
         self.failure_was_raised = False
-        """Whether an asyncio caller has received the failure."""
+        """Whether the peer's failure has been raised to an asyncio caller."""
 
     def __enter__(self) -> on_trio.Peer:
         peer: on_trio.Peer
@@ -170,7 +174,7 @@ class _Supervisor:
             self._peer_stopped.set()
 
     async def call(self, function: Callable[[on_trio.Peer], Any], peer: on_trio.Peer) -> Any:
-        """Return the result of ``function(peer)``, or raise the peer's failure."""
+        """Return the result of ``function(peer)``, or raise the exception that crashed the peer."""
         if not self._block_ended.is_set():  # afterwards, even a failed peer can be read
             await self._raise_if_failed(peer)
         with trio.CancelScope() as scope:
@@ -193,7 +197,9 @@ class _Supervisor:
                 raise self._failure_to_raise()
 
     def _failure_to_raise(self) -> Exception:
-        """Return the failure with its original traceback, which would grow with every raise."""
+        """Return the exception that crashed the peer, reset to its original traceback. Otherwise
+        the traceback would grow with every raise.
+        """
         assert self.failure is not None
         return self.failure.with_traceback(self._traceback)
 
@@ -275,7 +281,7 @@ def _value(read: Callable[[on_trio.Peer], T]) -> Awaited[[], T]:
 def _subscribed(
     method: TrioMethod[P, AbstractAsyncContextManager[TrioSubscription[T]]],
 ) -> Callable[Concatenate[Peer, P], Subscription[T]]:
-    """Return a method that wraps the trio subscription of ``method`` for asyncio."""
+    """Wrap a subscribing ``method`` of the trio peer so that it returns an asyncio subscription."""
 
     def subscribe(self: Peer, /, *arguments: P.args, **options: P.kwargs) -> Subscription[T]:
         if isinstance(aggregate := options.get("aggregate"), Aggregate):
@@ -421,7 +427,9 @@ class Subscription(Generic[T]):
         self._peer = peer
         self._feed = _Feed(subscribing)
         self.final_position: int | None = None
-        """The position after the latest update that was read, as in ``gossipbook.Subscription``."""
+        """The cursor into final history after the latest update that was read. Pass it as
+        ``since=`` to resume, as with ``gossipbook.Subscription``.
+        """
 
     async def __aenter__(self) -> Subscription[T]:
         await self._peer.call(self._feed.begin)
@@ -453,7 +461,7 @@ class _Feed(Generic[T]):
 
     def __init__(self, subscribing: AbstractAsyncContextManager[TrioSubscription[T]]) -> None:
         self.fetched: deque[tuple[Any, int | None]] = deque()
-        """Items for the reader, each with the final position after it."""
+        """The items that the reader has not consumed yet, each with its ``final_position``."""
         self._subscribing, self._stack = subscribing, AsyncExitStack()
         self._items: TrioSubscription[T] | None = None
         self._is_over = False
@@ -468,7 +476,9 @@ class _Feed(Generic[T]):
         return self._items
 
     async def fetch(self, _: object) -> None:
-        """Wait for an item, then buffer all available items. They survive a cancelled read."""
+        """Wait for an item, then move all available items to ``fetched``, where a cancelled read
+        cannot lose them.
+        """
         items = await self.begin()
         item: T | None = await anext(items)
         while item is not None:
@@ -480,7 +490,7 @@ class _Feed(Generic[T]):
         await self._stack.aclose()
 
     def end_soon(self) -> None:
-        """Schedule ``end`` without waiting. A finalizer may call this in any thread."""
+        """Schedule the end of the subscription without waiting. Safe in any thread or finalizer."""
 
         async def end_quietly() -> None:
             with suppress(Exception):  # an exception in a system task would crash trio
@@ -497,8 +507,8 @@ class _Feed(Generic[T]):
 
 
 class _AggregateProxy:
-    """An aggregate's proxy in trio's thread. It returns deferred calls for the reader to run, so
-    the real aggregate changes only in the asyncio thread, when the reader requests an item.
+    """A stand-in for a market data aggregate in trio's thread. It defers each call for the reader
+    to run, so the real aggregate changes only in the asyncio thread, when an item is read.
     """
 
     def __init__(self, aggregate: Aggregate[Any]) -> None:

@@ -61,7 +61,9 @@ Order: TypeAlias = LimitOrder | MarketOrder
 COMMIT_TIMES_S = (
     0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0
 )  # fmt: skip
-"""The bucket bounds of the commit latency histogram, from an in-memory store to a failing disk."""
+"""The bucket bounds of the histogram of store commit times. They range from the speed of an
+in-memory store to that of a failing disk.
+"""
 
 
 @with_defaults_for_old_pickles(guests=0, tunnels=0, relayed_tunnels=0, relayed_bytes=0)
@@ -82,7 +84,7 @@ class PeerStatistics:
     deepest_undo: int
     latest_undo: int
     undo_depths: Distribution
-    """The number of commands in each rollback."""
+    """The distribution of the number of commands per rollback."""
     fork_proofs: int
     """Authors proven to have signed two conflicting logs."""
     divergences: dict[str, int]
@@ -96,7 +98,8 @@ class PeerStatistics:
     """
     commits: int
     commit_times_s: Distribution
-    """The durations of the store's transactions; all 0 in virtual time."""
+    """The distribution of the durations of store transactions; all 0 under a simulated clock.
+    """
     gossip: GossipStatistics
     seals: int = 0
     """The number of the latest seal."""
@@ -104,12 +107,12 @@ class PeerStatistics:
     """Entries that no seal covers yet."""
     final_trades: int = 0
     finality_stalled: bool = False
-    """Whether pending entries have not become final for several seconds."""
+    """Whether entries have been waiting for finality for several seconds without progress."""
     unsigned_checkpoints: int = 0
     """Recent checkpoints that too few witnesses have signed. Pruning pauses while there are any."""
     guests: int = 0
-    """Links beyond ``GossipConfig.link_limit``. Their peers are asked to link elsewhere if they
-    can.
+    """The number of links beyond ``GossipConfig.link_limit``. The remote peers are asked to link to
+    other peers if they can.
     """
     tunnels: int = 0
     """Links of this peer that run through a relay."""
@@ -131,9 +134,11 @@ class Reachability:
     0.0.0.0, other peers substitute the source address of this peer's connection.
     """
     reached_from: Literal["internet", "private network", "this machine"] | None
-    """The most distant origin of an inbound link since the peer started; None if there was none."""
+    """The most distant kind of network from which this peer has been dialled since it started: the
+    internet, a private network or this machine. None if it has not been dialled.
+    """
     reached_at: datetime | None
-    """The time of the latest inbound link from that origin."""
+    """The time of the latest inbound link from the kind of network in ``reached_from``."""
 
 
 @with_defaults_for_old_pickles(book_equal=None, via=None)
@@ -149,9 +154,9 @@ class LinkStatus:
     since_s: float
     """The link's age."""
     phi: float
-    """The suspicion level of the phi accrual failure detector: at 3, a healthy link is silent for
-    this long once in 1,000 times. The link is closed at ``GossipConfig.phi_threshold_milli`` /
-    1,000.
+    """The suspicion level of the phi accrual failure detector. A value of 3 means that a healthy
+    link stays silent this long with a probability of 1 in 1,000. The link is closed when the value
+    reaches ``GossipConfig.phi_threshold_milli`` / 1,000.
     """
     round_trip_s: float | None
     """The median round-trip time of recent pings; None until the first reply."""
@@ -170,7 +175,7 @@ class LinkStatus:
     the first comparison.
     """
     via: PeerId | None = None
-    """The relay, if this is a tunnel between two witnesses."""
+    """The id of the relaying peer, if this link is a tunnel between two witnesses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,7 +207,9 @@ class Receipt:
 
 @dataclass(frozen=True, slots=True)
 class _AsItWas:
-    """The number of peers that held an entry when its receipt was pickled."""
+    """A constant ``seen_by`` callback for a pickled receipt: it returns the number of peers that
+    had the entry at the time of pickling.
+    """
 
     count: int
 
@@ -334,7 +341,9 @@ class PeerView:
 
     @property
     def frontier_root(self) -> bytes:
-        """A hash (32 bytes) of all logs. It is equal at two peers that have the same entries."""
+        """A hash (32 bytes) of the heads of all logs. Peers with the same entries have the same
+        hash.
+        """
         return self.replica.frontier.root()
 
     @property
@@ -394,8 +403,9 @@ class PeerView:
 
     @property
     def upgrade(self) -> UpgradeStatus | None:
-        """The state of the network's upgrade from 0.3; None in a network without witnesses, which
-        needs none."""
+        """The state of the network's protocol upgrade from release 0.3; None in a network without
+        witnesses, which needs no upgrade.
+        """
         return self.running.activation.status() if self.replica.has_witnesses else None
 
     def _approval(self, change: MemberChange | ListMarket | Upgrade, *, force: bool) -> bytes:
@@ -435,7 +445,7 @@ class PeerView:
         if not force and self.running.consensus.would_stall(change):
             raise UsageError(
                 f"if you {change}, too few witnesses are linked to form a quorum, and finality "
-                "stalls until more connect; if you are sure that they will, force it"
+                "stalls until more connect; if you are sure that they will, force the approval"
             )
         return data
 
@@ -452,8 +462,8 @@ class PeerView:
         return self.replica.seals
 
     def is_final(self, receipt: Receipt) -> bool:
-        """Return whether a command is final, along with everything that ``order`` currently shows
-        for its order. A new fill makes the result False until that fill is final too.
+        """Return whether a command is final, and the current status of its order is final too.
+        After a new fill, the result is False until that fill is final.
         """
         order = self.order(receipt.order_id)
         return self._is_sealed(receipt) and (order is None or order.final)
@@ -509,9 +519,9 @@ class PeerView:
         A self-trade yields two fills. The cost depends on the size of the result, not of the
         history.
 
-        With ``since``, the ``final_position`` of an update, returns only later fills; raises
-        HistoryForgotten if that position precedes the oldest checkpoint that the peer retains. With
-        ``final``, returns only final fills.
+        ``since`` is a cursor, the ``final_position`` of a subscription update. With it, returns
+        only later fills, and raises HistoryForgotten if the cursor precedes the oldest checkpoint
+        that the peer retains. With ``final``, returns only final fills.
         """
         if since is not None and not is_position(since):
             raise UsageError(f"since={since!r}; give the final_position of an update")
@@ -632,8 +642,8 @@ class PeerView:
         return self._current_replica().queries.order(_checked_order_id(order_id, "order"))
 
     def _receipts_of(self, client_id: int, submitted: Submitted) -> list[Receipt]:
-        """Return the receipts that can still be rebuilt for the call with this id. Raises
-        ClientIdTooOld if the call was submitted but all its orders have been pruned.
+        """Rebuild the receipts of the ``submit`` call with this ``client_id``, as far as its orders
+        are retained. Raises ClientIdTooOld if it was submitted but all its orders have been pruned.
         """
         own, seen_by = self.running.own, self.running.seen_by
         call = own.calls.find(client_id)
@@ -662,7 +672,9 @@ class PeerView:
         return receipts
 
     def _to_place(self, order: Order | Sequence[Order]) -> list[Order]:
-        """Return the orders as a list. Raises NoFinality, and UsageError for other commands."""
+        """Return the argument of ``place`` as a list of orders. Raises NoFinality, and UsageError
+        for a command that is not a limit or market order.
+        """
         self._require_witnesses()
         orders: list[Any] = [*order] if isinstance(order, list | tuple) else [order]
         for command in orders:
@@ -674,8 +686,8 @@ class PeerView:
         return orders
 
     def _replay_due_us(self, receipts: Sequence[Receipt]) -> int:
-        """Return the earliest monotonic time at which a read applies the latest seal in the markets
-        of these commands. It is in the future while an expensive replay is being rate-limited.
+        """Return the monotonic time from which the books of these commands' markets may be brought
+        up to the latest seal. That time is in the future while expensive replays are rate-limited.
         """
         symbols = dict.fromkeys([receipt.order_id.market for receipt in receipts])
         due_us = [self.replica.market(symbol).earliest_settle_us() for symbol in symbols]
@@ -771,7 +783,7 @@ class PeerView:
     # Overridden by `Peer`, whose driver collects these values.
 
     def _queue_drops(self) -> int:
-        """Return the number of pushes dropped because a send queue was full."""
+        """Return the number of pushed messages dropped because a send queue was full."""
         return 0
 
     def _queued_bytes(self, link: LinkId) -> int:
@@ -809,7 +821,7 @@ def _checked_order_id(order_id: object, method: str) -> CommandId:
 
 
 def have_equal_books(views: Iterable[PeerView]) -> bool:
-    """Return whether the peers have the same entries and books, and no submit is pending."""
+    """Return whether the peers have the same entries and books, and no pending submissions."""
     peers = list(views)
     if not peers:
         return True
@@ -832,7 +844,7 @@ def make_receipts(
     author: PeerId,
     seen_by: Callable[[int], int],
 ) -> list[Receipt]:
-    """Return a receipt for each command of one submit."""
+    """Return a receipt for each command of one ``submit`` call."""
     receipts = []
     for index, instruction in enumerate(instructions, submitted.first_index):
         symbol = genesis.revisions[instruction.market].symbol

@@ -35,7 +35,9 @@ from gossipbook import aio
 from gossipbook.storage.memory_ledger import MemoryLedger
 
 FOR_DEBUGGING = {"running", "replica", "final_seals"}
-"""Live objects, which only trio's thread may read: ``Peer.call`` reaches them."""
+"""The members of the trio peer that return mutable internal state. Only trio's thread may read
+them, so asyncio code has to use ``Peer.call``.
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -228,7 +230,7 @@ async def test_aggregate_is_modified_only_in_the_readers_thread(clock: MockClock
 
 
 async def submit_slowly(peer: gb.aio.Peer) -> asyncio.Task[gb.Receipt]:
-    """Start a submit, and return its task once the write is in progress."""
+    """Start a ``submit`` call, and return its task once the store's write is in progress."""
     submitting = asyncio.create_task(peer.submit(limit(quantity=1), client_id=7))
     await until(peer, lambda trio_peer: trio_peer.running.own.in_flight)
     return submitting
@@ -323,7 +325,7 @@ async def test_cancelled_reads_lose_no_updates() -> None:
 
 
 @asyncio_test
-async def test_slow_reader_gets_the_buffered_updates_then_subscriber_lagged() -> None:
+async def test_slow_reader_gets_the_buffered_updates_then_raises_subscriber_lagged() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         await peer.submit(limit(quantity=1))
         async with peer.subscribe(buffer=3) as slow, peer.subscribe("ONE", buffer=9) as quick:
@@ -513,7 +515,9 @@ async def test_listing_is_pending_with_a_reason_until_a_quorum_approves(
 
 
 @asyncio_test
-async def test_approved_terms_limit_orders_and_available_funds_follow(jumping_clock: None) -> None:
+async def test_approved_funds_and_trading_hours_restrict_orders_and_update_available_funds(
+    jumping_clock: None,
+) -> None:
     async with aio.open_peer(WITNESSED, keypair(1)) as peer, peer.events() as events:
 
         async def relist(**terms: Any) -> None:
@@ -548,13 +552,13 @@ async def test_network_without_witnesses_has_no_ledger_and_no_upgrade() -> None:
 
 
 @asyncio_test
-async def test_exception_in_the_block_propagates_unwrapped() -> None:
+async def test_exception_in_the_with_block_propagates_unwrapped() -> None:
     error = LookupError("mine")
     with pytest.raises(LookupError) as caught:
         async with aio.open_peer(GENESIS, keypair(1)) as peer, peer.subscribe():
             raise error
     assert caught.value is error and error.__context__ is None
-    assert caught.traceback[-1].name == "test_exception_in_the_block_propagates_unwrapped"
+    assert caught.traceback[-1].name == "test_exception_in_the_with_block_propagates_unwrapped"
     assert "closed" in repr(peer) and not trio_threads()
 
 
@@ -619,7 +623,7 @@ async def test_cancellation_at_any_step_of_opening_leaves_no_peer() -> None:
 async def test_cancelled_anyio_scope_closes_the_peer_without_busy_waiting(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """FastAPI uses such scopes, which cancel their tasks on every iteration of the loop."""
+    """FastAPI uses anyio cancel scopes, which cancel their tasks on every iteration of the loop."""
     waits, wait = [], asyncio.wait
 
     def counted(futures: Any) -> Any:
@@ -645,7 +649,7 @@ def test_peer_left_open_closes_with_its_loop() -> None:
 
 @asyncio_test
 async def test_peer_closes_when_its_exit_stack_is_garbage_collected() -> None:
-    """As when the first cell of a notebook is run again."""
+    """This happens when a notebook's first cell is run again and replaces the exit stack."""
     stack = AsyncExitStack()
     peer = await stack.enter_async_context(aio.open_peer(GENESIS, keypair(1)))
     del stack
@@ -675,7 +679,7 @@ print(peer)
 
 
 def test_process_exits_although_a_peer_is_open(tmp_path: Path) -> None:
-    """A notebook's kernel exits in this way, without closing its loop."""
+    """A notebook's kernel exits with peers still open, and without closing its event loop."""
     done = run_python("-c", KERNEL, cwd=tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
     assert "1 entries, 0 links" in done.stdout
@@ -700,7 +704,7 @@ def is_the_crash(error: object) -> bool:
 
 
 @asyncio_test
-async def test_failure_is_logged_once_and_raised_by_every_later_call(
+async def test_peer_crash_is_logged_once_and_raised_by_every_later_call(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
@@ -719,7 +723,7 @@ async def test_failure_is_logged_once_and_raised_by_every_later_call(
 
 
 @asyncio_test
-async def test_failure_is_raised_by_waiting_calls_and_subscriptions(clock: MockClock) -> None:
+async def test_peer_crash_is_raised_by_waiting_calls_and_subscriptions(clock: MockClock) -> None:
     genesis = gb.Genesis("stalled", GENESIS.markets, witnesses=[keypair(9).peer_id])
     store = gb.MemoryStore()
     async with aio.open_peer(genesis, keypair(1), store=store) as peer, peer.events() as events:
@@ -740,7 +744,7 @@ async def test_failure_is_raised_by_waiting_calls_and_subscriptions(clock: MockC
 
 
 @asyncio_test
-async def test_unreported_failure_is_raised_when_the_block_ends_and_spares_other_peers() -> None:
+async def test_unreported_peer_crash_is_raised_on_exit_and_does_not_affect_other_peers() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as other:
         with pytest.raises(ExceptionGroup) as caught:
             async with aio.open_peer(GENESIS, keypair(2)) as peer, peer.events():
@@ -750,7 +754,7 @@ async def test_unreported_failure_is_raised_when_the_block_ends_and_spares_other
 
 
 @asyncio_test
-async def test_handled_failure_does_not_replace_the_exception_of_the_block() -> None:
+async def test_handled_peer_crash_does_not_replace_an_exception_from_the_with_block() -> None:
     with pytest.raises(RuntimeError, match="the service stops"):
         async with aio.open_peer(GENESIS, keypair(1)) as peer:
             await crash(peer)

@@ -14,7 +14,7 @@ import gossipbook as gb
 from gossipbook import aio
 
 
-def test_dropped_subscription_does_not_wait_for_trios_thread() -> None:
+def test_garbage_collecting_a_subscription_does_not_block_on_the_trio_thread() -> None:
     is_busy, was_dropped = threading.Event(), threading.Event()
 
     def keep_busy(_: gb.Peer) -> bool:
@@ -36,7 +36,7 @@ def test_dropped_subscription_does_not_wait_for_trios_thread() -> None:
     asyncio.run(asyncio.wait_for(main(), 60))
 
 
-def test_peer_opens_and_closes_without_the_loops_executor() -> None:
+def test_peer_opens_and_closes_without_the_default_asyncio_executor() -> None:
     async def main() -> aio.Peer:
         executor = ThreadPoolExecutor()
         executor.shutdown()
@@ -103,7 +103,7 @@ def test_process_with_an_open_peer_exits_quietly(ending: str, tmp_path: Path) ->
 
 @pytest.mark.long
 @pytest.mark.parametrize("ending", ["", "loop.close()"], ids=["loop is open", "loop is closed"])
-def test_finalizer_that_uses_the_peer_at_exit_gets_peer_closed(ending: str) -> None:
+def test_finalizer_that_uses_the_peer_at_exit_raises_peer_closed(ending: str) -> None:
     done = run_python("-c", PROGRAM + FINALIZER + ending)
     assert (done.returncode, done.stderr) == (0, "")
     assert "the interpreter is exiting" in done.stdout

@@ -74,7 +74,7 @@ def peer_in_a_thread() -> Iterator[ThreadedPeer]:
 
 
 def without_event_loop(main: Callable[[], Awaitable[None]]) -> None:
-    """Step the coroutine directly, as an unknown event loop would."""
+    """Run a coroutine by stepping it directly, as an unsupported event loop would."""
     main().__await__().send(None)
 
 
@@ -226,7 +226,7 @@ def test_abandoned_portal_submit_can_be_retried_with_its_client_id() -> None:
 
 
 def test_notebook_cells_of_the_guide_run_in_order() -> None:
-    """``test_docs.py`` runs the guide's other code."""
+    """``test_docs.py`` runs the asyncio guide's other code blocks."""
     _ledger_excerpt, *cells = blocks_of("py")
     assert len(cells) == 3
 
@@ -239,7 +239,7 @@ def test_notebook_cells_of_the_guide_run_in_order() -> None:
     asyncio.run(notebook())
 
 
-def test_submit_within_from_the_guide_reports_the_outcome_after_a_timeout() -> None:
+def test_timeout_example_in_the_asyncio_guide_reports_whether_the_order_was_submitted() -> None:
     (block,) = [block for block in blocks_of("python") if "def submit_within" in block]
     page: dict[str, Any] = {"asyncio": asyncio}
     exec(block, page)

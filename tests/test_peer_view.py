@@ -76,7 +76,7 @@ async def test_returned_books_and_lists_are_snapshots() -> None:
 
 
 @virtual_time
-async def test_unknown_market_and_invalid_id_raise_and_unknown_order_is_none() -> None:
+async def test_unknown_market_or_invalid_order_id_raises_but_unknown_order_returns_none() -> None:
     async with linked_peers(1) as (alice,):
         await alice.submit(limit())
         for read in (alice.book, alice.trades, alice.commands):
@@ -110,7 +110,7 @@ async def test_statistics_are_an_independent_snapshot() -> None:
 
 
 @virtual_time
-async def test_statistics_count_queued_submits_and_commits() -> None:
+async def test_statistics_count_queued_submissions_and_store_commits() -> None:
     async with (
         linked_peers(1, stores=[gb.MemoryStore(write_s=1)]) as (alice,),
         trio.open_nursery() as nursery,
@@ -165,7 +165,9 @@ async def pending_submit(_: gb.MemoryNetwork, alice: gb.Peer, nursery: trio.Nurs
 
 
 async def future_dated_entry(network: gb.MemoryNetwork, alice: gb.Peer, _: trio.Nursery) -> None:
-    """The entry is in Alice's log but not in her book, so only the frontiers differ."""
+    """Give Alice a future-dated entry. It is in her log but not in her book, so only the frontiers
+    differ.
+    """
     network.partition(["1"])
     author = TestAuthor(9, GENESIS)
     author.write(hlc=round((VIRTUAL_EPOCH_S + 20) * 1_000) << 16)
@@ -176,7 +178,7 @@ async def future_dated_entry(network: gb.MemoryNetwork, alice: gb.Peer, _: trio.
 
 
 async def corrupt_book(_: gb.MemoryNetwork, alice: gb.Peer, __: trio.Nursery) -> None:
-    """Bob has the same entry as Alice, but a different book."""
+    """Corrupt a book, so that Alice and Bob have the same entry but different books."""
     await alice.submit(limit("buy", 90, 9))
     await trio.sleep(5)
     engine = alice.replica.market("ONE").engine
@@ -188,7 +190,7 @@ async def corrupt_book(_: gb.MemoryNetwork, alice: gb.Peer, __: trio.Nursery) ->
     "disturb", [more_entries, pending_submit, future_dated_entry, corrupt_book]
 )
 @virtual_time
-async def test_hold_equal_books_is_false_while_entries_or_books_differ(disturb: Disturb) -> None:
+async def test_peers_compare_unequal_while_their_entries_or_books_differ(disturb: Disturb) -> None:
     network, store = gb.MemoryNetwork(), gb.MemoryStore()
     async with (
         linked_peers(2, network=network, stores=[store]) as (alice, bob),
@@ -251,7 +253,7 @@ def status_of(link: Link, replica: Replica, **options: int) -> LinkStatus:
 
 
 def test_phi_is_proportional_to_the_time_since_the_last_message() -> None:
-    """Expected every 0.5 s: after 2 s of silence phi is log10(e) x 4 = 1.736."""
+    """With a message expected every 0.5 s, phi after 2 s of silence is log10(e) x 4 = 1.736."""
     link = open_link(GossipConfig(ping_us=SECOND))
     assert status_of(link, replica_with()).phi == pytest.approx(1.736)
     assert status_of(link, replica_with(), now_us=10 * SECOND).phi == 0
@@ -325,7 +327,7 @@ async def test_link_status_has_peer_address_latency_and_lag() -> None:
 
 
 @virtual_time
-async def test_pickling_a_receipt_freezes_seen_by() -> None:
+async def test_pickling_a_receipt_freezes_its_count_of_acknowledging_peers() -> None:
     async with linked_peers(3) as (alice, *_):
         receipt = await alice.submit(limit())
         early = pickle.loads(pickle.dumps(receipt))

@@ -1,7 +1,7 @@
 """The driver's links: a send queue and two tasks for each connection.
 
 A frame is sent immediately, unless the connection's buffer is full. Then frames wait in a queue.
-Above 1 MiB the queue drops pushes, whose entries anti-entropy delivers later. Above 16 MiB the link
+Above 1 MiB the queue drops pushed entries, which anti-entropy delivers later. Above 16 MiB the link
 is closed, because the remote peer is not reading.
 """
 
@@ -36,14 +36,15 @@ detected before many more are decoded.
 """
 
 ALL_QUEUES_BYTES = 16 * GIVE_UP_ABOVE_BYTES
-"""The limit for all send queues together. Above it, a link whose own queue exceeds
+"""The size limit for all send queues together. Above it, a link whose own queue exceeds
 ``DROP_PUSHES_ABOVE_BYTES`` is closed.
 """
 
 FLUSH_POLL_S = 0.005
 
 FAREWELL_S = 1.0
-"""How long a closing link may keep sending its queue. On shutdown, the slowest round trip is added.
+"""How long a closing link may keep sending its queued frames. When the peer shuts down, the longest
+round-trip time of its links is added.
 """
 
 
@@ -65,13 +66,15 @@ class _Link:
 
 
 class Connections:
-    """The open links of one peer. Received frames and link changes are passed to ``give``."""
+    """The open links of one peer. Received frames and link changes are passed to the protocol
+    through the ``give`` callback.
+    """
 
     def __init__(
         self, *, protocol: GossipProtocol, give: Callable[[gossip.Input], None], event_log: EventLog
     ) -> None:
         self.queue_drops = 0
-        """The number of pushes that were dropped because a send queue was full."""
+        """The number of pushed messages that were dropped because a send queue was full."""
         self._protocol = protocol
         self._give = give
         self._event_log = event_log
@@ -120,11 +123,11 @@ class Connections:
             link.wake.unpark_all()
 
     def resume_reading(self) -> None:
-        """Wake the links that paused reading until signatures were verified."""
+        """Wake the links that stopped reading because too many signatures awaited verification."""
         self._verified.unpark_all()
 
     async def leave(self) -> None:
-        """Send goodbyes, and wait a bounded time for the send queues to drain."""
+        """Send a goodbye on each link, and wait a bounded time for the send queues to drain."""
         self._farewell_s += slowest_round_trip_us(self._protocol.links) / 1e6
         self._give(gossip.Leave())
         with trio.move_on_after(self._farewell_s):

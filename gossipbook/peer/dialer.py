@@ -19,13 +19,16 @@ from gossipbook.util.limits import drop_oldest
 log = logging.getLogger("gossipbook.links")
 
 SLOW_DIAL_S = 20.0
-"""How long a dial continues after the protocol has timed it out (at most one per address). The old
-dial can still succeed on a slow network, while a new dial finds a returning peer sooner.
+"""How long a connection attempt stays open after the protocol has timed it out (at most one per
+address). The old attempt can still succeed on a slow network, while a new one reaches a restarted
+peer sooner.
 """
 
 
 class Dialer:
-    """The tasks for ``Dial`` and ``OpenTunnel``. Each runs until it fails or its link closes."""
+    """The tasks that execute the protocol's ``Dial`` and ``OpenTunnel`` outputs. Each task runs
+    until its connection attempt fails or its link closes.
+    """
 
     def __init__(
         self,
@@ -37,7 +40,7 @@ class Dialer:
         emit: Callable[[Event], None],
     ) -> None:
         self.refusals: dict[Address, DialRefused] = {}
-        """The latest refusal from each address, until a dial to that address succeeds."""
+        """The latest refused connection attempt for each address, kept until one succeeds."""
         self._protocol = protocol
         self._endpoint = endpoint
         self._connections = connections

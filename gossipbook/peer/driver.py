@@ -16,7 +16,8 @@ See ``writer``, ``dialer``, ``connections`` and ``ledger_io`` for the tasks, and
 for the buffers of subscribers.
 
 Cancellation: the tasks are shielded until ``close``, because a cancelled user task may still have
-orders to submit. On closing, the driver flushes its write queue and answers every pending submit.
+orders to submit. On closing, the driver flushes its write queue and completes all pending
+``submit`` calls.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ PROGRESS_S = 10.0
 
 @dataclass(slots=True, eq=False)
 class PendingSubmit:
-    """A submit that has not been answered yet."""
+    """A ``submit`` call that is waiting for its result."""
 
     answered: trio.Event = field(default_factory=trio.Event)
     answer: gossip.Submitted | GossipbookError | None = None
@@ -104,7 +105,7 @@ class Driver:
         self.sealed = trio.lowlevel.ParkingLot()
         """The tasks waiting for the next seal."""
         self.closing = False
-        """Whether new submits are refused. Pending ones are still completed."""
+        """Whether the driver is closing: it refuses new submissions, but completes pending ones."""
         self.closed = False
         self.endpoint = endpoint
         if endpoint is not None:
@@ -198,12 +199,14 @@ class Driver:
             self.sealed.unpark_all()
 
     def apply_pending(self) -> None:
-        """Apply pending entries to the books before a read."""
+        """Apply received entries to the order books, so that a read sees them."""
         if not self.closed:
             self._execute(self.protocol.settle_now(self.now()))
 
     def now(self) -> Instant:
-        """Return trio's clock (for timers) and the wall clock (for entries), in microseconds."""
+        """Return trio's clock (for timers) and the wall clock (for entry timestamps), in
+        microseconds.
+        """
         return Instant(round(trio.current_time() * 1e6), round(self._clock() * 1e6))
 
     def local_time(self) -> datetime:

@@ -49,8 +49,8 @@ _links = logging.getLogger("gossipbook.links")
 
 LINES_AT_ONCE = 100
 LINES_PER_S = 5
-"""The rate limit for lines about links. The burst covers dozens of peers that start together; a
-member that reconnects in a loop is throttled.
+"""The rate limit for log lines about links. Its burst allowance covers dozens of peers that start
+together, but throttles a member that reconnects in a loop.
 """
 
 FULL_WARNING_S = 60.0
@@ -58,7 +58,7 @@ FULL_WARNING_S = 60.0
 
 
 class EventLog:
-    """The log writer of one peer."""
+    """The logger of one peer's events, such as link changes, forks and state sync."""
 
     def __init__(self, own_id: PeerId) -> None:
         self._own_id, self._own = own_id, short(own_id)
@@ -167,7 +167,7 @@ class EventLog:
         _links.info(text, extra=self._fields(**fields))
 
     def _fields(self, **fields: object) -> dict[str, object]:
-        """Return a record's ``extra``: this peer's id and the fields that are not None."""
+        """Return the ``extra`` of a log record: this peer's id and all non-None fields."""
         known = {name: value for name, value in fields.items() if value is not None}
         return {"own": self._own, **known}
 

@@ -47,7 +47,9 @@ class _Rate:
 
 
 class Junction:
-    """The tunnels through this relay, and the legs that are still waiting for their other end."""
+    """The tunnels through this relay, and the witness connections (legs) that are still waiting for
+    the witness at the other end.
+    """
 
     def __init__(self, protocol: GossipProtocol, give: Callable[[Input], None]) -> None:
         self.relayed_bytes = 0
@@ -61,7 +63,7 @@ class Junction:
         return sum(end.other is not None for end in self._ends.values()) // 2
 
     async def run(self, endpoint: TunnelEndpoint) -> None:
-        """Serve the legs that witnesses open, until cancelled."""
+        """Serve the connections that witnesses open to this relay for tunnels, until cancelled."""
         async with trio.open_nursery() as nursery:
             while True:
                 nursery.start_soon(self._serve, await endpoint.accept_leg())
@@ -95,7 +97,9 @@ class Junction:
         return end if end and end.other is None and not end.scope.cancel_called else None
 
     async def _join(self, end: _End) -> None:
-        """Pair a leg with its waiting counterpart, or keep asking the target witness to connect."""
+        """Complete a tunnel by pairing one witness's connection with that of the target witness.
+        Until the target has connected, keep asking it to.
+        """
         leg = end.leg
         if end.other is None and (other := self._waiting(leg.target, leg.peer_id)) is not None:
             end.other, other.other = other, end

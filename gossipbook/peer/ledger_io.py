@@ -21,11 +21,13 @@ class _Load:
 
 
 class LedgerIo:
-    """The tasks for ``ReadBlock`` and ``WriteBlocks``, which pass their results to ``give``."""
+    """The tasks that execute the protocol's ``ReadBlock`` and ``WriteBlocks`` outputs, and report
+    the results through the ``give`` callback.
+    """
 
     def __init__(self, store: LedgerStore, give: Callable[[gossip.Input], None]) -> None:
         self.damage: list[str] = []
-        """Descriptions of the corruption found since the peer started."""
+        """Descriptions of the ledger corruption found since the peer started."""
         self._store = store
         self._give = give
         self._loads: dict[bytes, _Load] = {}
@@ -56,7 +58,7 @@ class LedgerIo:
         load.done.set()
 
     def close(self) -> None:
-        """Wake all waiting readers, which then raise PeerClosed."""
+        """Wake all tasks that are waiting for a ledger block. They then raise PeerClosed."""
         self._is_closed = True
         while self._loads:
             self._loads.popitem()[1].done.set()

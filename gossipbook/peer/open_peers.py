@@ -88,13 +88,17 @@ async def open_peers(
 
 
 def check_peer_counts(genesis: Genesis, count: int, witnesses: int, *, function: str) -> None:
-    """Raise UsageError unless these arguments of ``function`` describe a network."""
+    """Raise UsageError unless the genesis and the numbers of peers and witnesses are valid.
+    ``function`` is the caller's name, for the error message.
+    """
     if type(count) is not int or count < 1:
         raise UsageError(f"{function}(genesis, {count!r}): give a number of peers, 1 or more")
     if not isinstance(genesis, Genesis):
-        raise UsageError(f"{function}({genesis!r}, ...): the first argument is a Genesis")
+        raise UsageError(f"{function}({genesis!r}, ...): the first argument must be a Genesis")
     if type(witnesses) is not int or not 0 <= witnesses <= count:
-        raise UsageError(f"witnesses={witnesses!r} of {count} peers; give 0 to {count}")
+        raise UsageError(
+            f"witnesses={witnesses!r} of {count} peers; give a number from 0 to {count}"
+        )
 
 
 async def wait_until_linked(
@@ -113,8 +117,8 @@ async def wait_until_linked(
     linked = [len(peer.peers()) for peer in peers]
     behind = sum(not peer.caught_up for peer in peers)
     raise NotConverged(
-        f"after {LINK_TIMEOUT_S} s the peers have {linked} links, {links} are required; {behind} "
-        "have not caught up; check for a partition or a lossy link"
+        f"the peers are not ready after {LINK_TIMEOUT_S} s: their link counts are {linked} (each "
+        f"needs {links}), and {behind} have not caught up; check for a partition or a lossy link"
     )
 
 

@@ -76,8 +76,8 @@ from gossipbook.util.clocks import default_clock
 POLL_S = 0.02
 
 CATCH_UP_S = 10.0
-"""The longest time that a resumed aggregate waits for the peer to catch up. After that it resumes
-with the entries that the peer has.
+"""The longest time that a resumed subscription with an aggregate waits for the peer to catch up.
+After that, it starts with the entries that the peer has.
 """
 
 
@@ -232,7 +232,7 @@ class Peer(PeerView):
 
     @property
     def _driver(self) -> Driver:
-        """The peer's driver. Every call goes through this property, which checks the thread."""
+        """The peer's driver. Raises UsageError if a running peer is used from another thread."""
         if get_ident() != self._thread_id and not self._runner.closed:
             raise UsageError(
                 "this peer runs in another thread. With asyncio, use gossipbook.aio.open_peer; "
@@ -270,7 +270,7 @@ class Peer(PeerView):
         """Place, cancel or replace orders: one command, or a list of up to 256.
 
         Returns a receipt, or one per command, once the commands are durable. A list is written
-        atomically as one log entry, in the given order. Submits that arrive during a write are
+        atomically as one log entry, in the given order. Submissions that arrive during a write are
         batched into the next entry. Read the outcome with ``order`` or ``commands``: a cancel that
         arrives too late does not raise an error here.
 
@@ -313,8 +313,9 @@ class Peer(PeerView):
         return receipts if isinstance(command, list | tuple) else receipts[0]
 
     async def _instructions(self, command: Command | Sequence[Command]) -> tuple[Instruction, ...]:
-        """Convert commands using the finalized market definitions. If they need a listing that so
-        far appears only in the network file, wait for the seal that contains it.
+        """Convert commands to integer ticks and lots, using the finalized market definitions. If a
+        command needs a market listing that so far appears only in the network file, wait for the
+        seal that contains the listing.
         """
         deadline = inf
         while True:
@@ -367,7 +368,7 @@ class Peer(PeerView):
         return results if isinstance(order, list | tuple) else results[0]
 
     async def receipts(self, client_id: int) -> list[Receipt]:
-        """Return the receipts of the call with this id, or an empty list if it was not submitted.
+        """Return the receipts of the submission with this ``client_id``; empty if there was none.
 
         Places nothing, but waits until the answer is certain, as ``submit`` would. If the call's
         entry has been pruned and only a checkpoint records it, the list has the orders that
@@ -433,7 +434,7 @@ class Peer(PeerView):
         - ``limit``: the maximum number of trades to return.
         - ``author``: only trades in which this key bought or sold.
         - ``after``, ``before``: only trades with ``after <= trade.time < before``.
-        - ``since``: only trades after this ``final_position`` of an update.
+        - ``since``: only trades after this cursor, the ``final_position`` of a subscription update.
 
         Missing blocks are fetched from linked peers and verified. The call never skips a trade: it
         raises HistoryForgotten, which identifies the gap, if no linked peer sends a block within 20
@@ -454,7 +455,7 @@ class Peer(PeerView):
 
         - ``Admit(key)``, ``Remove(key)``, ``Replace(old, new)``: change the members or witnesses.
         - ``ListMarket(market)``: list a market, or change its units, funds or trading hours.
-        - ``Upgrade()``: activate the upgrade from 0.3 now.
+        - ``Upgrade()``: activate the protocol upgrade from release 0.3 now.
 
         Returns once the approval is durable. The change takes effect one seal after a quorum of
         witnesses has approved it. A membership change then appears in ``membership`` and emits
@@ -582,13 +583,15 @@ class Peer(PeerView):
 
     @property
     def _catch_up_s(self) -> float:
-        """``CATCH_UP_S``, plus the round trips that a short catch-up takes."""
+        """The time limit for catching up: ``CATCH_UP_S``, plus eight round trips of the slowest
+        link.
+        """
         return CATCH_UP_S + 8 * slowest_round_trip_us(self.running.links) / 1e6
 
     async def _wait_for_position(
         self, market: str, final_position: int, *, with_sums: bool
     ) -> None:
-        """Wait until final history has reached this position.
+        """Wait until the market's final history has reached ``final_position``.
 
         With ``with_sums``, first wait a bounded time to catch up, and also wait for the certified
         totals of pruned trades.
@@ -667,7 +670,7 @@ class Peer(PeerView):
         return self._final_status(receipt.order_id)
 
     async def _wait_for_results(self, receipts: Sequence[Receipt]) -> None:
-        """Wait until the final effects of these commands can be read."""
+        """Wait until these commands are final, and their results can be read from the books."""
         await trio.lowlevel.checkpoint()
         for receipt in receipts:
             await self._wait_for_seal(receipt)
@@ -696,8 +699,8 @@ class Peer(PeerView):
             await self._driver.sealed.park()
 
     def _is_being_recovered(self, order_id: OrderId) -> bool:
-        """Return whether the order closed while this peer was offline, and a running ledger
-        backfill may still recover its outcome.
+        """Return whether a running ledger backfill may still recover the outcome of an order that
+        closed while this peer was offline.
         """
         is_missed = any(missed.includes(order_id) for missed in self.replica.past.missed)
         return is_missed and self.running.backfill.is_running
@@ -784,7 +787,7 @@ async def wait_until_equal(peers: Iterable[Peer]) -> None:
 
 
 def _final_part(update: Update) -> Update | None:
-    """Return the final part of an update, or None if it has none."""
+    """Return an update reduced to its finalized events, or None if nothing in it is final."""
     carried = tuple(event for event in update.undone if isinstance(event, Carried))
     if not (update.final or carried or update.forgotten):
         return None
@@ -808,7 +811,7 @@ class _AggregateFeeder:
         return self._aggregate.changes() if update is None else self._aggregate.feed(update)
 
     def wait_s(self) -> float:
-        """Return the seconds until the aggregate changes without an update."""
+        """Return the seconds until the passing of time alone changes the aggregate."""
         changes_at = self._aggregate.changes_at
         return inf if changes_at is None else (changes_at - self._clock()).total_seconds()
 
@@ -873,8 +876,9 @@ async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: Pee
 def _may_have_lost_own_log(
     peer_id: PeerId, genesis: Genesis, stored: StoredState, store: Store
 ) -> bool:
-    """Return whether other members may have entries of this key although its store file has none,
-    as after a disk replacement. An in-memory store always starts empty, which indicates no loss.
+    """Return whether this peer may have lost its own log: its store file has none of its entries,
+    but other members may have some, as after a disk replacement. An in-memory store always starts
+    empty, which indicates no loss.
     """
     has_others = any(member != peer_id for member in genesis.members or ())
     if stored.own_length or not has_others or isinstance(store, MemoryStore):
@@ -908,7 +912,7 @@ def _addresses(transport: Transport | None, texts: Iterable[str]) -> list[Addres
 
 def _check_types(genesis: object, keypair: object) -> None:
     if not isinstance(genesis, Genesis):
-        raise UsageError(f"open_peer({genesis!r}, ...): the first argument is a Genesis")
+        raise UsageError(f"open_peer({genesis!r}, ...): the first argument must be a Genesis")
     if not isinstance(keypair, Keypair):
         raise UsageError(
             f"open_peer(genesis, {type(keypair).__name__}): the second argument is a Keypair, "

@@ -52,8 +52,9 @@ class Subscription(Generic[T]):
         self._ended = False
         self._lagged = False
         self.final_position: int | None = None
-        """The position after the latest update that was read. Save it with your results, and resume
-        with ``subscribe(..., since=...)``. None before the first update, and for events.
+        """The cursor into final history after the latest update that was read. Save it with your
+        results, and resume with ``subscribe(..., since=...)``. None before the first update, and in
+        a subscription to ``Peer.events``.
         """
         self._reader = trio.lowlevel.ParkingLot()
 
@@ -96,13 +97,13 @@ class Subscription(Generic[T]):
         self._reader.unpark_all()
 
     def end(self) -> None:
-        """End the iteration after the items in the buffer."""
+        """End the subscription once the reader has consumed the buffered items."""
         self._ended = True
         self._reader.unpark_all()
 
 
 class Subscribers(Generic[T]):
-    """The subscriptions to one kind of item."""
+    """All subscriptions to one of a peer's streams: market updates, or peer events."""
 
     def __init__(self) -> None:
         self._readers: dict[Subscription[T], None] = {}
@@ -119,7 +120,7 @@ class Subscribers(Generic[T]):
         reader.end()
 
     def publish(self, item: T) -> None:
-        """Publish an item to every reader that has not lagged."""
+        """Publish an item to every reader whose buffer has not overflowed."""
         for reader in self._readers:
             reader.publish(item)
 

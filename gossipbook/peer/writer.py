@@ -17,11 +17,13 @@ from gossipbook.replica.stored import Write
 from gossipbook.storage.interface import OpenStore
 
 RETRY_S = 1.0
-"""The interval at which the store is asked for the outcome of an undecided write."""
+"""The interval between queries to the store about a write whose outcome is unknown."""
 
 
 class Writer:
-    """The task that executes ``Persist`` outputs, and passes their outcomes to ``give``."""
+    """The task that executes the protocol's ``Persist`` outputs, and reports their outcomes through
+    the ``give`` callback.
+    """
 
     def __init__(self, *, store: OpenStore, give: Callable[[gossip.Input], None]) -> None:
         self.commits = Histogram(COMMIT_TIMES_S)
@@ -40,7 +42,7 @@ class Writer:
         self._wake.unpark_all()
 
     async def run(self) -> None:
-        """Commit all queued writes in one transaction, and repeat until ``drain``."""
+        """Commit all queued writes in one transaction, and repeat until ``drain`` is called."""
         while True:
             while self._queue:
                 writes, self._queue = self._queue, []
@@ -57,17 +59,21 @@ class Writer:
             await self._wake.park()
 
     def stop_retrying(self) -> None:
-        """Give up on an undecided write from now on, so that a failed disk cannot block closing."""
+        """Stop polling the store about any write whose outcome is unknown, so that a failed disk
+        cannot block closing.
+        """
         self._may_retry = False
 
     async def drain(self) -> None:
-        """Wait until the queue is empty or an undecided write is given up. ``run`` then stops."""
+        """Stop ``run`` and wait for it: until all queued writes are done, or until a write with an
+        unknown outcome is abandoned.
+        """
         self._is_draining = True
         self._wake.unpark_all()
         await self._stopped.wait()
 
     def mark_stopped(self) -> None:
-        """Release ``drain`` because ``run`` was cancelled or has failed."""
+        """Record that ``run`` was cancelled or has failed, so that ``drain`` returns."""
         self._may_retry = False
         self._stopped.set()
 
@@ -86,7 +92,8 @@ class Writer:
         return None
 
     async def _resolve_undecided(self, entries: Sequence[Entry], reason: str) -> str | None:
-        """Poll the store for the outcome of an undecided write. Return the reason if it failed.
+        """Poll the store until it reports whether a write succeeded. Return None if so, else the
+        error.
 
         If the peer closes first, nothing more is written, and its next start reads the outcome.
         """

@@ -1,5 +1,6 @@
-"""Services of a running peer: Prometheus metrics, health checks, and LAN discovery.
+"""Services of a running peer: the web page and HTTP API, Prometheus metrics, health checks, systemd
+notifications, and LAN discovery.
 
-``metrics`` and ``lan`` each need an optional dependency, so import the modules individually, as in
-``gossipbook.services.metrics``.
+``web``, ``metrics`` and ``lan`` each need optional dependencies, so import the modules
+individually, as in ``gossipbook.services.metrics``.
 """

@@ -33,7 +33,7 @@ def problems(peer: PeerView) -> dict[str, str]:
 def warnings(peer: PeerView) -> dict[str, str]:
     """Return the conditions that need an operator but leave the peer healthy, by area.
 
-    "upgrade": linked peers run 0.3, and either delay the upgrade or receive no more seals.
+    "upgrade": linked peers run release 0.3, so they delay the upgrade or receive no more seals.
     "ledger": this peer's ledger cannot be written, or lacks trades that no linked peer has sent.
     """
     found = dict[str, str]()

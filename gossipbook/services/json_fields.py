@@ -99,8 +99,10 @@ def fill_fields(peer: PeerView, trade: Trade, author: PeerId | None = None) -> l
 def position_fields(
     peer: PeerView, symbol: str, author: PeerId | None = None, *, final: bool = False
 ) -> Fields:
-    """Return the position of an author, by default this peer. With `final`, `next` is the number
-    of the first trade that it does not count. Raises UnknownMarket, PositionUnknown, NoFinality."""
+    """Return the JSON fields of an author's position, by default this peer's. With `final`, the
+    `next` field is the ledger number of the first trade that the position does not include. Raises
+    UnknownMarket, PositionUnknown and NoFinality.
+    """
     author = peer.peer_id if author is None else author
     position = peer.position(symbol, author, final=final)
     cursor = peer.replica.market(symbol).final_trade_count if final else None
@@ -113,14 +115,15 @@ def position_fields(
 
 
 def market_fields(market: Market) -> Fields:
-    """Return a market's symbol and sizes, and its terms if it has any."""
+    """Return a market's symbol, tick size and lot size, and any funds and trading hours."""
     terms = terms_fields(market) if market.has_terms else {}
     return {"market": market.symbol, **pick(market, "tick_size", "lot_size"), **terms}
 
 
 def terms_fields(market: Market) -> Fields:
-    """Return `funds`, `opens` and `closes`, each None if the market lacks it. The funds are a list
-    of rows, in which a `peer_id` of None stands for all others."""
+    """Return a market's terms as the JSON fields `funds`, `opens` and `closes`, each None if not
+    set. `funds` has a row per member; a `peer_id` of None stands for all other members.
+    """
     rows = [
         {"peer_id": None if key is None else key.hex(), **funds_fields(funds)}
         for key, funds in (market.funds or {}).items()

@@ -64,7 +64,7 @@ class Found(NamedTuple):
 async def announce_and_find(
     peer: Peer, genesis: Genesis, *, interfaces: Sequence[str] | None = None
 ) -> AsyncIterator[None]:
-    """Announce the peer on the LAN and dial the peers discovered there, until the block ends.
+    """Announce the peer on the LAN and dial discovered peers, during an ``async with`` block.
 
     ``interfaces`` are the addresses of the network interfaces to use; by default, all. A peer that
     cannot be dialled is not announced, but still discovers others.
@@ -146,8 +146,8 @@ class _Discovery(ServiceListener):
         self._zeroconf.close()
 
     def _is_usable(self, address: str) -> bool:
-        """Return whether an address can be announced or dialled. A loopback address can only if the
-        loopback interface was selected.
+        """Return whether an address can be announced or dialled. A loopback address is usable only
+        if the loopback interface was selected.
         """
         return self._allows_loopback or not is_loopback(parse(address).host)
 
@@ -190,7 +190,7 @@ class _Discovery(ServiceListener):
 
 def network_label(genesis: Genesis) -> str:
     """Return the prefix of the network id that announcements carry. The handshake compares the
-    whole id. A continuation keeps the label of the original network.
+    whole id. A network that continues an earlier one keeps the prefix of the original.
     """
     first = genesis.network_id if genesis.continues is None else genesis.continues.networks[-1]
     return first[:16].hex()

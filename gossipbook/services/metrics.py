@@ -90,7 +90,7 @@ DIVERGENCES = ("claimed", "healed", "unresolved")
 @asynccontextmanager
 async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
     """Serve the peer's metrics at http://host:port/metrics and its health at /health, until the
-    block ends.
+    ``async with`` block ends.
 
     Yields the address as "HOST:PORT" once the server accepts connections. Port 0 picks a free port,
     and the host "::" means all IPv4 and IPv6 addresses. Raises UsageError if the address is not
@@ -117,7 +117,9 @@ async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
 
 
 class Server(ThreadingTCPServer):
-    """An HTTP server with one thread per connection, which limits their number and duration."""
+    """An HTTP server with one thread per connection, and limits on the number and duration of
+    connections.
+    """
 
     daemon_threads = True
 
@@ -190,7 +192,7 @@ class Handler(MetricsHandler):
         return urlsplit(self.path).path.rstrip("/") == "/health"
 
     def _begin_health(self) -> bytes:
-        """Send the status and the headers, and return the body."""
+        """Send the status line and headers of the ``/health`` response, and return its body."""
         health = self.server.check_health()
         if health is None:
             busy = f"busy: the peer did not respond within {PEER_TIMEOUT_S:g} s"
@@ -217,7 +219,9 @@ def _call_in_trio(token: trio.lowlevel.TrioToken, function: Callable[[], T]) -> 
     answer: Future[T] = Future()
 
     def call_now() -> None:
-        """Run on trio's thread, where no exception may escape."""
+        """Call the function in trio's thread, and pass its result or exception to the waiting
+        thread. An exception that escaped here would crash trio.
+        """
         try:
             answer.set_result(function())
         except BaseException as error:
@@ -232,7 +236,7 @@ def _call_in_trio(token: trio.lowlevel.TrioToken, function: Callable[[], T]) -> 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The data of one scrape."""
+    """A snapshot of a peer's values for one Prometheus scrape."""
 
     peer: str
     network: str
@@ -251,7 +255,9 @@ class Reading:
 
 
 def read(peer: Peer) -> Reading:
-    """Take a snapshot of the values, in trio's thread. The cost grows with links times authors."""
+    """Take a snapshot of the peer's metric values, in trio's thread. The cost is proportional to
+    the number of links times the number of authors.
+    """
     upgrade = peer.upgrade
     return Reading(
         peer.peer_id.hex(),
@@ -319,7 +325,7 @@ _GAUGES = {
     "tunnels": "Links of this peer that run through a relay.",
     "relayed_tunnels": "Tunnels between other witnesses that run through this peer.",
     "caught_up": "1 if the books are up to date with the linked peers, else 0.",
-    "queued_submits": "Local submits waiting to be signed.",
+    "queued_submits": "Local submissions waiting to be signed.",
     "seals": "Number of the latest seal (finalized block).",
     "unsealed_entries": "Entries that no seal covers yet.",
     "final_trades": "Final trades, which cannot be rolled back.",
@@ -333,7 +339,7 @@ _READING_GAUGES = {
     "pending_listings": "Markets that witnesses have approved and that are not listed yet.",
     "upgrade_active": "1 if the network keeps a ledger and changes markets in-band, else 0.",
     "outdated_peers": "Linked peers that run 0.3 and must be upgraded.",
-    "ledger_missing_trades": "Trades that neither our ledger nor a linked peer has.",
+    "ledger_missing_trades": "Trades that neither this peer's ledger nor a linked peer has.",
     "ledger_unwritten_blocks": "Ledger blocks that wait for a signed checkpoint or for the disk.",
     "damage_reports": "Corruption found in the store and the ledger since the peer started.",
 }
@@ -378,7 +384,7 @@ _BY_LINK = {
 
 
 def families(reading: Reading) -> Iterator[Metric]:
-    """Yield all metric families of one reading, except ``up``."""
+    """Yield the Prometheus metric families for one snapshot of a peer, except ``up``."""
     statistics = reading.statistics
     identity = {(reading.peer, reading.network): 1}
     text = "The peer's id and network; always 1."
@@ -424,7 +430,7 @@ def families(reading: Reading) -> Iterator[Metric]:
     text = "1 if the witness is online, linked or not, else 0; absent if unknown."
     yield _metric(GaugeMetricFamily, "witness_online", text, online, "peer")
     reached_from = reading.reachability.reached_from
-    text = "1 if another peer has dialled this one, else 0; labelled by the most distant origin."
+    text = "1 if another peer has dialled this one, else 0; labelled by the most distant network."
     reached = {reached_from or "": reached_from is not None}
     yield _metric(GaugeMetricFamily, "reached", text, reached, "origin")
 

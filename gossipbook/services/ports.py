@@ -9,7 +9,7 @@ from gossipbook.transport.address import HostPort
 from gossipbook.util.descriptors import FORK_GUARD, close_on_fork
 
 PORT_TRIES = 10
-"""Attempts to find a port that is free at all addresses of a host, when the system picks it."""
+"""The number of attempts, for port 0, to get a port that is free at all addresses of the host."""
 
 _ABSENT = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
@@ -65,7 +65,7 @@ def _listen_at_all(where: HostPort, backlog: int) -> list[socket.socket]:
 
 
 def _explain(error: OSError | ValueError) -> str:
-    """Return the cause and the remedy, in the same words on every platform."""
+    """Return why listening failed, with a remedy, in the same words on every platform."""
     remedy = "give a host of this machine, such as 127.0.0.1"
     if isinstance(error, socket.gaierror | ValueError):
         return f"the host name cannot be resolved; {remedy}"

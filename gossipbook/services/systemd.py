@@ -20,7 +20,9 @@ STATUS_INTERVAL_S = 10.0
 
 @asynccontextmanager
 async def notify(peer: PeerView) -> AsyncIterator[None]:
-    """Send READY, then status updates until the block ends. Enter it after all listeners are up."""
+    """Send READY to systemd, then status updates until the ``async with`` block ends. Enter the
+    block after all listening sockets are open.
+    """
     if "NOTIFY_SOCKET" not in os.environ:
         yield
         return

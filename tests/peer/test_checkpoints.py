@@ -22,7 +22,7 @@ CLUB = gb.Genesis("club", [gb.Market("ONE")], [ALICE, BOB], witnesses=[ALICE], c
 
 
 def opening(number: int, network: gb.MemoryNetwork, **options: Any) -> Any:
-    """Open a peer of the club that bootstraps from Alice."""
+    """Open a peer of the ``CLUB`` network, with Alice as its bootstrap peer."""
     transport = network.transport(f"peer {number}")
     return gb.open_peer(CLUB, keypair(number), transport=transport, bootstrap=["0"], **options)
 

@@ -47,7 +47,7 @@ class Peers(AsyncExitStack):
 
 @pytest.mark.parametrize("healthy_count", [1, 3])
 @pytest.mark.parametrize("off_s", [-2 * HOURS, -110, 110, 2 * HOURS])
-async def test_new_peer_with_a_skewed_clock_emits_clock_skew_and_is_not_caught_up_if_behind(
+async def test_skewed_new_peer_emits_clock_skew_and_cannot_catch_up_while_its_clock_is_slow(
     healthy_count: int, off_s: float
 ) -> None:
     async with Peers() as network:

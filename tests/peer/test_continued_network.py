@@ -19,7 +19,9 @@ TEA, SOL = gb.Market("TEA"), gb.Market("SOL", "0.01")
 CLUB = gb.Genesis("club", [TEA], {f"p{n}": key for n, key in enumerate(IDS)}, witnesses=IDS[:4])
 
 
-async def test_network_that_lost_its_quorum_is_continued_from_last_words(tmp_path: Path) -> None:
+async def test_network_that_lost_its_quorum_restarts_from_signed_final_vote_states(
+    tmp_path: Path,
+) -> None:
     stores = [tmp_path / f"{index}.db" for index in range(5)]
     async with linked_peers(5, genesis=CLUB, stores=stores) as peers:
         resting = await peers[4].place(limit("sell", 5, 10, market="TEA"), client_id=7)

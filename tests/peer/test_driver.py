@@ -51,11 +51,11 @@ from gossipbook.transport.memory import UNREAD_LIMIT_BYTES
 pytestmark = virtual_time
 
 NOW_HLC = 1_767_225_600_000 << 16
-"""The virtual epoch. Entries with this timestamp are never held back."""
+"""The HLC timestamp at which simulated time starts, so entries with it are never future-dated."""
 
 
 def author(number: int, entries: int) -> TestAuthor:
-    """Return an author with a log of this length, without running a peer."""
+    """Return an author whose log has this many entries, without running a peer."""
     writer = TestAuthor(number, GENESIS)
     for step in range(entries):
         writer.write(hlc=NOW_HLC + step)
@@ -130,7 +130,7 @@ class WatchedVerifier(gb.Verifier):
 
 
 async def send_log(remote: RawConnection, log: TestAuthor, *sizes: int) -> None:
-    """Send an author's log in batches of these sizes."""
+    """Send an author's log to the peer under test, in batches of the given sizes."""
     start = 0
     for size in sizes:
         await remote.send(news_of([fresh(entry) for entry in log.entries[start : start + size]]))
@@ -231,7 +231,9 @@ async def ask_for_bytes(remote: RawConnection, size_bytes: int) -> None:
         await trio.sleep(0.02)
 
 
-async def test_stuck_reader_is_dropped_sooner_when_all_queues_are_full(monkeypatch) -> None:
+async def test_peer_that_never_reads_is_dropped_sooner_above_the_total_send_queue_limit(
+    monkeypatch,
+) -> None:
     monkeypatch.setattr("gossipbook.peer.connections.ALL_QUEUES_BYTES", 2 * DROP_PUSHES_ABOVE_BYTES)
     network = gb.MemoryNetwork()
     async with (
@@ -246,7 +248,9 @@ async def test_stuck_reader_is_dropped_sooner_when_all_queues_are_full(monkeypat
         assert alice.statistics().gossip.links_lost == 1
 
 
-async def test_stuck_reader_loses_pushes_then_its_link_without_blocking_others() -> None:
+async def test_peer_that_never_reads_misses_pushed_entries_then_is_dropped_and_blocks_nobody() -> (
+    None
+):
     network = gb.MemoryNetwork()
     async with (
         linked_peers(2, network=network) as (alice, bob),
@@ -360,7 +364,7 @@ class Undecided(gb.MemoryStore):
     def __init__(self, *, is_persisted: bool) -> None:
         super().__init__()
         self.is_persisted = is_persisted
-        """Whether the undecided write reaches the disk."""
+        """Whether the write whose outcome is unknown actually reaches the disk."""
         self.broken = False
 
     @asynccontextmanager
@@ -385,7 +389,7 @@ class Undecided(gb.MemoryStore):
 
 
 @pytest.mark.parametrize("is_persisted", [True, False])
-async def test_undecided_write_blocks_signing_until_the_store_reports_its_outcome(
+async def test_write_with_unknown_outcome_blocks_signing_until_the_store_resolves_it(
     is_persisted: bool,
 ) -> None:
     store = Undecided(is_persisted=is_persisted)
@@ -410,7 +414,7 @@ async def test_undecided_write_blocks_signing_until_the_store_reports_its_outcom
         assert alice.proofs() == bob.proofs() == []
 
 
-async def test_peer_closes_while_a_write_is_undecided() -> None:
+async def test_peer_can_close_while_the_outcome_of_a_write_is_unknown() -> None:
     store = Undecided(is_persisted=True)
     async with gb.open_peer(GENESIS, keypair(1), store=store) as alice:
         store.broken = True
@@ -439,7 +443,7 @@ class Broken(gb.MemoryStore):
             yield opened
 
 
-async def test_unexpected_store_exception_closes_the_peer_and_fails_pending_submits() -> None:
+async def test_unexpected_store_exception_closes_the_peer_and_fails_pending_submissions() -> None:
     errors: list[BaseException] = []
     with pytest.raises(BaseExceptionGroup) as raised:
         async with gb.open_peer(GENESIS, keypair(1), store=Broken()) as peer:

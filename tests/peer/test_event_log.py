@@ -136,7 +136,7 @@ def test_library_prints_nothing_unless_logging_is_configured() -> None:
     ],
     ids=str,
 )
-def test_serious_events_are_warnings(
+def test_serious_events_are_logged_as_warnings(
     event: gb.PeerEvent, level: str, lines: pytest.LogCaptureFixture
 ) -> None:
     EventLog(ALICE).event(event, None, 0.0)

@@ -1,4 +1,4 @@
-"""``Peer.fills``: all fills, the newest, those after a position, and the final ones."""
+"""``Peer.fills`` and its filters: the newest fills, those after a cursor, and the final ones."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def lots(fills: list[gb.Fill]) -> list[Decimal]:
     return [fill.quantity for fill in fills]
 
 
-async def test_fills_can_be_filtered_by_count_position_and_finality() -> None:
+async def test_fills_can_be_filtered_by_count_cursor_and_finality() -> None:
     async with linked_peers(2, genesis=network_of(16_384)) as (alice, bob):
         await sell(alice, bob, 1, 2)
         await sell(bob, alice, 3)
@@ -55,7 +55,7 @@ async def test_fills_can_be_filtered_by_count_position_and_finality() -> None:
         assert alice.fills("ONE", final=True) == alice.fills("ONE")
 
 
-async def test_fills_span_checkpoints_and_raise_once_pruned() -> None:
+async def test_fills_survive_a_checkpoint_and_a_pruned_cursor_raises() -> None:
     async with linked_peers(1, genesis=network_of(20)) as (peer,):
         made = 0
         while not peer.replica.market("ONE").past:

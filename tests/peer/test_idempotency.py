@@ -1,4 +1,4 @@
-"""Idempotency: a call with a ``client_id`` can be retried, whatever the first attempt did."""
+"""Idempotency: ``submit`` with a ``client_id`` can be retried, whatever the first attempt did."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SEALED = gb.Genesis(
 )
 
 
-async def test_retried_call_places_nothing_and_returns_the_original_receipts() -> None:
+async def test_retried_submission_places_nothing_and_returns_the_original_receipts() -> None:
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         first = await peer.submit([limit("sell"), limit("buy", 50)], client_id=5)
         other = await peer.submit(limit("buy", 51), client_id=6)
@@ -57,7 +57,7 @@ async def trade_until_pruned(peer: gb.Peer, seq: int) -> None:
         await peer.wait_until_final(receipts[-1])
 
 
-async def test_checkpoint_retains_the_latest_call_and_calls_with_resting_orders(
+async def test_checkpoint_retains_client_ids_of_the_latest_submission_and_of_resting_orders(
     tmp_path: Path,
 ) -> None:
     pair, alone = [limit("buy", 1), limit("buy", 2)], limit("buy", 3)
@@ -106,7 +106,7 @@ async def test_client_id_cannot_be_reused_in_another_market_after_a_checkpoint(p
         assert (await peer.submit(limit("buy", price), client_id=1)).order_id == first.order_id
 
 
-async def test_receipts_of_a_pruned_call_raises_instead_of_returning_nothing() -> None:
+async def test_receipt_lookup_for_a_pruned_submission_raises_instead_of_returning_nothing() -> None:
     network, key = gb.MemoryNetwork(), keypair(2)
     order = gb.LimitOrder("ONE", "sell", price=900, quantity=1, time_in_force="ioc")
 

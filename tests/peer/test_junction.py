@@ -19,7 +19,7 @@ ONE, TWO, THREE, FOUR = HOMES
 
 @asynccontextmanager
 async def bare_endpoints(group, *names):
-    """Yield open endpoints of members that run no peer."""
+    """Yield open transport endpoints that use members' keys but have no peer behind them."""
     async with AsyncExitStack() as stack:
         endpoints = {}
         for name in names:

@@ -85,7 +85,7 @@ async def test_invalid_retention_is_refused(keep_trades):
             pass
 
 
-async def test_reader_completes_its_trades_from_the_ledger_after_a_gap():
+async def test_subscriber_can_fetch_trades_missed_during_state_sync_from_the_ledger():
     network, read = gb.MemoryNetwork(), []
     async with (
         gb.open_peers(GENESIS, 2, witnesses=1, network=network) as (witness, member),
@@ -128,7 +128,7 @@ async def test_place_returns_the_outcome_of_an_order_sealed_during_a_partition()
         assert (result.state, result.filled) == ("filled", 2)
 
 
-async def test_returning_member_recovers_an_order_outcome_older_than_its_retention():
+async def test_reconnected_member_recovers_an_order_outcome_older_than_its_trade_retention():
     network, options = gb.MemoryNetwork(), {"store": gb.MemoryStore(), "keep_trades": timedelta(0)}
     async with at_address(network, 1, "w", genesis=ALONE) as witness:
         async with at_address(network, 2, "m", "w", genesis=ALONE, **options) as member:

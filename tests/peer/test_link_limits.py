@@ -1,4 +1,4 @@
-"""A reachable peer serves many members behind NAT, up to its limit."""
+"""A publicly reachable peer accepts links from many members behind NAT, up to its link limit."""
 
 import pytest
 import trio

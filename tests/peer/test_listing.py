@@ -1,4 +1,4 @@
-"""Listing a market on running peers does not disturb submits, waits or subscriptions."""
+"""Listing a market on running peers does not disturb submissions, waits or subscriptions."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ async def test_store_reopened_with_the_original_network_file_has_the_listed_mark
         assert (await peers[0].place(limit("sell", 25, market="SOL"))).state == "open"
 
 
-async def test_user_written_store_follows_a_listing_and_reopens(tmp_path: Path) -> None:
+async def test_custom_store_supports_a_market_listing_and_can_be_reopened(tmp_path: Path) -> None:
     stores = [None] * 4 + [PickledStore(tmp_path / "4")]
     async with linked_peers(5, genesis=CLUB, stores=stores) as peers:
         await list_market(peers, SOL)
@@ -86,7 +86,7 @@ async def test_user_written_store_follows_a_listing_and_reopens(tmp_path: Path) 
         assert peer.orders() == [result.order]
 
 
-async def test_listing_keeps_network_id_links_and_cursor() -> None:
+async def test_market_listing_preserves_the_network_id_links_and_subscription_cursor() -> None:
     async with linked_peers(5, genesis=CLUB) as peers, peers[4].events() as events:
         cursor = peers[4].final_position("TEA")
         await peers[4].place([limit("sell", 5, market="TEA"), limit("buy", 5, market="TEA")])
@@ -105,7 +105,7 @@ ALONE = gb.Genesis("club", [TEA], witnesses=IDS[:1])
 
 
 @pytest.mark.parametrize("market", [SOL, gb.Market("TEA", "0.01")])
-async def test_newcomer_trades_at_once_in_a_market_that_its_file_announces(
+async def test_new_peer_can_trade_at_once_in_a_listed_market_from_its_network_file(
     market: gb.Market, tmp_path: Path
 ) -> None:
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.2, 0.2)))
@@ -125,7 +125,9 @@ async def test_newcomer_trades_at_once_in_a_market_that_its_file_announces(
             assert not await drain_events(events, gb.NetworkContinued)
 
 
-async def test_nothing_is_signed_for_a_market_that_only_the_file_announces() -> None:
+async def test_order_is_refused_for_a_market_that_is_in_the_network_file_but_was_never_listed() -> (
+    None
+):
     async with gb.open_peer(ALONE.with_revisions([SOL]), KEYS[0]) as peer:
         with pytest.raises(gb.UnknownMarket, match="has not received yet"):
             await peer.submit(limit(market="SOL"))

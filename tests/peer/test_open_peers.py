@@ -63,7 +63,7 @@ async def test_members_keep_their_names_if_other_witnesses_are_chosen() -> None:
         assert sorted(peers[0].names.values()) == ["alice", "bob", "carol"]
 
 
-async def test_keypairs_of_members_leave_the_membership_unchanged() -> None:
+async def test_passing_member_keypairs_leaves_the_membership_unchanged() -> None:
     async with open_peers(CLUB, 2, keypairs=KEYS) as (alice, bob):
         assert alice.genesis is CLUB
         assert [alice.peer_id, bob.peer_id] == [key.peer_id for key in KEYS[:2]]
@@ -114,7 +114,7 @@ async def test_options_apply_to_every_peer_and_exceptions_propagate_unwrapped() 
 async def test_peers_that_cannot_link_raise_not_converged() -> None:
     network = gb.MemoryNetwork()
     network.partition(["peer-0"])
-    with pytest.raises(gb.NotConverged, match=r"\[0, 0\] links, 1 are required"):
+    with pytest.raises(gb.NotConverged, match=r"link counts are \[0, 0\] \(each needs 1\)"):
         async with open_peers(OPEN, 2, network=network):
             pass
 
@@ -124,7 +124,7 @@ async def test_peers_that_cannot_link_raise_not_converged() -> None:
     [
         ((OPEN, 0), {}, "1 or more"),
         ((OPEN, "3"), {}, "1 or more"),
-        (("OPEN", 3), {}, "is a Genesis"),
+        (("OPEN", 3), {}, "must be a Genesis"),
         ((OPEN, 3), {"witnesses": 4}, "witnesses=4 of 3 peers"),
         ((OPEN, 3), {"store": "here.db"}, "its own store"),
         ((OPEN, 3), {"network": gb.MemoryNetwork(), "link": gb.Link()}, "set_link"),

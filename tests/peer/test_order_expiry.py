@@ -101,7 +101,7 @@ async def test_final_subscription_without_witnesses_raises_no_finality(
                 pass
 
 
-async def test_final_status_shows_an_expiry_finalized_by_an_empty_seal() -> None:
+async def test_order_expiry_becomes_final_through_a_seal_without_new_entries() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         receipt = (await peer.place(quote(1))).receipt
         await trio.sleep(5)

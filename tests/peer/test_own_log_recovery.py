@@ -1,4 +1,6 @@
-"""``receipts``, ``cancel_orders`` and ``orders`` account for every own order that was submitted."""
+"""``receipts``, ``cancel_orders`` and ``orders`` miss none of a peer's submitted orders, even after
+a restart, a rollback or a network continuation.
+"""
 
 from contextlib import asynccontextmanager
 
@@ -14,7 +16,7 @@ from gossipbook import testing
 pytestmark = virtual_time
 
 
-async def test_cancel_orders_waits_for_the_log_after_a_start_without_a_store():
+async def test_cancel_orders_waits_for_own_log_recovery_after_a_start_without_a_store():
     async with testing.open_cluster(GENESIS, 2, witnesses=1) as cluster:
         placed = await cluster.peers[1].place(limit())
         await cluster.crash(1)
@@ -22,7 +24,7 @@ async def test_cancel_orders_waits_for_the_log_after_a_start_without_a_store():
         assert [cancel.order_id for cancel in await peer.cancel_orders()] == [placed.order.order_id]
 
 
-async def test_cancel_orders_raises_if_no_peer_confirms_the_log():
+async def test_cancel_orders_raises_if_no_peer_confirms_the_own_log_head():
     async with testing.open_cluster(GENESIS, 2) as cluster:
         await cluster.crash(0)
         await cluster.crash(1)
@@ -30,7 +32,7 @@ async def test_cancel_orders_raises_if_no_peer_confirms_the_log():
             await (await cluster.restart(1, "lost")).cancel_orders()
 
 
-async def test_cancel_orders_covers_an_order_whose_fill_is_rolled_back():
+async def test_cancel_orders_also_cancels_a_filled_order_whose_fill_is_later_rolled_back():
     async with testing.open_cluster(GENESIS, 3, witnesses=1) as cluster:
         witness, maker, taker = cluster.peers
         await maker.place(limit("sell", 100))
@@ -93,7 +95,7 @@ async def test_cancel_orders_waits_for_orders_that_are_signed_again_after_a_cont
         assert len(await member.cancel_orders()) == 3
 
 
-async def test_orders_is_complete_once_caught_up_after_a_continuation(tmp_path):
+async def test_order_list_is_complete_once_caught_up_after_a_network_continuation(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         await member.wait_until_caught_up()
         assert len(member.orders()) == 3
@@ -118,7 +120,7 @@ async def test_peer_with_a_full_disk_can_close_after_a_listing():
     assert len(witness.genesis.markets) == 3
 
 
-async def test_lone_peer_catches_up_once_its_orders_are_signed_again():
+async def test_lone_peer_catches_up_and_keeps_all_orders_submitted_during_a_market_listing():
     genesis = GENESIS.changed(witnesses=[keypair(1).peer_id])
     async with gb.open_peer(genesis, keypair(1), store=gb.MemoryStore(write_s=0.05)) as peer:
         await peer.approve(gb.ListMarket(gb.Market("THREE")))

@@ -43,9 +43,9 @@ async def test_peer_exposes_its_id_address_and_links() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ({"genesis": "scenario"}, "'scenario'.*is a Genesis"),
+        ({"genesis": "scenario"}, "'scenario'.*must be a Genesis"),
         ({"keypair": ALICE}, "Keypair.generate"),
-        ({"genesis": keypair(1), "keypair": GENESIS}, "is a Genesis"),
+        ({"genesis": keypair(1), "keypair": GENESIS}, "must be a Genesis"),
         ({"bootstrap": "alice"}, r"give a list of addresses: \['alice'\]"),
         ({"bootstrap": ["alice"]}, "address 'alice' needs a transport; pass transport="),
         ({"transport": "10.0.0.5:7301"}, r"write transport=gb.TlsTransport\('10.0.0.5:7301'\)"),
@@ -128,7 +128,7 @@ async def check_nothing_submitted(peer: gb.Peer, store: gb.MemoryStore) -> None:
     assert len(peer.commands("ONE")) == len(store) == 1
 
 
-async def test_failed_write_raises_in_every_submit_and_uses_no_sequence_number() -> None:
+async def test_failed_write_raises_in_every_submit_call_and_consumes_no_sequence_number() -> None:
     store = gb.MemoryStore(write_s=0.05)
 
     async def submit_and_fail() -> None:
@@ -147,7 +147,7 @@ async def test_failed_write_raises_in_every_submit_and_uses_no_sequence_number()
 # ------------------------------------------------------------------ closing
 
 
-async def test_closed_peer_refuses_submits_but_can_be_read() -> None:
+async def test_closed_peer_refuses_submissions_but_can_be_read() -> None:
     async with peer_alone() as peer:
         receipt = await peer.submit(limit(price=77))
         open_book, root = peer.book("ONE"), peer.root
@@ -174,7 +174,7 @@ class BodyFailed(Exception):
 @pytest.mark.parametrize(
     "failure", [BodyFailed("as it was"), KeyboardInterrupt(), ExceptionGroup("", [BodyFailed()])]
 )
-async def test_exception_in_the_body_propagates_unwrapped(failure: BaseException) -> None:
+async def test_exception_in_the_with_block_propagates_unwrapped(failure: BaseException) -> None:
     with pytest.raises(type(failure)) as raised:
         async with at_address(gb.MemoryNetwork(), 1, "a"):
             raise failure
@@ -182,7 +182,7 @@ async def test_exception_in_the_body_propagates_unwrapped(failure: BaseException
     assert not isinstance(failure.__cause__, BaseExceptionGroup)
 
 
-async def test_cancelled_body_can_cancel_its_orders_in_a_shielded_scope() -> None:
+async def test_cancelled_with_block_can_cancel_its_orders_in_a_shielded_scope() -> None:
     network = gb.MemoryNetwork()
     async with at_address(network, 2, "b", alone=True) as bob:
         with trio.move_on_after(1):
@@ -198,8 +198,8 @@ async def test_cancelled_body_can_cancel_its_orders_in_a_shielded_scope() -> Non
         assert status is not None and status.state == "cancelled"
 
 
-async def test_pending_submits_are_answered_when_the_peer_closes() -> None:
-    """A submit that is being written succeeds. One that awaits the double-sign check fails."""
+async def test_pending_submit_calls_return_or_raise_when_the_peer_closes() -> None:
+    """A submission that is being written succeeds. One that awaits the double-sign check fails."""
     store, network = gb.MemoryStore(write_s=2), gb.MemoryNetwork()
     outcomes: dict[str, Any] = {}
 
@@ -358,8 +358,8 @@ async def test_entries_are_timestamped_by_the_system_clock_in_real_time() -> Non
         assert (entry.hlc >> 16) / 1000 == pytest.approx(time.time(), abs=1)
 
 
-async def test_joined_address_is_redialled_indefinitely() -> None:
-    """Like a bootstrap address, it is never dropped, however long it stays unreachable."""
+async def test_address_passed_to_join_is_redialled_indefinitely() -> None:
+    """Like a bootstrap address, an address passed to ``join`` is kept even while unreachable."""
     network = gb.MemoryNetwork()
     async with at_address(network, 1, "alice", alone=True) as alice:
         alice.join("bob")

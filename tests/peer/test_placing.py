@@ -51,7 +51,7 @@ async def test_rejected_order_returns_a_result_with_the_reason() -> None:
         assert await peer.wait_until_final(await peer.submit(gb.CancelOrder(nowhere))) is None
 
 
-async def test_place_refuses_cancels_and_networks_without_witnesses() -> None:
+async def test_place_refuses_cancel_commands_and_networks_without_witnesses() -> None:
     async with linked_peers(1) as (peer,):
         with pytest.raises(gb.NoFinality, match="witnesses"):
             await peer.place(limit())
@@ -78,7 +78,9 @@ async def test_order_survives_a_timeout_and_is_found_by_client_id() -> None:
         assert again.receipt == receipt and again.state == "open" and alice.entry_count == 1
 
 
-async def test_results_wait_for_a_rate_limited_replay(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_place_waits_for_a_rate_limited_replay_before_returning_results(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("gossipbook.replica.market.REPLAY_COST_US", 20_000)
     network = gb.MemoryNetwork(link=gb.Link((0.01, 0.05)))
     settings = gb.ReplicaSettings(free_undo=0)

@@ -1,4 +1,4 @@
-"""Resuming subscriptions with ``since``, as a program that records a market to a database does."""
+"""Resuming a subscription from a saved cursor (``since=``), as a market data recorder does."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ async def test_restarted_recorder_never_overwrites_a_candle_with_a_partial_one(
 async def test_resuming_an_aggregate_from_pruned_history_raises_history_forgotten(
     tmp_path: Path,
 ) -> None:
-    """The error comes immediately, although the recorder's own peer had not pruned anything yet."""
+    """The error is raised at once, although only other peers have pruned the history."""
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=SEALED, network=network) as (alice,):
         async with opening(network, tmp_path) as bob:
@@ -112,7 +112,7 @@ async def test_resuming_an_aggregate_from_pruned_history_raises_history_forgotte
                 assert trio.current_time() > 10, "an offline peer resumes after the timeout"
 
 
-async def test_resuming_an_aggregate_requires_final() -> None:
+async def test_resuming_an_aggregate_requires_a_final_only_subscription() -> None:
     async with linked_peers(1, genesis=SEALED) as (alice,):
         with pytest.raises(gb.UsageError, match="final=True"):
             async with alice.subscribe("ONE", aggregate=Positions(), since=0):
@@ -123,7 +123,7 @@ def opening(network: gb.MemoryNetwork, folder: Path) -> AbstractAsyncContextMana
     return at_address(network, 2, "two", "0", genesis=SEALED, store=folder / "store")
 
 
-async def test_since_a_pruned_position_raises_history_forgotten() -> None:
+async def test_resuming_from_a_pruned_cursor_raises_history_forgotten() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         while not peer.replica.market("ONE").pruned_count:
             await peer.wait_until_final(await peer.submit(limit()))
@@ -132,7 +132,7 @@ async def test_since_a_pruned_position_raises_history_forgotten() -> None:
                 pass
 
 
-async def test_since_a_future_position_waits_until_the_peer_reaches_it() -> None:
+async def test_resuming_from_a_future_cursor_waits_until_the_peer_reaches_it() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,), trio.open_nursery() as nursery:
         read = list[gb.Update]()
 
@@ -153,14 +153,14 @@ async def test_since_a_future_position_waits_until_the_peer_reaches_it() -> None
 @pytest.mark.parametrize(
     "wrong", [{"since": -1}, {"since": "7"}, {"since": 1, "history": False}], ids=str
 )
-async def test_invalid_since_raises_usage_error(wrong: dict[str, object]) -> None:
+async def test_resuming_from_an_invalid_cursor_raises_usage_error(wrong: dict[str, object]) -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         with pytest.raises(gb.UsageError, match="final_position"):
             async with peer.subscribe("ONE", **wrong):  # type: ignore[call-overload]
                 pass
 
 
-async def test_since_without_witnesses_raises_no_finality() -> None:
+async def test_resuming_in_a_network_without_witnesses_raises_no_finality() -> None:
     async with linked_peers(1) as (peer,):
         with pytest.raises(gb.NoFinality):
             async with peer.subscribe("ONE", since=0):

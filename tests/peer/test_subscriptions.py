@@ -22,7 +22,7 @@ pytestmark = virtual_time
 
 
 async def test_every_read_yields_to_the_scheduler() -> None:
-    """Otherwise a reader with a full buffer would starve other tasks."""
+    """If reads never yielded, a reader with a full buffer would starve other tasks."""
     subscription = Subscription(1, range(3))
     for item in (0, 1, 2):
         with trio.testing.assert_checkpoints():
@@ -59,7 +59,7 @@ async def test_cancelled_read_loses_no_items() -> None:
 async def test_reader_gets_a_prefix_and_lags_only_if_the_buffer_overflowed(
     snapshot: int, buffer: int, moves: list[str]
 ) -> None:
-    """The reference model is a list and two counters."""
+    """The subscription is compared with a reference model: a list and two counters."""
     numbers = itertools.count(snapshot)
     subscription = Subscription(buffer, range(snapshot))
     read: list[int] = []
@@ -81,7 +81,7 @@ async def test_reader_gets_a_prefix_and_lags_only_if_the_buffer_overflowed(
 # ------------------------------------------------------------------ readers of a peer
 
 
-async def test_snapshot_is_taken_before_the_body_runs() -> None:
+async def test_snapshot_is_taken_before_the_with_block_runs() -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         before = await peer.submit([limit("sell", 100, 2), limit("buy", 100, 1)])
         async with peer.subscribe() as updates:
@@ -109,7 +109,7 @@ async def test_subscription_can_be_limited_to_one_market() -> None:
         assert [event.command_id for event in received[1].events] == [wanted.command_id]
 
 
-async def test_subscription_receives_nothing_after_its_block() -> None:
+async def test_subscription_receives_nothing_after_its_with_block_ends() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, network=network) as (alice,):
         async with alice.events() as events, alice.subscribe(history=False) as updates:
@@ -154,7 +154,7 @@ async def test_reading_ends_when_the_peer_is_closed() -> None:
 
 
 async def test_subscriber_receives_an_order_persisted_during_closing() -> None:
-    """A submit from outside the block is still being written when the block ends."""
+    """Another task's order is still being written when the peer's ``async with`` block ends."""
     read: list[gb.Update] = []
     receipts: list[gb.Receipt] = []
 
@@ -176,7 +176,7 @@ async def test_subscriber_receives_an_order_persisted_during_closing() -> None:
     assert [record.command_id for record in peer.commands("ONE")] == received
 
 
-async def test_slow_reader_gets_subscriber_lagged_and_others_miss_nothing() -> None:
+async def test_slow_reader_raises_subscriber_lagged_and_other_readers_miss_nothing() -> None:
     quick = Ledger()
 
     async def follow(peer: gb.Peer, task_status: trio.TaskStatus[None]) -> None:

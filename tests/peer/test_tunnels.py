@@ -60,7 +60,7 @@ async def test_peer_with_relaying_disabled_is_not_used_as_a_relay():
         assert group.links("home1")["home2"] == "on"
 
 
-async def test_witnesses_without_a_common_neighbour_meet_at_either_relay():
+async def test_witnesses_linked_to_different_relays_still_open_a_tunnel():
     apart = gb.GossipConfig(link_target=1, links_dialled=1)
     async with group_of(["east", "west", *PAIR], PAIR) as group:
         await group.start("east")

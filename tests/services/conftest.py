@@ -1,4 +1,6 @@
-"""Some tests ask a service to listen at a wildcard or a foreign address: confine it to loopback."""
+"""Confines these tests to loopback, since some ask a service to listen at a wildcard address or at
+one that this machine does not have.
+"""
 
 from collections.abc import Iterator
 

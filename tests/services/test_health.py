@@ -9,7 +9,7 @@ import gossipbook as gb
 from gossipbook.services.health import problems, warnings
 
 
-def test_stalled_finality_is_a_problem_until_the_witnesses_are_back() -> None:
+def test_health_check_fails_while_finality_is_stalled() -> None:
     cluster = cluster_of(3, witnesses=3)
     cluster.run_for(2)
     peer = cluster.peers[0]
@@ -24,7 +24,7 @@ def test_stalled_finality_is_a_problem_until_the_witnesses_are_back() -> None:
     assert problems(peer) == {}
 
 
-def test_outdated_peer_is_named_in_a_warning_and_is_not_a_problem() -> None:
+def test_outdated_linked_peer_causes_a_warning_but_no_health_failure() -> None:
     cluster = cluster_of(3, witnesses=2)
     peer, old = cluster.peers[0], cluster.peers[2]
     peer.names[old.peer_id] = "carol"
@@ -59,7 +59,7 @@ def test_network_without_witnesses_needs_no_upgrade() -> None:
     assert warnings(cluster.peers[0]) == {}
 
 
-def test_trades_that_no_linked_peer_has_are_a_warning_until_they_arrive() -> None:
+def test_health_warns_about_missing_ledger_trades_until_a_peer_sends_them() -> None:
     cluster = co_op()
     witness, member = cluster.peers
     cluster.partition([1])
@@ -78,7 +78,7 @@ def test_trades_that_no_linked_peer_has_are_a_warning_until_they_arrive() -> Non
     assert warnings(member) == {}
 
 
-def test_ledger_that_cannot_be_written_is_a_warning(monkeypatch) -> None:
+def test_health_warns_about_a_ledger_that_cannot_be_written(monkeypatch) -> None:
     cluster = co_op()
     witness = cluster.peers[0]
     monkeypatch.setattr(type(witness.store), "write_blocks", lambda *_: False)

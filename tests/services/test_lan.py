@@ -54,7 +54,7 @@ def has_multicast() -> bool:
 
 @pytest.fixture(autouse=True)
 def loopback_is_the_only_interface(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without ``interfaces``, zeroconf would send queries on every network of this machine."""
+    """Confine zeroconf to loopback. By default it sends queries on every network interface."""
 
     def on_loopback(interfaces: object) -> Zeroconf:
         return Zeroconf(interfaces if isinstance(interfaces, list) else LOOPBACK)
@@ -73,7 +73,7 @@ def label(peer: gb.Peer) -> str:
 
 
 def own_network() -> gb.Genesis:
-    """Return a unique network, because concurrent tests receive each other's announcements."""
+    """Return a unique genesis, because concurrent tests receive each other's announcements."""
     return gb.Genesis(f"lan {uuid4()}", GENESIS.markets)
 
 
@@ -114,7 +114,7 @@ async def test_peers_discover_each_other_and_ignore_other_networks() -> None:
 async def test_announcement_received_after_closing_is_ignored(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """An exception in trio's entry queue would end the whole run."""
+    """An exception in a callback scheduled with ``run_sync_soon`` would crash trio."""
     network, ours = gb.MemoryNetwork(), own_network()
     async with opened(ours, 1, network) as alice, opened(ours, 2, network) as bob:
         async with opened(ours, 3, network) as carol:
@@ -148,7 +148,7 @@ class Listener(ServiceListener):
 @pytest.mark.long
 @needs_multicast
 @real_time
-async def test_announcement_is_withdrawn_when_the_block_ends() -> None:
+async def test_announcement_is_withdrawn_when_the_with_block_ends() -> None:
     ours, listener = own_network(), Listener()
     async with opened(ours, 1, gb.MemoryNetwork()) as alice:
         name = label(alice)
@@ -179,7 +179,7 @@ async def test_unknown_interface_raises_usage_error() -> None:
 async def test_loopback_address_is_announced_only_on_the_loopback_interface(
     address: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another machine would dial itself at that address."""
+    """Another machine that received a loopback address would dial itself."""
     monkeypatch.setattr(lan, "Zeroconf", lambda _: Zeroconf(LOOPBACK))  # no traffic on the LAN
     ours, transport = own_network(), gb.MemoryNetwork().transport(address)
     async with (

@@ -157,7 +157,7 @@ async def test_unavailable_address_raises_usage_error(
 
 
 @real_time
-async def test_port_is_closed_after_the_block() -> None:
+async def test_port_is_closed_when_the_with_block_ends() -> None:
     async with linked_peers(1) as (alice,):
         async with metrics.serve(alice, "127.0.0.1", 0) as address:
             await scrape(address)
@@ -183,7 +183,7 @@ async def test_busy_peer_is_reported_as_down_without_blocking_the_scrape(
 
 @virtual_time
 async def test_statistics_and_links_are_fast_with_many_orders() -> None:
-    """Only a scan of the whole history would exceed this bound. The docs quote the figure."""
+    """Only a scan of the whole history would exceed the limit of 50 ms, which the docs quote."""
     cluster = cluster_of(2)
     cluster.run_for(1)
     for _ in range(20):
@@ -209,7 +209,7 @@ def gauges(peer: gb.Peer) -> Samples:
 
 
 @virtual_time
-async def test_metrics_follow_listings_and_finer_units() -> None:
+async def test_metrics_reflect_new_markets_and_smaller_tick_or_lot_sizes() -> None:
     def markets() -> list[list[str]]:
         labels = [dict(labels) for name, labels in gauges(bob) if name == "gossipbook_market_info"]
         return [[market["market"], market["tick_size"], market["lot_size"]] for market in labels]
@@ -312,7 +312,7 @@ async def test_peer_stays_healthy_while_a_linked_peer_must_upgrade() -> None:
 
 @pytest.mark.long
 @real_time
-async def test_silent_clients_cannot_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_connections_cannot_block_other_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(metrics, "MAX_CONNECTIONS", 3)
     async with linked_peers(1) as (alice,), metrics.serve(alice, "127.0.0.1", 0) as address:
         host, port = address.split(":")

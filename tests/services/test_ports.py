@@ -30,7 +30,7 @@ ABSENT = "203.0.113.77"
 
 @pytest.fixture(autouse=True)
 def absent_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Some systems can bind any address, so the refusal is simulated."""
+    """Make binding the address ``ABSENT`` fail. This is simulated, since some systems bind any."""
     create_server = socket.create_server
 
     def refuse_absent(address: tuple[Any, ...], **options: Any) -> socket.socket:
@@ -59,7 +59,7 @@ async def test_wildcard_serves_ipv4_and_ipv6(host: str) -> None:
             assert (await Client(parse(address).port, loopback).request("/metrics")).status == 200
 
 
-def test_repeated_and_absent_addresses_of_a_name_are_skipped(
+def test_duplicate_and_unavailable_addresses_of_a_host_name_are_skipped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     resolve_to(monkeypatch, ABSENT, "127.0.0.1", "127.0.0.1")
@@ -86,6 +86,8 @@ def test_port_taken_at_one_address_is_refused_and_leaves_no_listener() -> None:
         ("127.0.0.1", -1, "invalid port"),
     ],
 )
-def test_bad_address_is_one_usage_error(host: str, port: int, cause: str) -> None:
+def test_unusable_address_raises_usage_error_with_cause_and_remedy(
+    host: str, port: int, cause: str
+) -> None:
     with pytest.raises(gb.UsageError, match=f"^metrics at {host}:{port}: {cause}; give "):
         listen("metrics", HostPort(host, port), backlog=1)

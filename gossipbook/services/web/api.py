@@ -1,4 +1,4 @@
-"""The HTTP API of a peer: the table of its routes, their dispatch, and the stream.
+"""The HTTP API of a peer: the route table, request dispatch, and the market data stream.
 
 Requests are decoded in the server's thread, and handled in the peer's. docs/reference/http_api.md
 describes the API for users.
@@ -45,7 +45,9 @@ T = TypeVar("T")
 
 
 class Api:
-    """The routes of one peer. A client needs ``token`` to write with the peer's key."""
+    """The HTTP routes of one peer. Write requests are signed with the peer's key, so they must
+    present the bearer ``token``.
+    """
 
     def __init__(self, peer: gb.Peer, portal: BlockingPortal, token: str) -> None:
         self._peer = peer
@@ -205,7 +207,9 @@ class Api:
             await send_over(socket, reader)
 
     async def _channel_keys(self, query: requests.StreamQuery) -> list[tuple[str, ...]]:
-        """Return the channel keys for a query: the peer's, then one for each market."""
+        """Return the keys of the channels that a stream request subscribes to: the channel for the
+        peer's status, then one for each requested market.
+        """
         markets = list(dict.fromkeys(query.market or ()))
         for market in markets:
             await self._check_market(market)

@@ -25,14 +25,14 @@ from gossipbook.services.json_fields import Fields
 from gossipbook.services.web.subjects import MarketSubject, PeerSubject, Subject
 
 MAX_QUEUED = 256
-"""The capacity of a reader's queue: about ten seconds of a busy market."""
+"""The capacity of a reader's queue, in messages: about ten seconds of a busy market."""
 LINGER_S = 15.0
 
 log = logging.getLogger("gossipbook.web")
 
 
 class Reader:
-    """The queue of messages for one client. The peer's state is always delivered first."""
+    """The queue of stream messages for one client. The peer's status is always delivered first."""
 
     def __init__(self) -> None:
         self._queue: asyncio.Queue[str | None] = asyncio.Queue(MAX_QUEUED)
@@ -42,7 +42,7 @@ class Reader:
         self._has_started = asyncio.Event()
 
     def begin(self, text: str) -> None:
-        """Set the first message. Market messages from other tasks may already be queued."""
+        """Set the peer status message, which is delivered before any queued market messages."""
         self._first = text
         self._has_started.set()
 
@@ -53,7 +53,7 @@ class Reader:
             self._queue.put_nowait(text)
 
     def end(self) -> None:
-        """End the iteration after the queued messages."""
+        """End the stream once the queued messages have been delivered."""
         self._has_started.set()
         if self._queue.full():
             self.has_lagged.set()
@@ -78,7 +78,7 @@ class Reader:
 
 
 class Channel:
-    """The readers of one subject."""
+    """The readers of one source of stream messages: the peer's status, or one market."""
 
     def __init__(self, subject: Subject) -> None:
         self.subject = subject
@@ -90,7 +90,9 @@ class Channel:
         self._has_ended = False
 
     def publish(self, message: Fields | None, is_snapshot: bool) -> None:
-        """Send a change to the current readers, or a snapshot to the new ones and admit them."""
+        """Send a change message to the existing readers, or a snapshot to the newly joined readers,
+        which then receive all later changes.
+        """
         if message is None:
             return
         readers = self._new_readers if is_snapshot else self._readers
@@ -127,7 +129,9 @@ class Channel:
 
 
 class Channels:
-    """All channels of one server, by key."""
+    """All fan-out channels of one web server: one for the peer's status, and one per market and
+    candle interval.
+    """
 
     def __init__(self, peer: Peer, portal: BlockingPortal) -> None:
         self._peer = peer
@@ -137,9 +141,9 @@ class Channels:
 
     @asynccontextmanager
     async def open(self, *key: str) -> AsyncIterator[Channel]:
-        """Hold a channel open during the block.
+        """Keep the channel with this key open for the duration of an ``async with`` block.
 
-        The key is empty for the peer's channel, or else a market and a candle interval.
+        The key is empty for the peer's status channel, or else a market and a candle interval.
         """
         channel = self._channels.get(key)
         if channel is None:

@@ -23,7 +23,7 @@ MAX_CONNECTIONS = 256
 REQUEST_S = 10.0
 """A connection is closed if the headers of its next request are not complete within this time."""
 UNREAD_S = 30.0
-"""The same limit for a client that does not read, where the OS supports it."""
+"""A connection is closed if the client reads nothing for this long, where the OS supports it."""
 UNREAD_BYTES = 65_536
 """The size of the socket's send buffer, which would otherwise grow to megabytes."""
 GRACE_S = 1.0
@@ -31,7 +31,9 @@ GRACE_S = 1.0
 POLL_S = 0.01
 
 SILENT = logging.Logger("gossipbook.web.uvicorn", logging.CRITICAL)
-"""A logger outside the hierarchy: uvicorn would log client errors, and URLs with the token."""
+"""A logger that outputs nothing. It replaces uvicorn's, which would log client errors and URLs that
+contain the bearer token.
+"""
 
 
 class Server:
@@ -111,7 +113,9 @@ class _Config(Config):
 
 
 class Connection(H11Protocol):
-    """An HTTP connection. It is closed if the limit is exceeded, or no request arrives in time."""
+    """An HTTP connection. It is closed if there are more than ``MAX_CONNECTIONS``, or if no request
+    arrives within ``REQUEST_S``.
+    """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)

@@ -24,7 +24,7 @@ R = TypeVar("R", bound=Strict)
 
 
 class Parameter(NamedTuple):
-    """A field of a request. Its JSON schema omits that the field is nullable."""
+    """A field of a request type, with a JSON schema that leaves out null as an allowed value."""
 
     type: Any
     is_required: bool
@@ -93,8 +93,9 @@ def _check_names(given: Iterable[str], known: Collection[str]) -> None:
 def _convert(
     fields: Fields, kind: type[R], *, command_fields: Collection[str], as_sent: Fields
 ) -> R:
-    """Convert field by field, so that an error can name the value and the remedy. An error in one
-    of the `command_fields` is an InvalidCommand."""
+    """Convert a request to the type `kind` field by field, so that an error can name the value and
+    the remedy. An error in one of the `command_fields` raises InvalidCommand.
+    """
     values = Fields()
     for name, parameter in parameters_of(kind).items():
         failure = InvalidCommand if name in command_fields else UsageError

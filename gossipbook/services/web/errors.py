@@ -1,7 +1,7 @@
 """Error responses of the HTTP API, which carry the exception's name and message.
 
-For a write request, 4xx and 503 mean that it had no effect. Any failure that follows a submit, or
-may follow one, must be a 500.
+For a write request, 4xx and 503 mean that it had no effect. If its commands were or may have been
+submitted, a failure must have status 500.
 """
 
 import asyncio
@@ -90,7 +90,7 @@ async def report_failure_after_submit(request: Request, error: FailedAfterSubmit
 
 
 def respond_on_shutdown(handler: Handler) -> Handler:
-    """Wrap a write handler so that it responds in JSON if the stopping server cancels it."""
+    """Wrap a write handler so that it sends a JSON error if server shutdown cancels it."""
 
     async def handle(request: Request) -> Response:
         try:

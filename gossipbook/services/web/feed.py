@@ -25,10 +25,12 @@ from gossipbook.replica.replica import Replica
 from gossipbook.services.json_fields import Fields, funds_fields, order_fields, trade_fields
 
 LEVELS = 200
-"""Price levels per side. A level beyond this depth is sent as empty, and again on its return."""
+"""The number of price levels sent per side of the book. A level that drops below this depth is
+reported as empty, and is sent again when it moves back up.
+"""
 CHARTED_TRADES, MAX_CHARTED = 5_000, 40_000
-"""Candles are built from this many of the newest trades, since reading more would stall the peer.
-They are rebuilt once they hold the second number of trades, to bound memory.
+"""Candles are built from the newest ``CHARTED_TRADES`` trades, since reading more would stall the
+peer. To bound memory, they are rebuilt once they hold ``MAX_CHARTED`` trades.
 """
 NEWEST_TRADES = 100
 CLOSED_ORDERS = 50
@@ -45,7 +47,7 @@ class MarketFeed:
 
     def __init__(self, peer: PeerView, market: str, candle: str) -> None:
         self.number = 0
-        """The sequence number of the latest change."""
+        """The sequence number of the latest change message."""
         self._peer, self._market, self._candle = peer, market, candle
         self._bids: Prices = {}
         self._asks: Prices = {}
@@ -137,7 +139,7 @@ class MarketFeed:
         return {"type": "change", "market": self._market, "number": self.number, **changed}
 
     def snapshot(self) -> Fields:
-        """Return the full state as of the last call of ``changes``."""
+        """Return a snapshot message with the market's state as of the last call of ``changes``."""
         peer, market = self._peer, self._market
         own = peer.orders(market, closed=True, last=CLOSED_ORDERS) + peer.orders(market)
         return {
@@ -181,10 +183,10 @@ class MarketFeed:
         return changed
 
     def _touch_silent_changes(self) -> None:
-        """Mark the own orders that changed without an event.
+        """Mark for resending those of this peer's orders that changed without a market event.
 
-        The causes are a seal, finer units (which add decimals to prices), and an outcome found by
-        backfill.
+        The causes are a new seal, a smaller tick or lot size (which adds decimals), and an outcome
+        found by ledger backfill.
         """
         peer, market, replica = self._peer, self._market, self._peer.replica
         if self._seal != (seal := replica.sealed.number):
@@ -199,7 +201,7 @@ class MarketFeed:
         self._missed = missed
 
     def _touch(self, event: Event) -> None:
-        """Mark the own orders that an event affects as changed."""
+        """Mark for resending those of this peer's orders that an event affects."""
         if isinstance(event, Trade):
             concerned = [event.taker, event.maker]
         else:
@@ -212,7 +214,7 @@ class MarketFeed:
         return [trade_fields(trade, self._peer.peer_id) for trade in trades]
 
     def _orders(self, order_ids: Iterable[OrderId]) -> list[Fields]:
-        """Return the fields of own orders, and track tentative ones to resend them once final."""
+        """Return the JSON fields of these orders, and track tentative ones to resend once final."""
         orders = []
         for order_id in order_ids:
             order = self._peer.order(order_id)

@@ -40,12 +40,14 @@ PREFLIGHT_CACHE_S = 600
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """The allowed hosts and origins, in addition to IP addresses, "localhost" and same-origin."""
+    """The access rules of the web server: the host names and origins allowed in addition to IP
+    addresses, "localhost" and the server's own origin, and whether reads need the bearer token.
+    """
 
     hosts: frozenset[str]
     origins: frozenset[str]
     private: bool
-    """Whether reads need the token."""
+    """Whether read requests also need the bearer token."""
 
     @classmethod
     def of(
@@ -164,7 +166,9 @@ def _preflight(request_headers: Headers) -> Response:
 
 
 def _without_query_token(scope: Scope) -> Scope:
-    """Remove the token from the stream's query, since its route rejects unknown parameters."""
+    """Remove the `token` parameter from the query string of a stream request, since the route
+    rejects unknown parameters.
+    """
     if scope["path"] != STREAM_PATH:
         return scope
     kept = [part for part in scope["query_string"].split(b"&") if not part.startswith(b"token=")]

@@ -25,7 +25,7 @@ async def read_page(peer: gb.Peer, query: LedgerQuery, author: gb.PeerId | None)
         value is not None for value in (query.since, query.limit, query.after, query.before)
     ):
         raise gb.UsageError(
-            "last= selects the newest trades; leave out since, limit, after, before"
+            "last= cannot be combined with since=, limit=, after= or before=; leave them out"
         )
     bounds: dict[str, Any] = {"start": query.since, "after": query.after, "before": query.before}
     try:  # reads no block, so only a range before the ledger fails
@@ -44,7 +44,9 @@ async def read_page(peer: gb.Peer, query: LedgerQuery, author: gb.PeerId | None)
 async def _read_newest(
     peer: gb.Peer, market: str, author: gb.PeerId | None, *, count: int, first: int
 ) -> gb.LedgerPage:
-    """Return the newest trades. The ledger reads only forwards, so double the range as needed."""
+    """Return the newest `count` trades. The ledger can be read only forwards, so the range that is
+    searched doubles until it has enough.
+    """
     end, length = peer.replica.market(market).final_trade_count, count
     while True:
         start = max(first, end - length)

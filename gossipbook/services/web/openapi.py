@@ -1,4 +1,4 @@
-"""The OpenAPI document, derived from the table of operations that the server dispatches by."""
+"""The OpenAPI document of the HTTP API, generated from the server's route table."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -71,7 +71,7 @@ def document(operations: Sequence[Operation]) -> Fields:
 
 
 class _Schemas:
-    """Collects the components to which schemas refer."""
+    """A JSON schema generator that collects shared definitions for OpenAPI's `components`."""
 
     def __init__(self) -> None:
         self.components = Fields()

@@ -28,7 +28,7 @@ async def status(peer: gb.Peer, query: requests.Strict) -> Fields:
 
 
 async def market(peer: gb.Peer, query: requests.MarketQuery) -> Fields:
-    """A market's sizes, self-trade policy, hours and funds."""
+    """A market's tick size, lot size, self-trade policy, trading hours and funds."""
     return describe_market(peer, query.market)
 
 
@@ -52,8 +52,9 @@ async def position(peer: gb.Peer, query: requests.PositionQuery) -> Fields | lis
 async def fills(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
     """The final fills of a member, by default this peer, oldest first.
 
-    Pass `next` as `since` until `fills` is empty. A self-trade is two fills of one page. `last`
-    selects the newest trades, and excludes `since`, `limit`, `after` and `before`.
+    To paginate, pass the response's `next` as the `since` parameter until `fills` is empty. Both
+    fills of a self-trade are on the same page. `last` selects the newest trades, and cannot be
+    combined with `since`, `limit`, `after` and `before`.
     """
     author = _key_of(peer, query.author) or peer.peer_id
     page = await read_page(peer, query, author)
@@ -62,7 +63,7 @@ async def fills(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
 
 
 async def ledger(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
-    """All final trades of a market, oldest first, paged like the fills."""
+    """All final trades of a market, oldest first, paginated like `GET /api/fills`."""
     page = await read_page(peer, query, _key_of(peer, query.author))
     found = [trade_fields(trade, peer.peer_id) for trade in page]
     return {"trades": found, "next": page.next, "first": page.first}
@@ -81,13 +82,15 @@ async def trades(peer: gb.Peer, query: requests.TradesQuery) -> list[Fields]:
 
 
 async def orders(peer: gb.Peer, query: requests.OrdersQuery) -> Fields | list[Fields]:
-    """Own orders: the open or closed ones, those of one `client_id`, or one by `id`."""
+    """This peer's orders: the open or closed ones, those of one `client_id`, or one by `id`."""
     if [query.market, query.id, query.client_id].count(None) < 2:
-        raise gb.UsageError("give one of market=, id= and client_id=, or none")
+        raise gb.UsageError("give at most one of the parameters market=, id= and client_id=")
     if query.closed and (query.id or query.client_id):
-        raise gb.UsageError("closed=true lists orders; leave out id= and client_id=")
+        raise gb.UsageError("closed=true cannot select by id; leave out id= and client_id=")
     if query.last and not query.closed:
-        raise gb.UsageError("'last' counts closed orders; add closed=true, or leave it out")
+        raise gb.UsageError(
+            "'last' applies only to closed orders; add closed=true, or leave it out"
+        )
     if query.id is not None:
         return _one_order(peer, gb.OrderId.parse(query.id))
     if query.client_id is not None:

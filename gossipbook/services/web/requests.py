@@ -62,7 +62,7 @@ class Seconds(timedelta):
 
 
 class ClientId:
-    """An idempotency key. It may be text, since JavaScript's numbers are exact up to 2^53 only."""
+    """An idempotency key. It may be a string, since JavaScript rounds integers above 2^53."""
 
     DIGITS = "^[0-9]{1,20}$"
     SCHEMA: ClassVar[dict[str, Any]] = {
@@ -256,15 +256,18 @@ class _Change(Strict, frozen=True):
 
 
 class NewOrder(_Order, frozen=True):
-    """A limit order needs `price`. A market order has none of `price`, `time_in_force`, `post_only`
-    and `expires_s`."""
+    """An order to place. A limit order needs `price`. A market order has none of `price`,
+    `time_in_force`, `post_only` and `expires_s`.
+    """
 
     client_id: Key | None = None
     wait: Wait | None = None
 
 
 class OrderChange(_Change, frozen=True):
-    """At least one change. `quantity` is the new remaining quantity, and excludes `reduce_by`."""
+    """An amendment to an order, which must change at least one field. `quantity` is the new
+    remaining quantity, and cannot be combined with `reduce_by`.
+    """
 
     client_id: Key | None = None
     wait: Wait | None = None
@@ -293,7 +296,7 @@ class Cancel(Strict, frozen=True, tag_field="action", tag="cancel"):
 
 
 class Batch(Strict, frozen=True):
-    """Commands that are signed as one entry, and applied in this order."""
+    """A list of commands that are signed as one log entry, and applied in the given order."""
 
     commands: Annotated[
         list[Place | Replace | Cancel],

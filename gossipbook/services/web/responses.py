@@ -14,8 +14,8 @@ from gossipbook.genesis import Side
 Amount = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="an exact decimal")]
 Key = Annotated[str, Meta(pattern="^[0-9a-f]{64}$", description="a member's public key")]
 Time = Annotated[datetime, Meta(tz=True)]
-Cursor = Annotated[int, Meta(ge=0, description="the `since` of the next request")]
-Echo = Annotated[int | str, Meta(description="as it was sent; absent if none was")]
+Cursor = Annotated[int, Meta(ge=0, description="a cursor to pass as `since` in the next request")]
+Echo = Annotated[int | str, Meta(description="the request's `client_id`; absent if it had none")]
 MarketState = Literal["pre-open", "open", "closed", "halted"]
 Level = Annotated[list[Amount], Meta(min_length=2, max_length=2, description="price, quantity")]
 Candle = Annotated[
@@ -25,7 +25,9 @@ Candle = Annotated[
 
 
 class Error(TypedDict):
-    """After a write, every 4xx status and 503 mean that the request had no effect; 500 does not."""
+    """An error response. For a write request, a 4xx or 503 status means that it had no effect;
+    after a 500, it may have taken effect.
+    """
 
     error: str
     message: str
@@ -36,7 +38,7 @@ class Error(TypedDict):
 
 
 class Order(TypedDict):
-    """An order whose state is "waiting" or "unknown" has only the required fields."""
+    """An order's status. If `state` is "waiting" or "unknown", the optional fields are absent."""
 
     number: str | None
     id: str
@@ -54,7 +56,9 @@ class Order(TypedDict):
 
 
 class Result(Order):
-    """The order that a write affected. `refused` is why the book did not cancel or change it."""
+    """The order that a write request affected. `refused` is the reason why the matching engine did
+    not cancel or change it.
+    """
 
     refused: NotRequired[str | None]
     client_id: NotRequired[Echo]
@@ -85,7 +89,9 @@ class Trade(TypedDict):
 
 
 class LedgerPage(TypedDict):
-    """`first` is the number of the ledger's first trade: above 0 after an upgrade from 0.3."""
+    """A page of final trades. `first` is the number of the ledger's first trade, which can be above
+    0 in a network upgraded from release 0.3.
+    """
 
     trades: list[Trade]
     next: Cursor
@@ -113,7 +119,9 @@ class FillsPage(TypedDict):
 
 
 class Position(TypedDict):
-    """`quantity` is `bought` less `sold`; `cash` is `received` less `spent`."""
+    """A member's position in a market. `quantity` is `bought` minus `sold`, and `cash` is
+    `received` minus `spent`.
+    """
 
     market: str
     peer_id: Key
@@ -142,7 +150,9 @@ class Book(TypedDict):
 
 
 class Funds(TypedDict):
-    """`quantity` and `cash` are null in a market without funds."""
+    """What a member can still sell (`quantity`) and spend (`cash`); null if the market has no
+    funds.
+    """
 
     market: str
     peer_id: Key
@@ -157,7 +167,7 @@ class Balance(TypedDict):
 
 
 class Endowment(Balance):
-    """A `peer_id` of null stands for all other members."""
+    """A member's initial funds in a market. A `peer_id` of null stands for all other members."""
 
     peer_id: Key | None
 
@@ -169,7 +179,9 @@ class _Sizes(TypedDict):
 
 
 class MarketSummary(_Sizes):
-    """The optional fields are present if the market has funds or hours."""
+    """A market's definition, without its table of funds. The optional fields are present if the
+    market has funds or trading hours.
+    """
 
     state: NotRequired[MarketState]
     has_funds: NotRequired[bool]
@@ -222,7 +234,9 @@ class Link(TypedDict):
 
 
 class Peer(TypedDict):
-    """`obstacle` is why the peer cannot sign now. `last_client_id` is its key's highest."""
+    """The peer's status. `obstacle` is the reason why it cannot sign orders now. `last_client_id`
+    is the highest `client_id` submitted with its key.
+    """
 
     peer_id: Key
     name: str | None
@@ -255,7 +269,7 @@ class EventMessage(TypedDict):
 
 
 class SnapshotMessage(TypedDict):
-    """Replaces the reader's whole state of a market."""
+    """A stream message with a market's full state, which replaces the client's copy."""
 
     type: Literal["snapshot"]
     market: str
@@ -270,7 +284,7 @@ class SnapshotMessage(TypedDict):
 
 
 class ChangeMessage(TypedDict):
-    """The differences from the message with the previous `number`."""
+    """A stream message with a market's changes since the message with the previous `number`."""
 
     type: Literal["change"]
     market: str

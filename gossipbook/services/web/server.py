@@ -45,11 +45,11 @@ async def serve(
     allowed_origins: Iterable[str] = (),
     private: bool = False,
 ) -> AsyncIterator[str]:
-    """Serve the peer's page and its API at http://host:port, until the end of the block.
+    """Serve the trading page and HTTP API at http://host:port during an ``async with`` block.
 
-    Yields the page's link once the port accepts connections. The link ends with the ``token`` that
-    writes need; by default a new one is generated. With ``private``, reads need it, too. Port 0
-    picks a free port, and the host "::" means all IPv4 and IPv6 addresses.
+    Yields the page's URL once the port accepts connections. The URL ends with the bearer ``token``
+    that write requests need; by default a new one is generated. With ``private``, reads need it,
+    too. Port 0 picks a free port, and the host "::" means all IPv4 and IPv6 addresses.
 
     The Host header must be an IP address, "localhost", ``host`` or one of ``allowed_hosts``, such
     as "market.example.org". Cross-origin requests are refused, except from ``allowed_origins``,

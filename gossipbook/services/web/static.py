@@ -21,14 +21,15 @@ MEDIA_TYPES = {
 
 
 def page_files() -> dict[str, Path]:
-    """Return the page's files by the paths of their URLs."""
+    """Return the static files of the trading page, keyed by URL path."""
     files = [file for file in sorted(PAGE.iterdir()) if file.suffix in MEDIA_TYPES]
     return {"/": PAGE / "index.html"} | {f"/{file.name}": file for file in files}
 
 
 def page_routes() -> list[Route]:
-    """Return a route for each file. All are read now, so that an upgrade on disk cannot give a
-    running peer the page of another version."""
+    """Return a route for each static file. The files are read at once, so that upgrading the
+    installed package cannot make a running peer serve the page of another version.
+    """
     return [
         Route(path, partial(_send_file, file.read_bytes(), MEDIA_TYPES[file.suffix]))
         for path, file in page_files().items()

@@ -19,7 +19,9 @@ HEARTBEAT_S = 15.0
 RETRY_MS = 500
 """The delay after which a browser reconnects to a lost stream."""
 SUBPROTOCOL = "gossipbook"
-"""A browser that offers its token as a subprotocol needs another one for the server to select."""
+"""The WebSocket subprotocol that the server selects. A browser that sends its bearer token as a
+subprotocol must offer this one too.
+"""
 
 
 class EventStream:

@@ -28,13 +28,15 @@ from gossipbook.services.json_fields import (
 from gossipbook.services.web.feed import MarketFeed
 
 POLL_S = 0.25
-"""The longest time between reads of the book: an order expires without an update."""
+"""The longest time between reads of the book. Polling is needed because an order's expiry produces
+no update.
+"""
 PAUSE_S = 0.1
 """The minimum interval between change messages. The first change is sent at once."""
 PEER_S = 1.0
 
 Publish: TypeAlias = Callable[[Fields | None, bool], None]
-"""Takes a message, and whether it is a snapshot, with which a new reader can start."""
+"""A callback that takes a stream message, and whether the message is a snapshot for new readers."""
 
 
 class Subject(ABC):
@@ -54,7 +56,7 @@ class Subject(ABC):
 
     @abstractmethod
     def publish_snapshot(self) -> None:
-        """Publish a snapshot, unless the subject has not started yet."""
+        """Publish a snapshot for new readers, unless ``run`` has not started yet."""
 
 
 class MarketSubject(Subject):
@@ -114,7 +116,9 @@ class PeerSubject(Subject):
                     published = now
 
     def _next_poll(self) -> float:
-        """Return the trio time of the next poll: after PEER_S, or when a market opens or closes."""
+        """Return the trio time of the next status poll: in ``PEER_S`` seconds, or sooner if a
+        market opens or closes.
+        """
         now, markets = self._peer._driver.local_time(), self._peer.genesis.markets
         hours = [time for market in markets for time in (market.opens, market.closes) if time]
         ahead_s = [(time - now).total_seconds() for time in hours if time > now]
@@ -150,7 +154,7 @@ def describe(peer: Peer) -> Fields:
 
 
 def describe_market(peer: Peer, symbol: str) -> Fields:
-    """Return all terms of a market, and its state now. Raises UnknownMarket."""
+    """Return a market's definition, funds, trading hours and state. Raises UnknownMarket."""
     market = peer.genesis.market(symbol)
     fields = market_fields(market.without_terms()) | pick(market, "self_trade")
     return fields | _status(market, peer._driver.local_time()) | terms_fields(market)

@@ -46,7 +46,9 @@ def load_token(path: str | os.PathLike[str]) -> str:
 
 
 def has_token(request: HTTPConnection, token: str) -> bool:
-    """Return whether the request has the token. Only the stream accepts it outside a header."""
+    """Return whether the request carries the bearer token. Only the stream route also accepts it in
+    the query or as a WebSocket subprotocol.
+    """
     authorization = request.headers.get("authorization", "")
     presented = [re.sub("(?i)^bearer ", "", authorization).strip()]
     if request.scope["path"] == STREAM_PATH:

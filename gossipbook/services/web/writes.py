@@ -1,7 +1,8 @@
 """Write requests of the API: submits commands and reports their results, in the peer's thread.
 
-The errors of ``Peer.submit`` describe a whole request only while none of its commands is stored.
-After that, the request returns its result, or raises ``FailedAfterSubmit`` or ``OrderVoided``.
+An error of ``Peer.submit`` is passed on to the client only if none of the request's commands has
+been stored. Otherwise the request returns its result, or raises ``FailedAfterSubmit`` or
+``OrderVoided``.
 """
 
 import logging
@@ -20,10 +21,10 @@ T = TypeVar("T")
 Options: TypeAlias = (
     requests.NewOrder | requests.OrderChange | requests.CancelQuery | requests.Batch
 )
-"""The part of a request that has `client_id` and `wait`."""
+"""The request types that have the options `client_id` and `wait`."""
 
 FINAL_S = 30.0
-"""The longest wait for finality. After it, a client may retry with the same client_id."""
+"""How long a request waits for finality. The client may then retry with the same `client_id`."""
 
 log = logging.getLogger("gossipbook.web")
 
@@ -49,11 +50,11 @@ class Writes:
         return await self._submit_one(body.command(), body)
 
     async def replace(self, query: requests.OrderQuery, body: requests.OrderChange) -> Fields:
-        """Change the price, size or expiry of an own order."""
+        """Change the price, size or expiry of one of this peer's orders."""
         return await self._submit_one(body.applied_to(query.id), body)
 
     async def cancel(self, query: requests.CancelQuery) -> Fields | list[Fields]:
-        """Cancel one own order (`id`), or all in a market (`market`).
+        """Cancel one of this peer's orders (`id`), or all of them in a market (`market`).
 
         `client_id` and `wait` are allowed only with `id`.
         """
@@ -100,7 +101,7 @@ class Writes:
         return self._results(receipts)
 
     async def _cancel_all(self, market: str) -> list[Fields]:
-        """Cancel all own orders in a market, and return them."""
+        """Cancel all of this peer's orders in a market, and return them."""
         receipts: list[gb.Receipt] = []
         try:
             await self._unless_closed(self._peer._cancel_orders(market, receipts))
@@ -143,7 +144,7 @@ class Writes:
 
     @contextmanager
     def _until_closed(self) -> Iterator[None]:
-        """Open a scope that only ``close`` cancels.
+        """Open a cancel scope that only ``close`` can cancel.
 
         It is shielded so that a request keeps its receipts when the server's task is cancelled.
         """
@@ -168,7 +169,7 @@ class Writes:
             ) from error
 
     def _result(self, receipt: gb.Receipt) -> Fields:
-        """Return the order, and why the book refused to cancel or change it, if it did."""
+        """Return an order's JSON fields, with the reason if a cancel or replace was refused."""
         fields = order_fields(self._peer, receipt.order_id, self._peer.order(receipt.order_id))
         if receipt.command_id != receipt.order_id:
             outcome = self._peer.outcome(receipt.command_id)

@@ -50,7 +50,9 @@ class Site:
     port: int
 
     async def ask(self, path: str, method: str = "GET", body: Any = None, **headers: str) -> Any:
-        """Return the status and JSON body. Sends the token, unless a header overrides it."""
+        """Send a request with the bearer token, unless a header overrides it. Return the status and
+        the JSON body.
+        """
         return await trio.to_thread.run_sync(self.fetch, path, method, body, headers)
 
     def fetch(self, path: str, method: str, body: Any, headers: dict[str, str]) -> tuple[int, Any]:
@@ -91,7 +93,7 @@ async def served_peer(**options: Any) -> AsyncIterator[Site]:
 
 
 @real_time
-async def test_order_routes_return_the_same_fields_as_the_prompt() -> None:
+async def test_order_routes_return_the_same_fields_as_the_cli() -> None:
     async with served_peer() as site:
         prompt = Session(site.peer)
         order = {"market": "ONE", "side": "sell", "price": "7", "quantity": 5, "client_id": "12"}
@@ -204,7 +206,7 @@ async def test_invalid_request_places_nothing_and_reports_its_cause() -> None:
 
 
 @real_time
-async def test_writes_need_the_token_and_foreign_origins_cannot_read() -> None:
+async def test_writes_need_the_bearer_token_and_foreign_origins_cannot_read() -> None:
     async with served_peer() as site:
         for headers in ({"authorization": ""}, {"authorization": "Bearer secre"}):
             for method in ("POST", "PATCH", "DELETE"):
@@ -314,7 +316,7 @@ async def test_sse_and_websocket_give_the_same_book_until_the_peer_closes() -> N
 
 @pytest.mark.long
 @real_time
-async def test_stream_and_socket_continue_through_listings_and_signal_a_gap() -> None:
+async def test_sse_and_websocket_survive_market_listings_and_signal_missed_history() -> None:
     network, streams = gb.MemoryNetwork(), ([], [])
 
     def of_type(kind: str, messages: list[Any]) -> list[Any]:
@@ -375,7 +377,7 @@ async def test_stream_and_socket_continue_through_listings_and_signal_a_gap() ->
 
 
 def reader_of(messages: list[Any]) -> WebReader:
-    """Return a reference reader that has applied these messages."""
+    """Return a reference implementation of a stream client that has applied these messages."""
     reader = WebReader()
     for message in messages:
         if message["type"] in ("snapshot", "change"):

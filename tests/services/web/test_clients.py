@@ -1,4 +1,4 @@
-"""The client ids of the small clients in ``examples/web``."""
+"""The example clients in ``examples/web`` generate increasing idempotency keys (``client_id``)."""
 
 import shutil
 import subprocess
@@ -15,7 +15,7 @@ import gossipbook as gb
 from gossipbook.services import web
 
 FUTURE_ID = 9 * 10**18
-"""An id from before the clock was set back."""
+"""A time-based ``client_id`` that lies in the future, as if the clock had been set back since."""
 
 
 @pytest.mark.long

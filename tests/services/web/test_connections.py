@@ -42,7 +42,7 @@ async def test_connections_disable_nagles_algorithm(monkeypatch: pytest.MonkeyPa
     ("first", "rest", "status"), [(GET, b"GET /api", b"200"), (HALF_POST, b" ", b"401")]
 )
 @real_time
-async def test_half_sent_request_after_a_response_is_closed(
+async def test_connection_is_closed_if_its_second_request_stays_incomplete(
     first: bytes, rest: bytes, status: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def read_until_closed(client: Client) -> bytes:
@@ -107,7 +107,7 @@ def test_connection_that_arrives_while_the_server_stops_is_closed(steps: int) ->
             assert client.recv(1) == b""  # a leak is a TimeoutError or a ResourceWarning
 
 
-def test_reader_gets_the_peers_state_before_an_earlier_snapshot() -> None:
+def test_peer_status_is_delivered_before_an_already_queued_market_snapshot() -> None:
     async def read() -> list[str]:
         reader = channels.Reader()
         reader.enqueue("snapshot")
@@ -143,7 +143,7 @@ async def test_responses_have_the_headers_that_http_requires() -> None:
 
 
 @real_time
-async def test_refused_websocket_gets_the_error_of_the_api() -> None:
+async def test_refused_websocket_handshake_returns_a_json_error() -> None:
     async with serving() as (_, client):
         reply = await client.websocket("/api/stream?market=GOLD")
     assert (reply.status, reply.fields["error"]) == (404, "UnknownMarket")

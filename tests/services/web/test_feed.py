@@ -1,4 +1,4 @@
-"""The messages of one market: complete candles, gaps, and finer units."""
+"""The market data feed: complete candles, trades missed in a state sync, and tick size changes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gossipbook.services.web import feed
 
 
 class Stream:
-    """A feed of TEA at a simulated peer, and a reader that follows it."""
+    """The market data feed of TEA at a simulated peer, and a client that applies its messages."""
 
     def __init__(self, peer: gb.sim.SimulatedPeer, candle: str = "1s") -> None:
         self.reader = WebReader()
@@ -24,7 +24,7 @@ class Stream:
         self.reader.read(json.dumps(self._feed.snapshot()))
 
     def next_message(self) -> Any:
-        """Return what the feed sends now, after the reader has applied it; None for nothing."""
+        """Apply the feed's next message to the client, and return it; None if there is none."""
         self._peer.depth("TEA")  # applies pending entries
         for update in self._peer.updates[self._noted :]:
             if update.market == "TEA":
@@ -82,7 +82,9 @@ def test_candles_are_complete_or_omitted(monkeypatch: pytest.MonkeyPatch) -> Non
     assert len(followed.candles(100)) < len(reader.candles), "the candles were rebuilt"
 
 
-def test_candle_that_outgrows_the_feed_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_candle_with_more_trades_than_the_feed_retains_is_removed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     for name, number in (("CHARTED_TRADES", 2), ("MAX_CHARTED", 3)):
         monkeypatch.setattr(feed, name, number)
     witness, _ = co_op().peers
@@ -94,7 +96,7 @@ def test_candle_that_outgrows_the_feed_is_removed(monkeypatch: pytest.MonkeyPatc
     assert volumes == [[1], [2], [3], [], []]
 
 
-def test_candle_is_left_out_if_late_trades_displace_its_first_trade(
+def test_candle_is_omitted_if_late_trades_push_its_first_trade_out_of_the_retained_range(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(feed, "CHARTED_TRADES", 121)
@@ -129,7 +131,7 @@ def test_candles_that_may_lack_pruned_trades_are_left_out() -> None:
 # ---------------------------------------------------------------- gaps
 
 
-def test_gap_sends_one_snapshot_without_the_candle_that_lacks_trades() -> None:
+def test_state_sync_sends_one_snapshot_that_omits_the_incomplete_candle() -> None:
     cluster = co_op()
     witness, member = cluster.peers
     self_trade(witness, 1)
@@ -156,7 +158,7 @@ def test_gap_sends_one_snapshot_without_the_candle_that_lacks_trades() -> None:
     compare(member, "TEA", seconds.reader, witness.ledger("TEA", limit=2))
 
 
-def test_orders_that_closed_in_a_gap_follow_once_backfill_has_found_them() -> None:
+def test_orders_closed_while_offline_are_sent_once_backfill_finds_their_outcome() -> None:
     cluster = co_op()
     witness, member = cluster.peers
     filled, resting = member.place([tea("buy", "10.00", 5), tea("buy", "9.00", 5)])
@@ -181,7 +183,7 @@ def test_orders_that_closed_in_a_gap_follow_once_backfill_has_found_them() -> No
         assert stream.next_message() is None
 
 
-def test_snapshot_after_a_gap_includes_the_outcome_of_an_old_order() -> None:
+def test_snapshot_after_state_sync_includes_the_outcome_of_an_old_order() -> None:
     cluster = co_op()
     witness, member = cluster.peers
     old = member.place(tea("buy", "10.00", 5))
@@ -200,7 +202,9 @@ def test_snapshot_after_a_gap_includes_the_outcome_of_an_old_order() -> None:
 
 
 @pytest.mark.parametrize("is_in_gap", [False, True])
-def test_finer_units_resend_levels_and_open_orders_with_new_decimals(is_in_gap: bool) -> None:
+def test_smaller_tick_or_lot_size_resends_levels_and_open_orders_with_more_decimals(
+    is_in_gap: bool,
+) -> None:
     cluster = co_op()
     witness, member = cluster.peers
     own = member.place(tea("buy", "10.00", 5))

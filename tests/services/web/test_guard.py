@@ -14,7 +14,7 @@ PREFLIGHT = {
 }
 
 
-def test_names_and_origins_are_normalized_as_browsers_send_them() -> None:
+def test_host_names_and_origins_are_normalized_as_browsers_send_them() -> None:
     access = Access.of(
         hosts=["Market.Example.org", "tea_peer", "bücher.test", "[::1]"],
         origins=["HTTPS://App.test:443/", "http://[::1]:5173", "http://a.test:443", "tauri://app"],
@@ -50,7 +50,7 @@ def test_invalid_origin_is_a_usage_error(origin: str) -> None:
 
 
 @real_time
-async def test_allowed_host_admits_only_that_name_and_its_own_origin() -> None:
+async def test_allowing_a_host_name_admits_only_that_host_and_its_own_origin() -> None:
     cases = [
         ("market.test", "https://market.test", 200),
         ("MARKET.test:8443", "https://market.test:8443", 200),

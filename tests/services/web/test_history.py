@@ -30,7 +30,7 @@ async def until_final(peer: gb.Peer, count: int) -> None:
 
 
 async def read_pages(api: ApiClient, cursor: int, limit: int) -> list[list[str]]:
-    """Return the signed quantities of the fills on each page."""
+    """Read all pages of fills from a cursor, and return the signed quantities on each page."""
     pages = []
     while (page := await api.ok(f"{FILLS}&since={cursor}&limit={limit}"))["fills"]:
         pages.append(signed(page))
@@ -114,7 +114,9 @@ async def test_tentative_trade_is_in_neither_the_fills_nor_the_final_position() 
 
 
 @pytest.mark.long
-async def test_cursor_survives_an_absence_across_checkpoints_and_a_listing() -> None:
+async def test_fills_cursor_stays_valid_after_a_partition_with_pruning_and_a_market_change() -> (
+    None
+):
     network = gb.MemoryNetwork()
     async with (
         gb.open_peers(CO_OP, 2, witnesses=1, network=network) as (witness, peer),
@@ -143,7 +145,7 @@ async def test_cursor_survives_an_absence_across_checkpoints_and_a_listing() -> 
 
 
 @pytest.mark.long
-async def test_missing_block_is_an_error_and_not_a_shorter_page(
+async def test_missing_ledger_block_gives_an_error_instead_of_a_shorter_page(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def no_peer_has_it(reference: object) -> None:

@@ -46,16 +46,16 @@ GENESIS = gb.Genesis(
     "co-op", CO_OP.markets, MEMBERS, witnesses=[MEMBERS["witness"]], checkpoint_every=64
 )
 FINEST_TEA = gb.Market("TEA", tick_size="0.000000001", lot_size="0.000000001")
-"""Amounts in these units have more digits than a double."""
+"""A market whose tick and lot sizes are so small that amounts exceed the precision of a double."""
 
 PRICE, SPREAD, SIZE, LIMIT = map(Decimal, ["10", "0.105", "5.75", "1000"])
 FUTURE_ID = 9 * 10**18
 STEPS = 14
-"""The number of steps at which the bot can be killed, up to the response to its first batch."""
+"""The number of kill points from the bot's start to the response to its first batch of orders."""
 
 
 class Bot:
-    """The market maker's state folder, on which its process is started repeatedly."""
+    """The example market maker: a state folder, and a process that can be restarted on it."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder / "bot"
@@ -70,7 +70,9 @@ class Bot:
     async def running(
         self, *, kill_at_step: int | None = None, market: str = "TEA"
     ) -> AsyncIterator[trio.Process]:
-        """Run a process during the block, with a clock one hour behind that of the previous run."""
+        """Run the bot's process during the ``async with`` block, with a clock one hour behind that
+        of its previous run.
+        """
         self._starts += 1
         faults = {
             "killAtStep": kill_at_step,
@@ -143,7 +145,9 @@ async def peer_of(bot: Bot, witness: gb.Peer) -> AsyncIterator[gb.Peer]:
 
 @asynccontextmanager
 async def trading(random: Random, *traders: gb.Peer) -> AsyncIterator[None]:
-    """Have the traders take the bot's quotes, and trade with each other, during the block."""
+    """Have the traders take the bot's quotes, and trade with each other, until the ``async with``
+    block ends.
+    """
 
     async def trade(peer: gb.Peer, random: Random) -> None:
         while True:
@@ -165,7 +169,9 @@ async def trading(random: Random, *traders: gb.Peer) -> AsyncIterator[None]:
 
 
 async def trade_with_itself(peer: gb.Peer) -> None:
-    """Make a self-trade, after any better orders, so that the key has a new final fill."""
+    """Place a sell order and a market buy, so that the peer has a new final fill. It is a
+    self-trade unless the book has a better offer.
+    """
     await peer.place([tea("sell", "10", 1), gb.MarketOrder("TEA", "buy", quantity=1)])
 
 
@@ -326,7 +332,7 @@ async def test_bot_starts_from_the_peers_position_and_rejects_mismatched_state_f
 
 
 @real_time
-async def test_bot_stops_buying_at_its_limit(tmp_path: Path) -> None:
+async def test_bot_stops_buying_at_its_position_limit(tmp_path: Path) -> None:
     bot = Bot(tmp_path)
 
     def sizes() -> dict[str, Decimal]:

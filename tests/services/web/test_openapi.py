@@ -39,7 +39,9 @@ CHECKS = (
     *("response_schema_conformance", "negative_data_rejection", "unsupported_method"),
     "ignored_auth",
 )
-"""Excludes positive_data_acceptance: a schema cannot require a price to be on the tick."""
+"""The Schemathesis checks to run. `positive_data_acceptance` is left out, because a schema cannot
+require a price to be a multiple of the tick size.
+"""
 
 
 def two_peers() -> Any:
@@ -64,7 +66,7 @@ async def test_openapi_document_and_reference_list_every_route() -> None:
 
 
 def tighten(schema: Any) -> None:
-    """Make an undocumented field of a response a failure."""
+    """Modify a schema so that a response with an undocumented field fails validation."""
     for component in schema["components"]["schemas"].values():
         component["additionalProperties"] = False
 
@@ -82,7 +84,7 @@ def restrict(schema: Any, values: dict[str, list[str]]) -> None:
 
 
 @pytest.mark.long
-async def test_schemathesis_finds_no_deviation_from_the_document(tmp_path: Path) -> None:
+async def test_schemathesis_finds_no_deviation_from_the_openapi_document(tmp_path: Path) -> None:
     async with two_peers() as (alice, bob), api_of(alice) as api:
         await bob.place(tea("sell", "10.00", 3))
         placed = await alice.place([tea("buy", "10.00", 2), tea("sell", "900.00", 1_000)])
@@ -114,7 +116,7 @@ async def test_schemathesis_finds_no_deviation_from_the_document(tmp_path: Path)
 
 
 @pytest.mark.long
-async def test_stream_messages_conform_to_the_document() -> None:
+async def test_stream_messages_conform_to_the_openapi_document() -> None:
     from jsonschema_rs import Draft202012Validator  # comes with schemathesis
 
     messages: list[Any] = []

@@ -1,4 +1,4 @@
-"""The page of a peer, in a real browser."""
+"""The trading page that a peer serves, tested in a real browser."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ ALICE, BOB, CAROL = "0", "1", "2"  # their addresses
 
 @asynccontextmanager
 async def traders(network: gb.MemoryNetwork) -> AsyncIterator[list[str]]:
-    """Serve the pages of Alice and Bob, and yield their links. Carol is the only witness."""
+    """Serve the trading pages of Alice and Bob, and yield their URLs. Carol is the only witness."""
     names = "alice", "bob", "carol"
     members = {name: keypair(index).peer_id for index, name in enumerate(names, 1)}
     markets = [gb.Market("TEA", tick_size="0.5"), gb.Market(MARKUP, tick_size="0.5")]
@@ -105,7 +105,7 @@ def test_two_pages_trade_while_links_are_cut(browser: Browser) -> None:
         expect(bob.locator("#trades tbody tr")).to_have_count(1)
 
 
-def test_open_page_follows_listings_finer_units_and_a_gap(browser: Browser) -> None:
+def test_open_page_updates_after_listings_unit_changes_and_state_sync(browser: Browser) -> None:
     network = gb.MemoryNetwork()
     opening = gb.open_peers(CO_OP, 2, witnesses=1, network=network)
     with (
@@ -135,7 +135,7 @@ def test_open_page_follows_listings_finer_units_and_a_gap(browser: Browser) -> N
         expect(bids).to_have_count(0)
 
 
-def test_page_shows_available_funds_and_follows_the_hours_by_the_peers_clock(
+def test_page_shows_available_funds_and_applies_trading_hours_by_the_peers_clock(
     browser: Browser,
 ) -> None:
     own, now, hour = keypair(1).peer_id, datetime.now(UTC), timedelta(hours=1)

@@ -1,4 +1,4 @@
-"""Trading on the page, in a real browser: its guards, own fills, retries and accessibility."""
+"""Trading on the web page, in a real browser: price checks, fills, retries and accessibility."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ pytestmark = pytest.mark.long
 expect = playwright.expect
 
 FORMULA = '=1+1;@A1,"x"'
-"""A market's symbol that a spreadsheet would evaluate."""
+"""A market symbol that a spreadsheet would evaluate as a formula."""
 MEMBERS = {"alice": keypair(1).peer_id, "bob": keypair(2).peer_id}
 MARKETS = [
     gb.Market("TEA", tick_size="0.01", funds=gb.Funds(5_000, 1_000_000)),
@@ -132,7 +132,7 @@ def jam(side: gb.Side, price: str, quantity: int | str) -> gb.LimitOrder:
 
 
 def decline(page: Page, warning: str) -> None:
-    """Expect this warning, and decline by pressing Enter."""
+    """Expect a confirmation dialog with this warning, and decline the order by pressing Enter."""
     expect(page.get_by_role("alertdialog")).to_contain_text(warning)
     page.keyboard.press("Enter")
     expect(page.get_by_role("alertdialog")).to_be_hidden()
@@ -162,7 +162,9 @@ def test_order_that_would_sweep_the_book_needs_confirmation(shop: Shop, page: Pa
     )
 
 
-def test_price_check_begins_beyond_five_percent_on_both_sides(shop: Shop, page: Page) -> None:
+def test_order_more_than_five_percent_beyond_the_best_price_needs_confirmation(
+    shop: Shop, page: Page
+) -> None:
     bids = [tea("buy", price, 1) for price in ("100", "95", "94.99")]
     shop.place(shop.bob, *bids, tea("sell", "200", 1), tea("sell", "210", 1))
 
@@ -248,7 +250,9 @@ def test_decimal_comma_works_in_an_english_browser(browser: Browser, shop: Shop)
 # ---------------------------------------------------------------- fills
 
 
-def test_csv_has_all_fills_and_no_formula(browser: Browser, shop: Shop) -> None:
+def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
+    browser: Browser, shop: Shop
+) -> None:
     order = partial(gb.LimitOrder, FORMULA, price=7)
     shop.place(shop.bob, *[order("sell", quantity=1)] * 1_001)  # more than a page of the API
     shop.place(shop.alice, order("buy", quantity=1_003), order("sell", quantity=2))
@@ -273,7 +277,7 @@ def test_csv_has_all_fills_and_no_formula(browser: Browser, shop: Shop) -> None:
     assert all(fill["order_id"].startswith("'=") for fill in fills)
 
 
-def test_fills_without_witnesses_come_from_the_stream(browser: Browser) -> None:
+def test_page_takes_fills_from_the_stream_in_a_network_without_witnesses(browser: Browser) -> None:
     with open_shop(has_witness=False) as shop, pages(browser, shop.link) as (page,):
         shop.place(shop.bob, tea("buy", "5", 2))
         place(page, "sell", "2", "5")

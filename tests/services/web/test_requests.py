@@ -1,4 +1,4 @@
-"""Requests over HTTP: batches, retries, null, and what validation accepts and refuses."""
+"""HTTP write requests: batches, retries, null fields, and input validation."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ async def test_every_write_echoes_its_client_id_and_takes_effect_once() -> None:
 
 @pytest.mark.long
 @real_time
-async def test_last_client_id_is_the_highest_also_after_pruning() -> None:
+async def test_status_reports_the_highest_client_id_even_after_pruning() -> None:
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,):
         for client_id in (900, 500):  # the clock was set back
             await peer.place(gb.MarketOrder("TEA", "buy", quantity=1), client_id=client_id)
@@ -117,7 +117,7 @@ def test_price_is_read_exactly_from_a_number_or_text(price: str) -> None:
     assert order == tea("buy", "0.1", 1)
 
 
-def test_number_keeps_more_digits_than_a_float() -> None:
+def test_json_number_is_parsed_with_more_precision_than_a_float() -> None:
     text = '{"market": "TEA", "side": "buy", "quantity": 1, "price": 1234567890.123456789012}'
     assert order_in(text).price == Decimal("1234567890.123456789012")
 
@@ -161,7 +161,7 @@ MISTAKES = [
     ),
     ("DELETE /api/orders?market=TEA&client_id=1", None, "UsageError", "/api/batch"),
     ("GET /api/fills?market=TEA&since=-1", None, "UsageError", "'-1'"),
-    ("GET /api/fills?market=TEA&since=0&last=1", None, "UsageError", "leave out since"),
+    ("GET /api/fills?market=TEA&since=0&last=1", None, "UsageError", "combined with since="),
     ("GET /api/fills?market=TEA&since=0&since=1", None, "UsageError", "duplicate"),
     ("GET /api/ledger?market=TEA&after=2026-01-31T12:00:00", None, "UsageError", "00Z"),
     ("GET /api/orders?last=5", None, "UsageError", "closed=true"),

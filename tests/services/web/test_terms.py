@@ -30,7 +30,9 @@ ORDER = {"market": "TEA", "side": "buy", "price": "100", "quantity": "2"}
 
 
 def network_of(market: gb.Market) -> gb.Genesis:
-    """Return a network of this market and one without terms. Alice is its only witness."""
+    """Return a genesis with this market and a second one that has no funds or trading hours. Alice
+    is the only witness.
+    """
     members = {"alice": ALICE, "bob": BOB, "carol": CAROL}
     markets = [market, gb.Market("JAM")]
     return gb.Genesis("class", markets, members, witnesses=[ALICE], checkpoint_every=64)
@@ -131,7 +133,7 @@ async def test_slow_clock_gets_status_503_and_places_nothing() -> None:
 
 
 @virtual_time
-async def test_state_is_sent_at_the_moment_of_opening_closing_and_halting() -> None:
+async def test_market_state_is_streamed_as_soon_as_it_opens_closes_or_halts() -> None:
     start = datetime.fromtimestamp(VIRTUAL_EPOCH_S, UTC)
     opens, closes = start + timedelta(seconds=2.25), start + timedelta(seconds=4.5)
     first_sent_s: dict[str, float] = {}
@@ -152,7 +154,7 @@ async def test_state_is_sent_at_the_moment_of_opening_closing_and_halting() -> N
 
 
 @virtual_time
-async def test_status_does_not_grow_with_the_table_of_funds() -> None:
+async def test_peer_status_size_is_independent_of_the_number_of_funded_members() -> None:
     sizes = []
     for keys in ([ALICE], [ALICE, BOB, CAROL]):
         market = gb.Market("TEA", funds=dict.fromkeys(keys, gb.Funds(5, 500)))
@@ -173,7 +175,9 @@ class FundsReader:
         self.first = self._feed.snapshot()["available"]
 
     def sent_after(self, seconds: float) -> Any:
-        """Return `available` of the next message after this time, or "unchanged"."""
+        """Run the cluster for this long, and return the `available` funds in the feed's next
+        message, or "unchanged".
+        """
         self._cluster.run_for(seconds)
         self._peer.depth("TEA")  # applies pending entries
         for update in self._peer.updates[self._noted :]:
@@ -189,7 +193,7 @@ def classroom(market: gb.Market = FUNDED) -> gb.sim.Cluster:
     return cluster
 
 
-def test_funds_are_sent_when_orders_reserve_trade_and_expire() -> None:
+def test_available_funds_are_streamed_when_an_order_is_placed_trades_or_expires() -> None:
     cluster = classroom()
     reader = FundsReader(cluster, 1)
     assert reader.first == amounts(5, 500)
@@ -203,7 +207,7 @@ def test_funds_are_sent_when_orders_reserve_trade_and_expire() -> None:
     assert reader.sent_after(2) == amounts(6, 400)
 
 
-def test_funds_are_sent_after_a_rollback() -> None:
+def test_available_funds_are_streamed_after_a_rollback() -> None:
     cluster = classroom()
     offer = cluster.submit(2, tea("sell", "90", 2))
     cluster.run_for(1)
@@ -216,7 +220,7 @@ def test_funds_are_sent_after_a_rollback() -> None:
     assert reader.sent_after(5) == amounts(5, 500)
 
 
-def test_funds_are_sent_when_terms_add_raise_halt_and_clear_them() -> None:
+def test_available_funds_are_streamed_when_a_listing_changes_funds_or_halts_trading() -> None:
     cluster = classroom(gb.Market("TEA"))
     reader = FundsReader(cluster, 1)
     assert reader.first is None
@@ -266,7 +270,7 @@ def test_trade_from_before_the_close_changes_the_funds_of_a_closed_market() -> N
     assert reader.sent_after(5) == amounts(6, 400)
 
 
-def test_snapshot_after_a_gap_has_funds_that_include_missed_trades() -> None:
+def test_snapshot_after_state_sync_has_funds_that_include_missed_trades() -> None:
     cluster = classroom()
     alice, bob, _ = cluster.peers
     bob.place(tea("buy", "100", 2))

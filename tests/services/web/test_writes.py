@@ -145,7 +145,7 @@ async def test_failed_wait_for_finality_is_an_error_only_for_a_void_order(
 
 @pytest.mark.long
 @pytest.mark.parametrize("error", [gb.UsageError("a bug"), KeyError("a bug")], ids=repr)
-async def test_unreadable_result_names_the_submitted_order(
+async def test_failure_to_read_the_result_reports_the_id_of_the_submitted_order(
     error: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer, served(peer) as client:
