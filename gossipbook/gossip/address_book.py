@@ -24,10 +24,14 @@ would delay finality long after a partition has healed.
 """
 
 UNPROVEN_REDIAL_US = 2_000_000
-"""The maximum backoff for a needed but unproven address, until ``forget_after_failures``."""
+"""The maximum dial backoff for a peer that finality may depend on, if its address has never worked.
+It applies for the first ``forget_after_failures`` failures.
+"""
 
 LONGEST_REDIAL_US = 600_000_000
-"""The redial interval for a crowded peer, and for an unproven address that cannot be evicted."""
+"""The redial interval for a peer that has too many links, and for an address that has never worked
+but cannot be evicted.
+"""
 
 FREE_FAILURES = 8
 LONGEST_UNPROVEN_GAP_US = 60_000_000
@@ -68,7 +72,9 @@ class AddressBook:
     _unidentified_count: int = 0  # addresses without a known peer id
     _unproven_failures: int = 0  # consecutive
     unproven_not_before_us: int = 0
-    """While ``is_throttled``, the earliest time of the next dial to an unproven address."""
+    """While ``is_throttled``, the earliest time of the next dial to an address that has never
+    worked.
+    """
     _banned_until_us: dict[PeerId, int] = field(default_factory=dict)
 
     def __len__(self) -> int:
@@ -218,8 +224,8 @@ class AddressBook:
         return self._unproven_failures > FREE_FAILURES
 
     def retry(self, peer_id: PeerId) -> None:
-        """Cancel the backoff of a peer that is needed now, unless its address is unproven and has
-        failed too often.
+        """Cancel the dial backoff of a peer that is needed now, unless its address has never worked
+        and has failed too often.
         """
         known = self._known(peer_id)
         if known and (known.has_worked or known.failures < self._config.forget_after_failures):
@@ -236,7 +242,9 @@ class AddressBook:
         return known is not None and not known.is_reachable
 
     def mark_crowded(self, address: Address, now_us: int) -> None:
-        """Record that the peer at this address is crowded, and has asked us to link to others."""
+        """Record that the peer at this address has too many links, and has asked us to link
+        elsewhere.
+        """
         if (known := self._peers.get(address)) is not None:
             known.crowded_until_us = now_us + jittered(LONGEST_REDIAL_US, self._random)
 
@@ -333,8 +341,11 @@ class AddressBook:
         leave_out: PeerId,
         may_share: Callable[[Address], bool] = lambda _: True,
     ) -> list[tuple[PeerId, Address]]:
-        """Return random peers to send to ``leave_out``. Up to half are drawn from addresses that
-        have worked, which many peers behind NAT would otherwise crowd out.
+        """Return up to ``count`` random (peer id, address) pairs to share with the peer
+        ``leave_out``.
+
+        Up to half are drawn only from addresses that have worked. Otherwise, the unreachable
+        addresses of peers behind NAT could fill the sample.
         """
         known = [
             (peer.peer_id, peer.address)

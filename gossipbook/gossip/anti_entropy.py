@@ -38,8 +38,8 @@ from gossipbook.replica.replica import Replica
 PART_HASH_BYTES = 8
 
 MAX_COMPARES_SKIPPED = 8
-"""Entries dated in the future are in no cut yet, so frontiers are sometimes compared even though
-the cuts agree.
+"""Frontiers are exchanged at least once in this many comparisons, even if the recent cuts (log
+prefixes) agree, because no cut includes entries that are dated in the future.
 """
 
 
@@ -50,9 +50,10 @@ class Compare(NamedTuple):
     author_count: int
     seal_number: int
     view: int
-    """The view in which the sender votes on the next seal."""
+    """The consensus view (round) in which the sender votes on the next seal."""
     checkpoint: int
-    """The checkpoint up to which all of the sender's checkpoints are certified."""
+    """The number of the sender's latest certified checkpoint that has no uncertified one before it.
+    """
     history_begins: int
     """The seal up to which the sender has pruned its history."""
     cuts: tuple[Cut, ...]
@@ -63,22 +64,25 @@ class Compare(NamedTuple):
     @classmethod
     def read(cls, root: Any, *fields: Any) -> "Compare":
         *numbers, cuts = fields
-        require(len(numbers) == 5, "Compare must have five integers between the root and the cuts")
+        require(len(numbers) == 5, "a Compare message must have five integer fields")
         authors, seal_number, view, checkpoint, begins = map(read_int, numbers)
         root = read_bytes(root, 32)
         return cls(root, authors, seal_number, view, checkpoint, begins, read_cuts(cuts))
 
 
 class AllHeads(NamedTuple):
-    """The heads of all logs that the sender holds in some parts of the frontier.
+    """A message with the heads of all the sender's logs in some parts of its frontier.
 
-    A part consists of the authors whose ids share their first byte. ``parts`` has one bit for each.
+    A part consists of the authors whose ids share their first byte. The bit mask ``parts`` selects
+    the parts that the message covers.
     """
 
     heads: tuple[Head, ...]
     parts: int = ALL_PARTS
     has_more: bool = False
-    """Whether another ``AllHeads`` follows. It may continue the last part of this message."""
+    """Whether another ``AllHeads`` message follows. It may have further heads from the last
+    frontier part in this one.
+    """
 
     def fields(self) -> Iterable[Any]:
         return (pack_heads(self.heads), self.parts.to_bytes(PARTS // 8, "big"), int(self.has_more))
@@ -91,7 +95,9 @@ class AllHeads(NamedTuple):
 
 
 class GetHeads(NamedTuple):
-    """Requests the heads in each part of the frontier whose hash differs from the sender's."""
+    """Requests the log heads in each part of the receiver's frontier whose hash differs from the
+    sender's hash of that part, in ``hashes``.
+    """
 
     hashes: bytes
 
@@ -233,7 +239,9 @@ class AntiEntropy:
             link.has_sent_frontier = True
 
     def _announce_missing(self, link: Link, theirs: AllHeads) -> None:
-        """Send the heads of the logs that are longer here, and any missing fork proofs."""
+        """Send the peer the heads of the logs of which we hold more than it does, and any fork
+        proofs that it lacks.
+        """
         reported = {head.author for head in theirs.heads}
         heads = []
         for ours in self._replica.frontier.heads(theirs.parts):

@@ -12,14 +12,18 @@ from gossipbook.gossip.outbox import Outbox
 from gossipbook.replica.replica import Replica
 
 LONGEST_HOLD_US = 60_000_000
-"""The longest timer for a future entry or expiry, because the clock may be adjusted meanwhile."""
+"""The longest wait for a future-dated entry or an order's expiry before the time is checked again,
+because the clock may be adjusted meanwhile.
+"""
 
 EXPIRY_GAP_US = 10_000
 """The minimum interval between expiry checks, so that consecutive expiries are emitted together."""
 
 
 class ApplyScheduler:
-    """The timers that apply pending entries, release future ones, and expire orders."""
+    """The timers that apply pending entries to the order books, release future-dated entries when
+    they are due, and expire orders.
+    """
 
     def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
         self._replica = replica
@@ -63,8 +67,8 @@ class ApplyScheduler:
             outbox.reset("expiry", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
     def apply_for_seal(self) -> None:
-        """Apply pending entries if the latest seal is due a checkpoint or a cut. Call this before
-        adding the next seal.
+        """Apply pending entries if a checkpoint or a cut (for divergence detection) must be taken
+        at the latest seal. Call this before adding the next seal.
         """
         replica = self._replica
         if replica.sealed.checkpoint_is_due:
@@ -73,8 +77,8 @@ class ApplyScheduler:
             self.apply_pending()
 
     def apply_for_cuts(self) -> None:
-        """Apply pending entries that may belong to a cut, before cuts are compared. During a bulk
-        sync, only the cuts that are already applied are compared.
+        """Apply pending entries, so that the books at recent cuts (log prefixes) can be compared
+        with another peer's. During a bulk sync this is skipped, and only older cuts are compared.
         """
         replica, outbox = self._replica, self._outbox
         if not replica.cuts.are_settled(outbox.local_ms) and (
@@ -99,18 +103,20 @@ class ApplyScheduler:
             self._outbox.at("apply", max(replica.next_settle_us() or 0, soon_us))
 
     def _unwatched_until_us(self) -> int:
-        """Return until when books without subscribers may stay stale, to reduce rollbacks."""
+        """Return the time until which books without subscribers may stay stale, to reduce
+        rollbacks.
+        """
         undone = self._replica.latest_undo
         return self._applied_us + min(undone * self._config.settle_per_undone_us, 1_000_000)
 
     def release(self) -> None:
-        """Release the held-back entries that are now due."""
+        """Release the future-dated entries whose time has come, so that they can be applied."""
         self._replica.release(self._outbox.local_ms)
         self.schedule_release()
         self.schedule()
 
     def schedule_release(self) -> None:
-        """Set the timer for the next held-back entry."""
+        """Set the timer that releases the next future-dated entry."""
         due_ms = self._replica.delivery.next_release_ms
         if due_ms is None:
             self._outbox.reset("release", None)

@@ -1,7 +1,7 @@
 """In-band capabilities: how a peer announces the messages that it understands.
 
-A transport need not report a version, and 0.3 bans a peer that sends an unknown message. So every
-``Ping`` carries flags in the high bits of its token, which 0.3 merely echoes::
+A transport need not report a version, and release 0.3 bans a peer that sends an unknown message. So
+every ``Ping`` carries flags in the high bits of its ``token`` field, which 0.3 merely echoes::
 
     token = flags << 44 | mesh digest << 28 | counter
 
@@ -19,16 +19,19 @@ _MESH_SHIFT = 28
 
 
 class Capability(IntFlag):
-    """The flags of a ping."""
+    """The feature and status flags that a peer announces in its pings."""
 
     LEDGER = 1
-    """The peer understands upgrade seals, extended checkpoints, ``GetBlock`` and ``Block``."""
+    """The peer supports the ledger: it understands the seal that upgrades a network from release
+    0.3, the checkpoint format after it, and the ``GetBlock`` and ``Block`` messages.
+    """
 
     READY = 2
-    """The peer is a witness, and would accept an upgrade seal now."""
+    """The peer is a witness, and would now vote for the seal that upgrades the network's protocol.
+    """
 
     SEEKING = 4
-    """The peer understands ``Seeking`` and ``TunnelCall``."""
+    """The peer understands the NAT traversal messages ``Seeking`` and ``TunnelCall``."""
 
     TUNNELS = 8
     """The peer's transport can open tunnels."""
@@ -37,25 +40,31 @@ class Capability(IntFlag):
     """The peer relays tunnels between witnesses."""
 
     CROWDED = 32
-    """This link exceeds the peer's ``link_limit``. The receiver closes it if it has others."""
+    """The peer has more links than its ``link_limit``, and asks the receiver to close this one if
+    the receiver has enough others.
+    """
 
     FULL = 64
-    """The peer has reached its ``crowd_limit``, and closes this link."""
+    """The peer has its maximum number of links (``crowd_limit``), and closes this one."""
 
     NO_QUORUM = 128
     """The peer is a witness, and has been linked to less than a quorum for several seconds."""
 
 
 def ping_token(capabilities: Capability, counter: int, *, mesh: int = NO_MESH) -> int:
-    """Return the token that announces these capabilities and this mesh digest."""
+    """Return the ``token`` field of a ``Ping``, which packs the capability flags, the digest of the
+    witness mesh, and a counter.
+    """
     return int(capabilities) << _SHIFT | mesh << _MESH_SHIFT | counter % (1 << _MESH_SHIFT)
 
 
 def mesh_in(token: int) -> int:
-    """Return the mesh digest in a ping's token. In a token of 0.3 these bits are the counter's."""
+    """Return the digest of the witness mesh in a ping's ``token`` field. Return ``NO_MESH`` for a
+    ping from release 0.3, which uses these bits for its counter.
+    """
     return token % (1 << _SHIFT) >> _MESH_SHIFT if flags_in(token) else NO_MESH
 
 
 def flags_in(token: int) -> int:
-    """Return the flags that a ping's token announces."""
+    """Return the capability flags in a ping's ``token`` field."""
     return token >> _SHIFT

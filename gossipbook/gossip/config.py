@@ -12,7 +12,8 @@ from gossipbook.errors import UsageError
 from gossipbook.gossip.decoding import MAX_HEADS
 
 MAX_FRAME_BYTES = 262_144
-"""The limit for a valid frame: 131,072 bytes of entries and 1,024 heads. Decoding it takes 30 ms.
+"""The maximum size of a frame, which fits 131,072 bytes of entries and 1,024 log heads. Decoding
+such a frame takes 30 ms.
 """
 
 
@@ -33,8 +34,8 @@ class GossipConfig:
     eclipse attack through inbound connections.
     """
     link_limit: int = 16
-    """A peer with this many links redirects new inbound peers to others, whose addresses it sends.
-    Peers that can reach no other stay, up to ``crowd_limit``.
+    """A peer with this many links sends new inbound peers the addresses of others, and asks them to
+    link there. Those that can reach no other peer stay linked, up to ``crowd_limit`` links.
     """
     dial_timeout_us: int = 3_000_000
     """After this long a dial counts as failed, and is retried. A late success is still accepted."""
@@ -52,7 +53,7 @@ class GossipConfig:
     """
     address_book_limit: int = 1_024
     peers_us: int = 10_000_000
-    """How often a peer sends ``peers_sample`` addresses to a random link."""
+    """How often a peer sends a random linked peer a sample of ``peers_sample`` known addresses."""
     peers_sample: int = 16
     ban_us: int = 60_000_000
     """A peer that violated the protocol is neither dialled nor accepted for this long."""
@@ -73,12 +74,12 @@ class GossipConfig:
     ``gather_factor`` times the delay, up to this limit, so that several share a frame.
     """
     frame_gap_us: int = 80_000
-    """The minimum interval between two rounds that forward other authors' entries. Under load this
-    batches entries into fewer frames. The peer's own entries do not wait for it.
+    """The minimum interval between two gossip rounds that forward other authors' entries. Under
+    load this batches entries into fewer frames. The peer's own entries do not wait for it.
     """
     tell_gap_us: int = 100_000
-    """The minimum interval between two rounds that only announce log heads. In a fully linked
-    network these are only a fallback, so they can be less frequent.
+    """The minimum interval between two gossip rounds that only announce log heads. In a fully
+    linked network, announcements are only a fallback for lost pushes, so they can be less frequent.
     """
     pull_us: int = 20_000
     """After an entry is announced, a peer waits at least this long for a push before fetching it.
@@ -97,13 +98,16 @@ class GossipConfig:
     differ. It is capped at 1,024, the number of heads that fit into a message.
     """
     small_frontier_limit: int = 32
-    """Up to this many authors, frontiers are exchanged even if recent cuts agree. That is cheaper
-    than waiting 2 s for the difference to appear in a cut.
+    """Up to this many authors, anti-entropy exchanges frontiers even if the peers agree on their
+    recent cuts (log prefixes). That is cheaper than waiting 2 s for a difference to appear in a
+    cut.
     """
     walk_leaf_limit: int = 16
     """Has no effect; accepted for compatibility."""
     cuts_sent: int = 2
-    """The number of recent cuts whose book roots are sent in a comparison. It is capped at 64."""
+    """The number of recent cuts (log prefixes) for which an anti-entropy message carries the Merkle
+    root of the order books. It is capped at 64.
+    """
 
     # Fetching
     chunk_entries: int = 256
@@ -111,8 +115,8 @@ class GossipConfig:
     reply_bytes: int = 32_768
     """The approximate frame size for fetched entries. One frame blocks a 16 kB/s link for 2 s."""
     fetch_timeout_us: int = 1_000_000
-    """The timeout of a request for entries, plus two round trips. A large response gets longer,
-    unless a later pong proves that it was lost.
+    """The timeout of a request for entries, to which two round trips are added. A large response is
+    given more time, unless a later pong proves that it was lost.
     """
     quick_fetch_entries: int = 16
     quick_fetch_us: int = 100_000
@@ -123,7 +127,9 @@ class GossipConfig:
     fetches_per_author: int = 4
     fetches_per_link: int = 4
     unknown_authors_limit: int = 4_096
-    """The maximum number of locally unknown authors for which a link may announce entries."""
+    """The maximum number of authors that a linked peer may announce while we hold none of their
+    entries. Further ones are ignored.
+    """
     serve_bytes_per_s: int = 16_000_000
     """The rate limit for the data that one link may fetch, in bytes per second."""
     requests_per_s: int = 200
@@ -133,8 +139,8 @@ class GossipConfig:
     from that link are dropped.
     """
     verify_bytes: int = 32_768
-    """The batch size in which one link's entries are verified and accepted, so that links take
-    turns.
+    """The size of the batches in which received entries are verified and accepted, so that a large
+    transfer on one link does not delay the others.
     """
     max_frame_bytes: int = MAX_FRAME_BYTES
 
@@ -160,8 +166,9 @@ class GossipConfig:
     ping_us: int = 1_000_000
     """The interval between pings, which check a link's liveness and measure its clock offset."""
     phi_threshold_milli: int = 3_000
-    """The failure detector's threshold (phi, in thousandths) at which a link is closed. At 3,000, a
-    live link is silent for that long once in 1,000 times: 3.5 s if a message arrives every 0.5 s.
+    """The suspicion level (phi, in thousandths) at which the phi accrual failure detector closes a
+    silent link. At 3,000, a live link reaches it once in 1,000 times: after 3.5 s of silence, if a
+    message normally arrives every 0.5 s.
     """
 
     # Persisting, applying, confirming the own log, auditing
@@ -170,7 +177,8 @@ class GossipConfig:
     entries are written at once.
     """
     persist_retry_us: int = 1_000_000
-    """The delay before a failed write of other authors' entries is retried. A submit tries at once.
+    """The delay before a failed write of other authors' entries is retried. A ``submit`` call
+    retries it at once.
     """
     settle_us: int = 2_000
     """The minimum interval at which pending entries are applied to books that have a subscriber."""
@@ -180,27 +188,31 @@ class GossipConfig:
     is used instead, because the next seal may need the books.
     """
     settle_commands: int = 2_048
-    """This many pending commands are applied without further delay, which takes about 5 ms."""
+    """Once more than this many commands are pending, they are applied to the books without further
+    delay, which takes about 5 ms.
+    """
     settle_per_undone_us: int = 100
-    """Books without a subscriber wait this much longer, up to a second, for each command that the
-    previous batch rolled back. While whole logs are fetched in parallel, each batch would otherwise
-    roll back most of the previous one.
+    """For each command that the previous batch rolled back, the next batch is applied this much
+    later, up to a second in total, if the books have no subscriber. While whole logs are fetched in
+    parallel, each batch would otherwise roll back most of the previous one.
     """
     confirm_timeout_us: int = 5_000_000
-    """A submit waits this long, plus four round trips, for another peer to confirm the length of
-    this peer's own log.
+    """The timeout of the double-sign check: a ``submit`` call waits this long, plus four round
+    trips, for another peer to confirm the length of this peer's own log.
     """
     confirm_retry_us: int = 250_000
-    """While a submit waits for that confirmation, unanswered requests are repeated after this long.
+    """While a ``submit`` call waits for another peer to confirm the length of this peer's own log,
+    unanswered requests are repeated after this long.
     """
     confirm_grace_us: int = 1_000_000
-    """After the first confirmation, the other links have this long to object, and at least three
-    round trips."""
+    """After one peer has confirmed the length of this peer's own log, the other linked peers have
+    this long, and at least three round trips, to report a longer one.
+    """
     audit_slice_commands: int = 2_000
     audit_pause_us: int = 2_000
     audit_per_link_us: int = 600_000_000
-    """After a link has falsely reported a divergence, it cannot trigger another replay for this
-    long.
+    """After a peer has falsely reported that our order books diverge from its own, it cannot
+    trigger another audit (a replay of our history) for this long.
     """
 
     # Consensus
@@ -209,8 +221,8 @@ class GossipConfig:
     the second, and four times as long for later ones. Slow links extend it to three round trips.
     """
     seal_gap_us: int = 100_000
-    """The minimum interval between the starts of two seals, each of which costs two disk commits.
-    If no entry arrived during a seal, an eighth of it applies.
+    """The minimum interval between the starts of consensus on two seals, each of which costs two
+    disk commits. If no entry arrived during the previous seal, the interval is an eighth of this.
     """
     seal_resend_us: int = 200_000
     """After this long without a seal, all known votes are sent again. Slow links extend it."""
@@ -223,7 +235,9 @@ class GossipConfig:
 
     # Crowds and tunnels
     crowd_limit: int = 256
-    """A peer with this many links, or ``link_limit`` if that is more, refuses all but witnesses."""
+    """The hard limit on links: a peer with this many, or ``link_limit`` if that is more, refuses
+    inbound links from all but witnesses.
+    """
     relay_tunnels: int = 128
     """The maximum number of tunnels that this peer relays between witnesses; 0 disables relaying.
     Each takes two sockets, and n witnesses behind NAT need n (n - 1) / 2.
@@ -235,9 +249,9 @@ class GossipConfig:
 
     # Backpressure
     backlog_bytes: int = 32_768
-    """This many bytes of the peer's own entries may always await finality: about 300 single orders,
-    or 3,000 in large batches. Beyond that, ``submit`` may wait for a seal. A very large value
-    disables backpressure.
+    """The backpressure threshold: this many bytes of the peer's own entries may always await
+    finality, which is about 300 single orders, or 3,000 in large batches. Beyond that, ``submit``
+    may wait for a seal. A very large value disables backpressure.
     """
 
     def __post_init__(self) -> None:

@@ -43,7 +43,7 @@ def read_int(value: Any) -> int:
 
 def read_heads(packed: Any) -> tuple[Head, ...]:
     data = read_bytes(packed)
-    require(len(data) <= MAX_HEADS * HEAD_BYTES, f"more than {MAX_HEADS} heads")
+    require(len(data) <= MAX_HEADS * HEAD_BYTES, f"a message has more than {MAX_HEADS} heads")
     return tuple(unpack_heads(data))
 
 
@@ -53,5 +53,7 @@ def pack_cuts(cuts: Iterable[Cut]) -> bytes:
 
 def read_cuts(packed: Any) -> tuple[Cut, ...]:
     cuts = tuple(Cut(*fields) for fields in _CUT.iter_unpack(read_bytes(packed)))
-    require(len(cuts) <= MAX_CUTS, f"{len(cuts)} cuts; at most {MAX_CUTS}")
+    require(
+        len(cuts) <= MAX_CUTS, f"a message has {len(cuts)} cuts; at most {MAX_CUTS} are allowed"
+    )
     return cuts

@@ -24,12 +24,15 @@ from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
 
 MAX_AUDIT_RECORDS = 1_024
-"""The size limit of the tables that rate-limit audits. In an open network, peer ids cost nothing.
+"""The size limit of the tables that rate-limit audits. It is needed because an attacker can create
+any number of peer ids in an open network.
 """
 
 
 class Divergences:
-    """Compares the books at cuts, and audits ours if they differ."""
+    """Compares our order books with other peers' at common cuts (log prefixes). If they differ, it
+    audits ours by replaying our history.
+    """
 
     def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
         self._replica = replica
@@ -47,16 +50,16 @@ class Divergences:
         outbox.add_timer("audit", self.audit)
 
     def are_equal(self, link: Link) -> bool | None:
-        """Return whether the peer's books matched ours at the newest common cut; None before the
-        first.
+        """Return whether the peer's books matched ours at the newest cut (log prefix) that both
+        have; None before the first comparison.
         """
         return self._are_equal[link]
 
     def compare(self, link: Link, theirs: Sequence[Cut]) -> tuple[bool, bool]:
-        """Compare a peer's cuts with ours.
+        """Compare a peer's recent cuts (Merkle roots of log prefixes and of their books) with ours.
 
-        Return whether the newest common cut has the same entries, so that neither side lacks
-        anything older, and whether an audit has started because the books differ there.
+        Return two flags: whether both peers have the same entries up to their newest common cut,
+        and whether an audit has started because their books differ there.
         """
         for cut in reversed(theirs):
             ours = self._replica.cuts.at(cut.number)
@@ -84,7 +87,9 @@ class Divergences:
         return True
 
     def audit(self) -> None:
-        """Run one slice of the current audit."""
+        """Replay the next batch of commands for the current audit, and report the result if it is
+        done.
+        """
         claim, audit = self._claim, self._audits[0]
         assert claim is not None and claim.peer_id is not None
         self._cost_us += self._config.audit_slice_commands * REPLAY_COST_US
@@ -107,8 +112,9 @@ class Divergences:
             self._outbox.emit(replace(claim, status="unresolved"))
 
     def _back_off(self, peer_id: PeerId) -> None:
-        """Rate-limit audits after a false alarm. An attacker may have many identities, so reports
-        from all peers are ignored for three times the cost of this audit.
+        """Rate-limit audits after a false report of divergence. An attacker may have many
+        identities, so reports from all peers are ignored for three times as long as this audit
+        took.
         """
         now_us = self._outbox.now_us
         self._not_before_us.pop(peer_id, None)

@@ -19,7 +19,9 @@ from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 
 RETURN_US = 3_000_000
-"""How long a disconnected holder keeps its key. A live process redials within a second."""
+"""How long a process remains the holder of its key after it disconnects, while a second process
+with that key is linked. A live process redials within a second.
+"""
 
 RETURN_TRIPS = 4
 """The round trips added to ``RETURN_US``: one to detect the loss, and three for a handshake."""
@@ -27,7 +29,7 @@ RETURN_TRIPS = 4
 
 @dataclass(slots=True)
 class _Holder:
-    """The process that holds a key."""
+    """Of the processes that share a key, the one whose log we confirm, so that only it may sign."""
 
     process: bytes
     is_alive: bool = False  # it has answered a ping since a second process linked
@@ -35,7 +37,7 @@ class _Holder:
 
 
 class DuplicateKeys:
-    """Tracks which process holds the key of each linked peer."""
+    """Tracks, for each linked peer's key, which one of the processes that use it may sign."""
 
     def __init__(self) -> None:
         self._holders: dict[PeerId, _Holder] = {}
@@ -47,7 +49,9 @@ class DuplicateKeys:
             holder.lost_us = None
 
     def has_key(self, link: Link, now_us: int) -> bool:
-        """Return whether the remote process holds its key, so that its log may be confirmed."""
+        """Return whether the remote process is the one that may sign with its key, among all that
+        use the key. Only then may we confirm its log.
+        """
         holder = self._holders[link.peer_id]
         if holder.lost_us is not None and now_us >= holder.lost_us + RETURN_US:
             holder = self._holders[link.peer_id] = _Holder(link.process)

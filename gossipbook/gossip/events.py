@@ -13,7 +13,9 @@ from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 
 class _DescribedEvent:
-    """An event with a human-readable description, which the prompt and the log share."""
+    """An event with a human-readable description, which the interactive prompt and logging both
+    use.
+    """
 
     __slots__ = ()
 
@@ -27,7 +29,7 @@ class _DescribedEvent:
 
 @dataclass(frozen=True, slots=True)
 class PeerUp(_DescribedEvent):
-    """A link to this peer has been established."""
+    """A link to the peer ``peer_id`` has been established."""
 
     peer_id: PeerId
 
@@ -37,7 +39,7 @@ class PeerUp(_DescribedEvent):
 
 @dataclass(frozen=True, slots=True)
 class PeerDown(_DescribedEvent):
-    """The last link to this peer has closed. ``reason`` is human-readable."""
+    """The last link to the peer ``peer_id`` has closed. ``reason`` is human-readable."""
 
     peer_id: PeerId
     reason: str
@@ -68,16 +70,16 @@ class FellBehind(_DescribedEvent):
 
 @dataclass(frozen=True, slots=True)
 class ForkProven(_DescribedEvent):
-    """An author signed two conflicting histories (equivocation). Its entries from ``proof.seq`` on
-    are void.
+    """An author has forked its log (equivocated) by signing two conflicting entries. Its entries
+    from ``proof.seq`` on are void.
     """
 
     proof: ForkProof
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         return (
-            f"{name_of(self.proof.author)} signed two histories; its orders from number "
-            f"{self.proof.seq + 1} on no longer count"
+            f"{name_of(self.proof.author)} signed two conflicting versions of its log; its orders "
+            f"from number {self.proof.seq + 1} on are void"
         )
 
     def tell_author(self, name_of: Callable[[PeerId], str]) -> str:
@@ -100,7 +102,7 @@ class ClockSkew(_DescribedEvent):
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         if not self.beyond_bound:
-            return "this machine's clock is near the other peers' again"
+            return "this machine's clock agrees with the other peers' clocks again"
         where = "behind" if self.offset_us > 0 else "ahead of"
         return (
             f"this machine's clock is {abs(self.offset_us) / 1e6:.1f} s {where} the other "
@@ -116,12 +118,12 @@ class Divergence(_DescribedEvent):
       a replay of our own history found our in-memory state corrupt and repaired it; "unresolved" if
       the replay confirmed our state.
     - ``peer_id``: None if no other peer was involved, as when a matching engine failed. ``detail``
-      then describes the error, and after an engine failure the roots are empty.
+      then describes the error, and after an engine failure ``ours`` and ``theirs`` are empty.
     - ``cut``: the number of a seal or, without witnesses, a whole second since 1970.
     - ``market``, ``side``, ``price_ticks``: the first difference, if our state was corrupt. Side
       and price are None if only the history differs (counts and totals of past commands and
       trades).
-    - ``ours``, ``theirs``: the two roots of ``market`` or, if that is None, of all markets.
+    - ``ours``, ``theirs``: the two Merkle roots of ``market`` or, if that is None, of all markets.
     """
 
     status: str
@@ -152,8 +154,8 @@ class Divergence(_DescribedEvent):
 
 @dataclass(frozen=True, slots=True)
 class DialRefused(_DescribedEvent):
-    """The peer at ``address`` is reachable, but one side refuses the link: for example, the other
-    is in a different network, or is not a member. It is emitted once for each reason.
+    """The peer at ``address`` is reachable, but one side refuses the link: for example, because the
+    other is in a different network, or is not a member. The event is emitted once for each reason.
     """
 
     address: str
@@ -169,16 +171,16 @@ WitnessProblem: TypeAlias = Literal[
 """The reason why a witness does not vote."""
 
 Absence: TypeAlias = Literal["offline", "unreachable", "indirect", "unknown"]
-"""The known state of a witness that is not linked."""
+"""What is known about a witness that is not linked to this peer: whether it is online."""
 
 StallCause: TypeAlias = Literal[
     "no links", "behind", "faults", "offline", "outdated", "unreachable", "slow", "unknown"
 ]
-"""The reason why nothing becomes final."""
+"""The reason why finality has stalled."""
 
 _PROBLEMS: dict[WitnessProblem, str] = {
-    "lost votes": "does not remember how it voted: its store is empty or an old copy",
-    "disk": "cannot write its votes: its disk is full or fails",
+    "lost votes": "has lost the record of its votes: its store is empty or an old copy",
+    "disk": "cannot write its votes: its disk is full or failing",
     "clock": "has a wrong clock",
     "unconfirmed": "waits for another peer to confirm its log",
     "last word": "has given its last word, and never votes again",
@@ -207,7 +209,7 @@ class WitnessStatus:
     - "clock": its clock offset is too large to be corrected.
     - "unconfirmed": no other peer has confirmed its log yet.
     - "last word": it has signed its last word, a final vote state (``gossipbook last-word``).
-    - "new store": nothing is final yet, and too few witnesses have confirmed that to it.
+    - "new store": its store is new, and too few witnesses have confirmed that nothing is final yet.
     - "unknown": it runs another version: 0.3 in an upgraded network, or a later one that reports a
       new reason.
 
@@ -255,7 +257,9 @@ class WitnessStatus:
 
 
 def is_merely_unlinked(witness: WitnessStatus) -> bool:
-    """Return whether a witness is "away" only because this peer, a non-witness, needs no link."""
+    """Return whether a witness has the status "away" only because this peer is not a witness, and
+    so needs no link to it.
+    """
     return witness.problem == "away" and witness.absence in ("indirect", "unknown")
 
 
@@ -268,9 +272,9 @@ def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
 
 
 LAST_RESORT = (
-    "Waiting cannot help: too few witnesses remember how they voted. Stop those that do, and run "
-    "`gossipbook last-word STORE --key KEY` there, then at one of them `gossipbook continue STORE "
-    "--word ...`: see docs/operations/recovery.md"
+    "Waiting cannot help: too few witnesses still have the record of their votes. Stop those that "
+    "have it, and run `gossipbook last-word STORE --key KEY` at each, then `gossipbook continue "
+    "STORE --word ...` at one of them: see docs/operations/recovery.md"
 )
 
 
@@ -286,10 +290,11 @@ _CAUSES: dict[StallCause, str] = {
 }
 
 _REMEDIES: dict[StallCause, str] = {
-    "no links": "Check this machine's connection, start the other peers, or name one that runs "
+    "no links": "Check this machine's connection, start the other peers, or join a running peer "
     "(`join HOST:PORT`)",
     "behind": "Wait; if it lasts, `peers` shows whether the links are too slow for the order flow",
-    "faults": "Repair that at their machines, as docs/operations/troubleshooting.md describes",
+    "faults": "Repair the faults on those witnesses' machines, as "
+    "docs/operations/troubleshooting.md describes",
     "offline": "Start the witnesses that are offline; if they run, check their connections, and "
     "`join` one of their peers",
     "outdated": "Upgrade them",
@@ -331,15 +336,17 @@ class FinalityStalled(_DescribedEvent):
 
     @property
     def cause_in_words(self) -> str:
-        """The cause, with the number of linked witnesses if this peer needs more."""
+        """The stall's cause as text, with the number of linked witnesses if they are too few."""
         text = _CAUSES[self.cause]
         if self.round_trip_s is not None:
             return f"{text}: a round trip takes {self.round_trip_s:.1f} s"
         needs_no_links = self.cause == "behind" or any(map(is_merely_unlinked, self.witnesses))
         if self.present >= self.needed or needs_no_links:
             return text
-        here = "1 witness is" if self.present == 1 else f"{self.present} witnesses are"
-        return f"{here} here, {self.needed} {'is' if self.needed == 1 else 'are'} needed; {text}"
+        count = "1 witness is" if self.present == 1 else f"{self.present} witnesses are"
+        return (
+            f"{count} connected, {self.needed} {'is' if self.needed == 1 else 'are'} needed; {text}"
+        )
 
     @property
     def remedy(self) -> str:
@@ -374,10 +381,10 @@ class MembersChanged(_DescribedEvent):
     witnesses: tuple[PeerId, ...]
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
-        deciding = f"{len(self.witnesses)} decide what is final"
+        witness_count = f"the number of witnesses is {len(self.witnesses)}"
         if self.members is None:
-            return f"the witnesses have changed: {deciding}"
-        return f"the members have changed: there are {len(self.members)}, and {deciding}"
+            return f"the witnesses have changed: {witness_count}"
+        return f"the members have changed: there are {len(self.members)}, and {witness_count}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -414,12 +421,13 @@ class SyncProgress:
 
 @dataclass(frozen=True, slots=True)
 class UpgradeStatus:
-    """The state of a network's upgrade from 0.3, as one peer sees it.
+    """The state of a network's protocol upgrade from release 0.3, as one peer sees it.
 
-    - ``is_active``: whether the upgrade seal is final, so that the ledger is kept and markets
-      change in-band. A new network activates with its first seal.
+    - ``is_active``: whether the seal that activates the upgrade is final, so that the ledger is
+      kept and markets can change without a new network. A new network activates with its first
+      seal.
     - ``outdated``: the linked peers that run 0.3. After activation they receive no more seals.
-    - ``ready``: before activation, the linked witnesses that would vote for it now.
+    - ``ready``: before activation, the linked witnesses that would vote for the upgrade now.
     """
 
     is_active: bool

@@ -37,15 +37,15 @@ MAX_SERVED_BYTES = 1_048_576
 """The size limit of the response to one request, which takes 12 ms to encode."""
 
 MAX_OBJECTIONS = 20
-"""How often a link may fail to deliver entries of our own log that it claims, while that claim
-blocks signing.
+"""A peer that claims to hold more of our own log than we do blocks our signing. It is banned after
+failing to deliver those entries more than this many times.
 """
 
 RECOUNT_US = 200_000
 
 PROBE_ENTRIES = 16
-"""The size of the first request for an author's entries, whose size in bytes is still unknown.
-Later requests estimate it from this many recent entries.
+"""The number of entries in the first request for an author's log, while their size in bytes is
+unknown. Later requests estimate the size from this many recent entries.
 """
 
 QUICK_BYTES = 4_096
@@ -71,14 +71,19 @@ class GetEntries(NamedTuple):
     @classmethod
     def read(cls, packed: Any) -> "GetEntries":
         ranges = tuple(_RANGE.iter_unpack(read_bytes(packed)))
-        require(len(ranges) <= MAX_RANGES, f"{len(ranges)} ranges; at most {MAX_RANGES}")
+        require(
+            len(ranges) <= MAX_RANGES,
+            f"GetEntries has {len(ranges)} ranges; at most {MAX_RANGES} are allowed",
+        )
         for _, first, count in ranges:
             require(first < 1 << 62 and count > 0, "GetEntries has an empty or out-of-bounds range")
         return cls(ranges)
 
 
 class News(NamedTuple):
-    """Runs of entries, and announcements of log heads that may be new to the receiver."""
+    """The gossip message that carries runs of consecutive entries, and announces log heads that may
+    be new to the receiver.
+    """
 
     runs: tuple[bytes, ...]
     heads: tuple[Head, ...] = ()
@@ -92,7 +97,7 @@ class News(NamedTuple):
     @classmethod
     def read(cls, flags: Any, heads: Any, *runs: Any) -> "News":
         flags = read_int(flags)
-        require(flags < 4, f"News has unknown flags: {flags}")
+        require(flags < 4, f"a News message has unknown flags: {flags}")
         for run in runs:
             read_bytes(run)
         announced = () if heads == b"" else read_heads(heads)
@@ -109,11 +114,15 @@ class _Reliability:
     """How often the link turned out not to hold entries of our own log that it had claimed."""
     unknown_authors: int = 0
     recounted_us: int = 0
-    """When the unknown authors were last counted."""
+    """When ``unknown_authors`` was last recounted: the authors that the peer announced, but of
+    which we hold no log.
+    """
 
 
 class Fetching:
-    """Requests missing entries, serves requests, and tracks the log lengths at each link."""
+    """Requests missing entries, serves other peers' requests, and tracks how much of each log every
+    linked peer holds.
+    """
 
     def __init__(
         self,
@@ -189,7 +198,7 @@ class Fetching:
         return self._outbox.now_us >= request.mark.asked_us + wait_us
 
     def measure(self, link: Link, span: Span, size_bytes: int) -> None:
-        """Count a run that answers a request towards the link's delivery rate."""
+        """Update the link's measured delivery rate if these entries answer a request."""
         author, first, end = span
         for request in self._requests.in_flight.get(author, ()):
             if request.link == link.id and first < request.end and request.first < end:
@@ -206,7 +215,9 @@ class Fetching:
                     self.want(author, 0)
 
     def postpone(self, link: Link, spans: Iterable[Span]) -> None:
-        """Complete the requests for entries that arrived but were dropped, and fetch them later."""
+        """Close the requests whose entries arrived but had to be dropped, and schedule a later
+        fetch.
+        """
         for author, first, end in spans:
             self._requests.arrived(author, link.id, first, end, self._outbox.now_us)
             self.want(author, self._config.compare_us)
@@ -219,15 +230,17 @@ class Fetching:
             self._ban_if_unsubstantiated(link, self.reliability[link].empty_claims)
 
     def ask_again(self, link: Link, author: PeerId) -> None:
-        """Handle a response that had a head instead of entries: retry if another link has them."""
+        """Handle a response that had only the log's head instead of the requested entries: request
+        them again if another link has them.
+        """
         if link.known_length(author) > self.length(author):
             self.reliability[link].unanswered += 1
         elif self.claims(author):
             self.want(author, 0)
 
     def trust_own_claims(self, trusts: bool) -> None:
-        """Set whether a link's claim to hold more of our own log stays in force when the link fails
-        to deliver. Ignoring a true claim could make us fork our log.
+        """Set whether we keep trusting a peer's claim to hold more of our own log than we do, even
+        after it fails to deliver those entries. Ignoring a true claim could make us fork our log.
         """
         self._trusts_own_claims = trusts
 
@@ -291,7 +304,9 @@ class Fetching:
         ]
 
     def _sources(self, author: PeerId) -> list[tuple[LinkId, int]]:
-        """Return the claims of links that retain the history after our latest seal, else all."""
+        """Return (link, log length) for the peers from which to fetch the author's missing entries.
+        Peers that have pruned beyond our latest seal are included only if there are no others.
+        """
         claims, links, ours = self.claims(author), self._peering.links, self._replica.sealed.number
         return [claim for claim in claims if self.history_begins[links[claim[0]]] <= ours] or claims
 
@@ -355,7 +370,9 @@ class Fetching:
         link.known[author] = length
 
     def _too_many_unknown(self, link: Link) -> bool:
-        """Return whether the link has reached its limit of claims for locally unknown authors."""
+        """Return whether the peer has announced the maximum number of authors of which we hold no
+        log.
+        """
         reliability = self.reliability[link]
         if reliability.unknown_authors < self._config.unknown_authors_limit:
             return False
@@ -369,12 +386,14 @@ class Fetching:
         return sum(author not in logs for author in link.known)
 
     def record_held(self, link: Link, author: PeerId, length: int) -> None:
-        """Record that the link holds, or has just been sent, this much of a log that we hold."""
+        """Record that the linked peer holds, or has just been sent, the first ``length`` entries of
+        the author's log, which we hold too.
+        """
         link.known[author] = length
 
     def clear_held(self, link: Link, parts: int) -> None:
-        """Clear the link's recorded lengths in these parts of the frontier, before it reports them
-        again.
+        """Clear the recorded lengths of the peer's logs, before it reports them again. The bit mask
+        ``parts`` selects the authors by the first byte of their ids.
         """
         for author in [author for author in link.known if parts >> author[0] & 1]:
             del link.known[author]
@@ -428,7 +447,7 @@ class Fetching:
 
 
 def cut_run(entries: Sequence[Entry], limit_bytes: int) -> Sequence[Entry]:
-    """Return the longest prefix of ``entries`` that fits ``limit_bytes``, but at least one."""
+    """Return the longest prefix of ``entries`` within ``limit_bytes``, but at least one entry."""
     size_bytes = 0
     for count, entry in enumerate(entries):
         size_bytes += entry.size_bytes

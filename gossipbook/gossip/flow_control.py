@@ -21,10 +21,13 @@ MAX_WINDOW_BYTES = 4_194_304
 
 MIN_QUEUE_US = 250_000
 MAX_QUEUE_US = 1_000_000
-"""The queue time is one round trip, within these bounds."""
+"""A receive window allows a queueing delay of one round trip, clamped to the range from
+``MIN_QUEUE_US`` to this value.
+"""
 
 IDLE_US = 5_000_000
-"""After this much idle time the link's queue is empty, and its base round trip is measured again.
+"""After this much idle time a link's queue is empty, so its round trip without queueing delay is
+measured again.
 """
 
 MAX_ROUND_TRIP_US = 5_000_000
@@ -56,13 +59,15 @@ def is_lost(link: Link, asked_us: int) -> bool:
 
 
 def is_congested(link: Link, now_us: int, *, ping_us: int) -> bool:
-    """Return whether pings are overdue by more than the longest queue that a window allows."""
+    """Return whether the link's pongs are delayed by more queueing than flow control allows."""
     waited_us = now_us - max(link.trips.answered_sent_us, link.opened_us)
     return waited_us > ping_us + link.clock.round_trip_us + MAX_QUEUE_US
 
 
 class Mark(NamedTuple):
-    """The time of a request, and the bytes that its window had delivered by then."""
+    """The starting point of a delivery rate sample: when a request was sent, and how many bytes the
+    transfer had received by then.
+    """
 
     asked_us: int
     delivered_bytes: int
@@ -81,7 +86,9 @@ class Window:
         self._base_us = 0
 
     def mark(self, now_us: int) -> Mark:
-        """Return the mark for a request that is sent now, to be passed to ``deliver``."""
+        """Return the starting point of a delivery rate sample, for a request that is sent now. Pass
+        it to ``deliver`` with the response.
+        """
         return Mark(now_us, self.delivered_bytes)
 
     def deliver(self, link: Link, mark: Mark, size_bytes: int, now_us: int) -> None:

@@ -68,7 +68,7 @@ class Ids(NamedTuple):
 
 
 class ForkProofs(NamedTuple):
-    """Encoded fork proofs."""
+    """A message that carries encoded proofs that authors have forked their logs (equivocated)."""
 
     proofs: tuple[bytes, ...]
 
@@ -82,7 +82,9 @@ class ForkProofs(NamedTuple):
 
 
 class Forks:
-    """Runs the fork searches, and tracks which proofs each link has."""
+    """Searches for the first conflicting entry of a forked log, and tracks which fork proofs each
+    linked peer has.
+    """
 
     def __init__(
         self,
@@ -102,7 +104,9 @@ class Forks:
         self._peering = peering
         self._searches: dict[tuple[LinkId, PeerId], Search] = {}
         self._proven = PerLink[dict[PeerId, int]](lambda _: {})
-        """For each forked author, the seq in the latest proof that the link is known to have."""
+        """For each author that forked its log, the sequence number of the latest fork proof that
+        the linked peer is known to have.
+        """
         peering.link_lost_callbacks.append(
             lambda link: self._drop_searches(lambda search: search.link == link.id)
         )
@@ -217,14 +221,18 @@ class Search:
     asked: tuple[int, ...] = ()
 
     def next_seqs(self) -> tuple[int, ...]:
-        """Return the seqs to query next; none once ``high`` is the first conflict."""
+        """Return the sequence numbers whose entry ids to request next; none once ``high`` is known
+        to be the first conflicting entry.
+        """
         self.asked = evenly_spread(self.low, self.high, MAX_IDS)
         return self.asked
 
     def narrow(
         self, ids: tuple[tuple[int, EntryId], ...], ours: Callable[[int], EntryId | None]
     ) -> bool:
-        """Narrow the range with the remote ids. Return False if a queried seq is missing."""
+        """Narrow the search range by comparing the peer's entry ids with ours. Return False if the
+        peer omitted a requested id.
+        """
         answers = dict(ids)
         if any(seq not in answers for seq in self.asked):
             return False

@@ -149,10 +149,11 @@ class TimerFired(NamedTuple):
 
 
 class Submit(NamedTuple):
-    """A request to append 1 to 256 commands, or the approval of a change, to this peer's log.
+    """A request to append 1 to 256 commands, or a witness's approval of a change to the network, to
+    this peer's log.
 
     ``client_id`` is an idempotency key: commands that are already in the log under it are not
-    written again. A submit without commands is answered once our own log is confirmed and none of
+    written again. A request without commands is answered once our own log is confirmed and none of
     our entries is being written. ``is_urgent`` exempts orders from backpressure; cancels and
     approvals are always exempt.
     """
@@ -165,13 +166,15 @@ class Submit(NamedTuple):
 
 
 class Withdraw(NamedTuple):
-    """Cancels a submit that is still queued. It has no effect once the submit is in a batch."""
+    """Cancels a ``Submit`` request that is still queued. It has no effect once the request's
+    commands have been batched into an entry.
+    """
 
     token: int
 
 
 class Persisted(NamedTuple):
-    """The ``Persist`` with this token is durable."""
+    """Reports that the write requested by the ``Persist`` with the same ``token`` is durable."""
 
     token: int
 
@@ -194,7 +197,9 @@ class PersistUndecided(NamedTuple):
 
 
 class Verified(NamedTuple):
-    """Answers ``Verify``: each entry to accept, in order, or None if its signature is invalid."""
+    """Answers ``Verify`` with one item per entry, in order: the entry to accept, or None if its
+    signature is invalid.
+    """
 
     token: int
     entries: list[Entry | None]
@@ -218,7 +223,9 @@ class LedgerDamaged(NamedTuple):
 
 
 class LoadBlock(NamedTuple):
-    """A reader's request for a ledger block, local or remote. ``BlockLoaded`` answers it."""
+    """A reader's request for a ledger block, which is read from the store or fetched from another
+    peer. ``BlockLoaded`` answers it.
+    """
 
     reference: Reference
 
@@ -253,7 +260,7 @@ Input = (
 
 
 class Persist(NamedTuple):
-    """Write this to the store as one transaction."""
+    """Commit ``write`` to the store as one transaction."""
 
     token: int
     write: Write
@@ -306,7 +313,9 @@ class DropLink(NamedTuple):
 
 
 class Submitted(NamedTuple):
-    """A submit is durable: its commands start at ``first_index`` in entry ``seq``."""
+    """Reports that the commands of a ``Submit`` request are durable. They start at ``first_index``
+    in entry ``seq`` of this peer's log.
+    """
 
     token: int
     entry_id: EntryId
@@ -315,7 +324,7 @@ class Submitted(NamedTuple):
 
 
 class Refused(NamedTuple):
-    """A submit has failed permanently."""
+    """Reports that a ``Submit`` request has failed permanently."""
 
     token: int
     error: GossipbookError

@@ -22,10 +22,14 @@ ROUND_TRIP_SAMPLES = 5
 MAX_UNANSWERED_PINGS = 64
 
 STALE_LINK_US = 1_500_000
-"""After this much silence, plus a round trip, a new link to the same peer replaces a link."""
+"""A link that has been silent for this long, plus a round trip, is stale: a new link to the same
+peer replaces it.
+"""
 
 SLOW_FRAME_US = 8_000_000
-"""The silence tolerated while a chunk or ledger block is in transit: 32 KiB at 4 kB/s."""
+"""The extra silence tolerated on a link while a checkpoint chunk or ledger block is in transit: the
+time for 32 KiB at 4 kB/s.
+"""
 
 State = TypeVar("State")
 
@@ -46,7 +50,9 @@ class FailureDetector:
     def __init__(self, now_us: int, *, expected_interval_us: int) -> None:
         self.last_us = now_us
         self._mean_us = expected_interval_us
-        """An exponential moving average, in which each new interval has a weight of 1/32."""
+        """The exponential moving average of the intervals between arrivals, in which each new
+        interval has a weight of 1/32.
+        """
 
     def record_arrival(self, now_us: int, *, quantum_us: int) -> None:
         """Record the arrival of a frame. Arrivals less than ``quantum_us`` apart count as one, so
@@ -141,10 +147,12 @@ class Link:
     config: InitVar[GossipConfig]
     process: bytes = b""  # see ``duplicate_key``
     via: PeerId | None = None
-    """The relay, if this is a tunnel."""
+    """The id of the relaying peer, if this link is a tunnel."""
     scope: str = PUBLIC
     is_guest: bool = False
-    """Whether the link exceeds our ``link_limit``. Only ``peering`` writes this."""
+    """Whether this is an inbound link beyond our ``link_limit``, whose peer is asked to link
+    elsewhere. Only ``peering`` writes this.
+    """
     detector: FailureDetector = field(init=False)
     serving: TokenBucket = field(init=False)  # bytes
     requests: TokenBucket = field(init=False)
@@ -159,7 +167,9 @@ class Link:
     flags: int | None = None
     """The capabilities in the peer's latest ping, if any. Only ``peering`` writes this."""
     mesh: int = NO_MESH
-    """The mesh digest in the peer's latest ping. Only ``peering`` writes this."""
+    """The digest of the peer's set of linked witnesses, from its latest ping. Only ``peering``
+    writes this.
+    """
     _bulk_asked_us: int = field(default=-2, init=False, repr=False)
     states: "dict[PerLink[Any], Any]" = field(default_factory=dict, repr=False)
 
@@ -196,7 +206,7 @@ class Link:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the peer is known to run 0.3."""
+        """Whether the peer is known to run release 0.3."""
         return self.flags is not None and not self.has(Capability.LEDGER)
 
     def known_length(self, author: PeerId) -> int:

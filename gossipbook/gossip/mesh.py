@@ -4,7 +4,8 @@ A witness sends its entries and votes to every linked witness, so forwarding the
 unless some links are missing. To detect that, each witness announces in its pings a digest of
 itself and the witnesses to which it has a responsive link. Two witnesses with equal digests are
 linked to each other and to the same other witnesses. If a witness is down, all digests change
-alike. In a bridged partition they differ, and the bridge forwards as in an ordinary gossip overlay.
+alike. If two groups are connected only through one witness, their digests differ, and that witness
+forwards between them as in an ordinary gossip overlay.
 
 The digest is only an optimization. A false or colliding digest delays entries until a proposal or
 anti-entropy refers to them.
@@ -16,7 +17,7 @@ from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
 
 NO_MESH = 0
-"""The digest of a peer that is not a witness, runs 0.3, or has not sent a ping yet."""
+"""The mesh digest of a peer that is not a witness, runs release 0.3, or has not sent a ping yet."""
 
 _TAG = b"gossipbook/1 mesh"
 

@@ -112,8 +112,8 @@ class Outbox:
         return self._last_token
 
     def take(self) -> list[Output]:
-        """Return and clear this step's outputs. If the earliest deadline has moved forward, they
-        end with a ``SetTimer``.
+        """Return and clear this step's outputs. They end with a ``SetTimer`` if a timer is now due
+        earlier than the driver's current deadline.
         """
         if self._is_sooner:
             self._is_sooner = False
@@ -159,7 +159,9 @@ class Outbox:
         self._run([name for name, at_us in self._due_us.items() if at_us <= self.now_us])
 
     def run_at_once(self) -> None:
-        """Run the timers that this step has set to the present, without involving the driver."""
+        """Run the timers that this step has scheduled with no delay, without waiting for the
+        driver.
+        """
         if self._due_at_once:
             due, self._due_at_once = self._due_at_once, []
             self._run(due)

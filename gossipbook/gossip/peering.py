@@ -48,10 +48,14 @@ DOUBLE_DIAL_US = 3_000_000
 """Two links with one peer that open within this time are treated as a simultaneous dial."""
 
 MAX_SILENCE_GRACE_US = 20_000_000
-"""The cap on the silence that is tolerated for TCP retransmission, which is two round trips."""
+"""A silent link gets two extra round trips for TCP retransmission before it is closed, but at most
+this long.
+"""
 
 SKEW_STEP_US = 5_000_000
-"""How far an out-of-bounds clock offset must change before ``ClockSkew`` is emitted again."""
+"""While the clock's offset is too large to be corrected, ``ClockSkew`` is emitted again each time
+the offset changes by this much.
+"""
 
 WITNESS_REDIAL_US = 1_000_000
 """How often a witness checks for other witnesses that it could dial."""
@@ -66,7 +70,9 @@ NO_ROOM = (
 
 
 class Ping(NamedTuple):
-    """Requests a ``Pong``. The token also announces the sender's ``capabilities``."""
+    """Requests a ``Pong``. The ``token`` field identifies the ping, and also carries the sender's
+    capability flags.
+    """
 
     token: int
     wall_us: int
@@ -80,7 +86,9 @@ class Pong(NamedTuple):
 
 
 class Peers(NamedTuple):
-    """Peers known to the sender, as (id, address). An empty list requests the receiver's."""
+    """A message with peers known to the sender, as (id, address). An empty list asks the receiver
+    to send the peers that it knows.
+    """
 
     peers: tuple[tuple[PeerId, Address], ...]
 
@@ -191,8 +199,8 @@ class Peering:
 
     @property
     def _needed(self) -> set[PeerId]:
-        """The peers to redial quickly: missing witnesses and our relays and, if there is no link at
-        all, the bootstrap peers and all witnesses.
+        """The peers to redial quickly: the witnesses to which we lack a link, and the peers that
+        relay our tunnels. If we have no link at all, also the bootstrap peers and all witnesses.
         """
         needed = {*self.missing_witnesses(), *(self.relays if self._witnesses else ())}
         if not self.links:
@@ -202,7 +210,9 @@ class Peering:
         return needed
 
     def is_in_scope(self, address: Address, scope: str) -> bool:
-        """Return whether an address is valid at both ends of a link with this scope."""
+        """Return whether an address is usable at both ends of a link in this network scope (such as
+        loopback, private or public).
+        """
         return scope == LOOPBACK or self._scope_of(address) in (PUBLIC, scope)
 
     def may_link(self, peer_id: PeerId, *, dialled: bool) -> bool:
@@ -249,7 +259,9 @@ class Peering:
         return max(1, self.address_book.peer_count) <= len(self.links) <= max_links
 
     def is_in_mesh(self, link: Link) -> bool:
-        """Return whether both ends of a link are witnesses with the same mesh digest."""
+        """Return whether both ends of a link are witnesses that are linked to the same other
+        witnesses.
+        """
         return link.mesh == self._mesh != NO_MESH
 
     def allow_request(self, link: Link, tokens: int = 1) -> bool:
@@ -259,7 +271,9 @@ class Peering:
         return granted
 
     def may_read(self, peer_id: PeerId) -> bool:
-        """Return whether a peer may fetch entries: it is a member, or an outgoing witness."""
+        """Return whether a peer may fetch entries: it is a member, or a removed witness whose
+        signature may still be needed.
+        """
         return self._replica.may_write(peer_id) or peer_id in self.outgoing_witnesses
 
     # ---------------------------------------------------------------- opening links
@@ -326,15 +340,17 @@ class Peering:
         return link
 
     def _has_room_for(self, up: LinkUp) -> bool:
-        """Return whether the link fits the limit. Outbound links and witnesses always fit: a
-        witness may need this peer as its relay.
+        """Return whether a new link is within the limit on the number of links. Outbound links are
+        always accepted, and so are witnesses, which may need this peer as their relay.
         """
         limit = max(self._config.link_limit, self._config.crowd_limit)
         is_witness = up.peer_id in self._replica.sealed.membership.witnesses
         return len(self.links) < limit or up.dialled or is_witness
 
     def _mark_guests(self) -> None:
-        """Mark the newest inbound links beyond ``link_limit`` as guests."""
+        """Mark the newest inbound links beyond ``link_limit`` as guests, which are asked to link
+        elsewhere.
+        """
         links = [link for link in self.links.values() if link.peer_id not in self._witnesses]
         excess = len(links) - self._config.link_limit
         for link in reversed(links):
@@ -361,8 +377,8 @@ class Peering:
         return None
 
     def _remember(self, peer_id: PeerId, address: Address) -> None:
-        """Persist a peer's address. After a restart it is redialled, and is evidence that another
-        peer may hold our log.
+        """Persist a peer's address. After a restart, the address is redialled, and it shows that
+        another peer may hold entries of our own log.
         """
         if self._remembered.get(peer_id) != address:
             self._remembered[peer_id] = address
@@ -516,7 +532,8 @@ class Peering:
 
     def _choose(self, candidates: list[KnownPeer], room: int) -> list[KnownPeer]:
         """Choose up to ``room`` peers to dial. Bootstrap addresses come first, because gossip may
-        flood the address book. Crowded peers are skipped unless we have too few outbound links.
+        flood the address book. Peers that have too many links are skipped, unless we have too few
+        outbound links.
         """
         now_us = self._outbox.now_us
         if len(self._dialled_links()) >= self._config.links_dialled:
@@ -538,7 +555,9 @@ class Peering:
         return [link for link in self.links.values() if link.dialled and link.flags is not None]
 
     def _request_witness_addresses(self, missing: list[PeerId]) -> None:
-        """Request addresses from a peer that runs 0.3, which cannot forward a ``Seeking``."""
+        """Request addresses from a peer that runs release 0.3, to find the ``missing`` witnesses.
+        Such a peer cannot forward the ``Seeking`` messages with which witnesses find each other.
+        """
         now_us = self._outbox.now_us
         links = [link for link in self.links.values() if not link.has(Capability.SEEKING)]
         is_unknown = None in map(self.address_book.address_of, missing)
@@ -590,8 +609,8 @@ class Peering:
             self._outbox.send(link, Peers(tuple(sample)))
 
     def renew(self) -> None:
-        """Periodically replace a random link, to keep a large overlay mixed. An inbound peer may be
-        unable to reach any other, so its link is eligible only if new peers are being refused.
+        """Periodically replace a random link, to keep a large overlay random. An inbound peer may
+        be unable to reach any other, so its link is replaced only if new peers are being refused.
         """
         self._outbox.after("renew", jittered(self._config.renew_us, self._random))
         more = self.address_book.peer_count > len(self.links) or self._has_refused_peer
@@ -648,7 +667,7 @@ class Peering:
         self._outbox.send(link.id, Ping(token, self._outbox.now.wall_us))
 
     def announce(self, capability: Capability, is_set: bool, *, at_once: bool) -> None:
-        """Set or clear a flag of our pings."""
+        """Set or clear a capability flag in our pings. With ``at_once``, ping every link now."""
         self._capabilities &= ~capability
         if is_set:
             self._capabilities |= capability
@@ -672,14 +691,18 @@ class Peering:
             self._outbox.emit(DialRefused(shown(address), NO_ROOM))
 
     def _leave_crowd(self, link: Link, address: Address) -> None:
-        """Give up a link to a crowded peer, if enough others remain and nothing depends on it."""
+        """Close the link to a peer that has too many links, if we have enough others and consensus
+        does not need this one.
+        """
         has_others = len(self._dialled_links()) > max(1, self._config.links_dialled)
         if has_others and not (self._is_catching_up or self._is_essential(link)):
             self.address_book.mark_crowded(address, self._outbox.now_us)
-            self._replace_link(link, "it is crowded, and other peers are linked")
+            self._replace_link(link, "it has too many links, and we have enough others")
 
     def on_pong(self, link: Link, pong: Pong) -> None:
-        """Update the link's round trip and clock offset, and resolve a duplicate key."""
+        """Update the link's round trip and clock offset. If two processes share the peer's key,
+        record that this one is alive.
+        """
         round_trip_us = link.trips.on_pong(pong.token, self._outbox.now_us)
         if round_trip_us is None:
             return
@@ -709,7 +732,9 @@ class Peering:
         self._apply_scheduler.schedule_release()  # its deadline depends on the correction
 
     def _report_skew(self) -> None:
-        """Emit ``ClockSkew`` when our clock leaves the bound, returns, or jumps outside it."""
+        """Emit ``ClockSkew`` when our clock's offset becomes too large to be corrected, changes
+        significantly while it is too large, or becomes correctable again.
+        """
         beyond, skew_us = self._outbox.clock.out_of_bounds, self._outbox.clock.skew_us
         reported_us = self._reported_skew_us
         if beyond != (reported_us is not None) or (
@@ -719,7 +744,9 @@ class Peering:
             self._outbox.emit(ClockSkew(skew_us, beyond))
 
     def _resolve_clock_jump(self) -> None:
-        """Accept a jump of our wall clock, unless most links confirm the previous time."""
+        """Accept a jump of our wall clock, unless most linked peers' clocks agree with the time
+        before the jump.
+        """
         clock, links = self._outbox.clock, list(self.links.values())
         offsets = [link.clock.offset_us or 0 for link in links if not link.trips.is_awaited]
         refuting = [offset for offset in offsets if abs(offset) < abs(offset - clock.jump_us)]

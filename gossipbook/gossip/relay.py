@@ -36,10 +36,14 @@ ANNOUNCE, PUSH, PUSH_TO_ALL = range(3)
 """The dissemination modes: announce the head only, push to a few links, or push to all links."""
 
 HINTED_LINKS = 2
-"""How many witnesses, next in key order, receive the head of an entry that was pushed to all."""
+"""After a witness has pushed an entry to all witnesses, each receiver announces it to this many of
+them, the next in key order, in case the push was lost.
+"""
 
 SMALL_RUN_BYTES = 1_024
-"""Larger runs are only announced to a congested link, which then fetches them at its own pace."""
+"""A run of entries larger than this is not pushed to a congested link, only announced, so that the
+peer fetches it at its own pace.
+"""
 
 
 class _Checking(NamedTuple):
@@ -53,7 +57,9 @@ class _Checking(NamedTuple):
 
 
 class Relay:
-    """Verifies received entries, and forwards new ones in rounds."""
+    """Verifies received entries, and forwards the new ones to other peers in periodic gossip
+    rounds.
+    """
 
     def __init__(
         self,
@@ -97,8 +103,8 @@ class Relay:
     # ---------------------------------------------------------------- receiving
 
     def on_news(self, link: Link, news: News) -> int:
-        """Process received entries and heads. Return the size in bytes of the runs with new
-        entries.
+        """Process the entries and log heads in a ``News`` message. Return the total size in bytes
+        of its runs of entries that contain a new entry.
         """
         self._is_complete[link] = news.complete
         fresh: list[Entry] = []
@@ -128,7 +134,9 @@ class Relay:
         return size_bytes
 
     def _novel(self, link: Link, entries: Sequence[Entry]) -> list[Entry]:
-        """Return the new entries of a run, and record that the link holds the run."""
+        """Return those of these consecutive entries that are new to us, and record that the linked
+        peer holds them all.
+        """
         author, first, last = entries[0].author, entries[0].seq, entries[-1]
         if not self._replica.may_write(author):
             if self._replica.members_may_change:
@@ -289,8 +297,9 @@ class Relay:
     def _pull_delay_us(self, link: Link, author: PeerId) -> int:
         """Return how long to wait for a push before fetching an announced entry.
 
-        Another peer may push it one round later, over a link of similar latency. An author in our
-        mesh has already sent it.
+        Another peer may push the entry one gossip round later, over a link of similar latency. The
+        wait is shorter if the author is a witness in our mesh, because it has already pushed the
+        entry to us.
         """
         direct = self._peering.by_peer.get(author)
         if direct is not None and self._peering.is_in_mesh(direct):
@@ -301,8 +310,8 @@ class Relay:
     # ---------------------------------------------------------------- forwarding
 
     def spread(self, author: PeerId, mode: int, *, reached: int = NO_MESH) -> None:
-        """Schedule a log's new entries for the next round. ``reached`` is the digest of the mesh to
-        which their author has pushed them.
+        """Schedule a log's new entries for the next gossip round. ``reached`` is the mesh digest of
+        the witnesses to which the author has already pushed them.
 
         Our own entries, and any entries after an idle period, are sent almost at once. Under load,
         other authors' entries are forwarded at regular intervals; our own are batched for longer
@@ -337,8 +346,9 @@ class Relay:
             self._outbox.at("push", self._last_round_us + self._gap_us())
 
     def _gap_us(self) -> int:
-        """Return the minimum interval between rounds for other authors' entries. Announcements can
-        wait longer, because their entries were fetched, or pushed to every peer by their author.
+        """Return the minimum interval between gossip rounds for other authors' entries. It is
+        longer if only announcements are pending, since those entries were fetched, or pushed to
+        every peer by their author.
         """
         if all(
             mode == ANNOUNCE for author, mode in self._pending.items() if author != self._own_id
@@ -347,7 +357,9 @@ class Relay:
         return self._config.frame_gap_us
 
     def _round(self, links: Sequence[Link], *, complete: bool) -> Iterator[tuple[Link, News]]:
-        """Yield the ``News`` for each link that lacks some of the new entries."""
+        """Yield a (link, ``News`` message) pair for each linked peer that lacks some of the new
+        entries.
+        """
         runs: dict[LinkId, list[bytes]] = {}
         heads: dict[LinkId, list[Head]] = {}
         for author, mode in self._take_due().items():
@@ -371,8 +383,9 @@ class Relay:
                 yield link, News((), more, complete=complete)
 
     def _take_due(self) -> dict[PeerId, int]:
-        """Remove and return the pending logs that are due. Between regular rounds that is only our
-        own log and, with witnesses, the logs on which its entries may causally depend.
+        """Remove and return the authors whose new entries are due to be sent, with their
+        dissemination modes. Between regular gossip rounds, only our own entries are due and, in a
+        network with witnesses, those on which they may causally depend.
         """
         own, now_us, config = self._own_id, self._outbox.now_us, self._config
         is_regular = now_us >= self._last_round_us + self._gap_us()
@@ -395,19 +408,22 @@ class Relay:
         return {author: self._pending.pop(author) for author in due}
 
     def _covered(self, links: list[Link], mesh: int) -> dict[LinkId, Link]:
-        """Return the links that a push to this mesh has reached, unless it was lost."""
+        """Return the links to witnesses with this mesh digest. The author has pushed its entries to
+        them directly, so they need no forwarding.
+        """
         return {link.id: link for link in links if link.mesh == mesh != NO_MESH}
 
     def _hinted(self, covered: Iterable[Link]) -> set[LinkId]:
-        """Return the covered links that receive the head anyway, so that every witness gets a hint
-        from a few predecessors in key order.
+        """Return the links to which an entry is announced although its author has pushed it to
+        them, in case that push was lost: the next few witnesses after us in key order.
         """
         ring = sorted(covered, key=lambda link: (link.peer_id < self._own_id, link.peer_id))
         return {link.id for link in ring[:HINTED_LINKS]}
 
     def _reaches_everyone(self, link: Link) -> bool:
-        """Return whether the remote peer pushes its own entries to all peers. For a witness, the
-        mesh digest reveals dead links sooner than ``News.complete`` does.
+        """Return whether the remote peer pushes its own entries to all peers. A witness must also
+        have the same mesh digest as we do, because the digest reveals a dead link sooner than the
+        flag ``News.complete`` does.
         """
         return self._is_complete[link] and (link.mesh == NO_MESH or self._peering.is_in_mesh(link))
 
@@ -425,7 +441,9 @@ class Relay:
     def _push_run(
         self, head: Head, chosen: Iterable[Link], runs: dict[LinkId, list[bytes]]
     ) -> set[LinkId]:
-        """Add the log's new entries to the chosen links' frames. Return the links served."""
+        """Add the log's new entries to the outgoing frames of the ``chosen`` links, where the size
+        limits allow it. Return the links that will receive them.
+        """
         author, length = head.author, head.length
         log, config, now_us = self._replica.logs[author], self._config, self._outbox.now_us
         announced, self._announced[author] = self._announced.get(author, 0), length

@@ -22,7 +22,9 @@ _NEVER_US = 1 << 62
 WHOLE_LOG = 1 << 62
 
 BUSY_US = 100_000
-"""The delay before planning again, if every link that has the entries is at its limit."""
+"""The delay before missing entries are requested again, if every link that has them already has its
+maximum of requests in flight.
+"""
 
 
 class Range(NamedTuple):
@@ -38,7 +40,7 @@ class Range(NamedTuple):
 
 
 class Offer(NamedTuple):
-    """The number of an author's entries for which a link's window has room."""
+    """How many of an author's entries a link's flow control window allows us to request."""
 
     max_entries: int = WHOLE_LOG
     entry_bytes: int = 0
@@ -238,7 +240,9 @@ class Requests:
         return planned
 
     def _room(self, link: LinkId) -> int:
-        """Return how many entries to request from a link at once: a chunk, or less if busy."""
+        """Return how many entries to request from a link at once: ``chunk_entries``, or fewer if
+        many are already in flight on it.
+        """
         config = self._config
         limit = config.chunk_entries * config.fetches_per_link
         return min(config.chunk_entries, limit - self._link_load.get(link, 0))
@@ -256,7 +260,7 @@ class Requests:
 
 
 def _first_to_request(ranges: list[Range], first: int, next_missing: Callable[[int], int]) -> int:
-    """Return the first seq at or after ``first`` that is neither requested nor received."""
+    """Return the lowest sequence number from ``first`` on that is not requested or received."""
     while True:
         after = next_missing(_after(ranges, first))
         if after == first:
@@ -265,7 +269,7 @@ def _first_to_request(ranges: list[Range], first: int, next_missing: Callable[[i
 
 
 def _after(ranges: list[Range], first: int) -> int:
-    """Return the first seq at or after ``first`` that has not been requested."""
+    """Return the lowest sequence number from ``first`` on that has not been requested."""
     for request in sorted(ranges, key=lambda request: request.first):
         if request.first <= first < request.end:
             first = request.end
@@ -273,6 +277,6 @@ def _after(ranges: list[Range], first: int) -> int:
 
 
 def _gap(ranges: list[Range], first: int) -> int:
-    """Return the number of consecutive seqs from ``first`` that have not been requested."""
+    """Return how many consecutive entries, starting at ``first``, have not been requested."""
     gaps = [request.first - first for request in ranges if request.first > first]
     return min(gaps, default=1 << 62)

@@ -1,8 +1,8 @@
 """NAT traversal: witnesses find each other by key, and use a relay if neither can dial the other.
 
-A witness that lacks a link to another witness floods a signed ``Seeking``, which lists the relays
-that it is linked to. The first peer on the path adds the witness's address. A witness that lacks a
-link to the sender dials that address, and opens a tunnel::
+A witness that lacks a link to another witness floods a signed ``Seeking`` message, which lists the
+relays that it is linked to. The first peer on the path adds the witness's address. A witness that
+lacks a link to the sender dials that address, and opens a tunnel::
 
     witness A                   relay                    witness B
         | <------ Seeking ------- | <------ Seeking ------- |
@@ -11,8 +11,8 @@ link to the sender dials that address, and opens a tunnel::
         | <============ end-to-end TLS, spliced ==========> |
 
 The result is an ordinary link, which is replaced as soon as a direct link forms. This module
-decides when to open a tunnel, and through which relay. The transport opens the two *legs*, and the
-relay's driver splices them (``peer/junction.py``).
+decides when to open a tunnel, and through which relay. Each witness's transport opens a connection
+to the relay (a *leg*), and the relay's driver splices the two (``peer/junction.py``).
 """
 
 from collections.abc import Iterable
@@ -39,10 +39,14 @@ from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 MAX_RELAYS = 4
-"""The maximum number of relays in one ``Seeking``. With more, each message lists a new sample."""
+"""The maximum number of relays that a witness lists in one ``Seeking`` message. If it has more,
+each message lists a new sample.
+"""
 
 SEEK_US = 1_000_000
-"""The delay before the first ``Seeking``, in which direct links usually form. It then doubles."""
+"""How long a witness waits for a missing link to form directly, before it floods its first
+``Seeking`` message. The interval between further messages then doubles.
+"""
 LONGEST_SEEK_US = 300_000_000
 LONGEST_STALLED_SEEK_US = 4_000_000
 """The maximum interval between ``Seeking`` messages while less than a quorum is linked."""
@@ -60,12 +64,14 @@ LONGEST_RETRY_US = 30_000_000
 """The maximum backoff before a relay is retried for a witness after a failed tunnel."""
 
 SLOW_US = 2_000_000
-"""A tunnel with a longer round trip is moved to another relay, if there is one, since its relay may
-be delaying it.
+"""A tunnel whose round trip exceeds this is moved to another relay, if there is one, since its
+current relay may be delaying it.
 """
 
 WAIT_US = 30_000_000
-"""At a relay: the timeout for a leg that waits for its counterpart, and for a silent tunnel."""
+"""How long a relay waits for the second witness of a tunnel to connect, and how long it keeps a
+silent tunnel open.
+"""
 CALL_AGAIN_US = 1_000_000
 BURST_US = 250_000
 """The burst allowance of a tunnel's rate limit, so that small messages are never delayed."""
@@ -130,7 +136,9 @@ class _Route:
 
 @dataclass(eq=False)
 class _Witness:
-    """Another witness's latest ``Seeking``, and the state of the routes to it."""
+    """What another witness announced in its latest ``Seeking`` message, and the state of our
+    attempts to reach it through each relay.
+    """
 
     time_ms: int = 0  # of its latest `Seeking`
     last_seen_us: int | None = None
@@ -184,12 +192,16 @@ class Tunnels:
         peering.ping_callbacks.append(self._move_if_slow)
 
     def last_seen_us(self, witness: PeerId) -> int | None:
-        """Return when a ``Seeking`` last proved that this witness is online; None if none has."""
+        """Return when a signed ``Seeking`` message last proved that this witness is online, if
+        ever.
+        """
         other = self._others.get(witness)
         return None if other is None else other.last_seen_us
 
     def after_step(self) -> None:
-        """Update the missing witnesses if the membership has changed. Runs after each step."""
+        """Update the set of witnesses to which we lack a link, if the membership has changed. Runs
+        after each protocol step.
+        """
         membership = self._replica.sealed.membership
         if membership is not self._membership:
             self._membership = membership
@@ -325,7 +337,9 @@ class Tunnels:
             self._answer(seeking, other)
 
     def _answer(self, seeking: Seeking, other: _Witness) -> None:
-        """Dial a missing witness whose ``Seeking`` has arrived, and fall back to a tunnel."""
+        """Dial an unlinked witness whose ``Seeking`` message has arrived, and fall back to a
+        tunnel.
+        """
         key, book = seeking.witness, self._peering.address_book
         if seeking.address:
             book.learn(key, seeking.address)
@@ -388,8 +402,8 @@ class Tunnels:
         return True
 
     def on_call(self, link: Link, call: TunnelCall) -> None:
-        """Open our leg of a tunnel that another witness has requested. The call is ignored if a
-        working link exists, so a relay cannot displace one.
+        """Connect to the relay to complete a tunnel that another witness has requested. The request
+        is ignored if a working link to that witness exists, so a relay cannot displace one.
         """
         caller, witnesses = call.caller, self._witnesses
         if not (self._can_open and self._own_id in witnesses and caller in witnesses):
@@ -439,12 +453,16 @@ class Tunnels:
     # ---------------------------------------------------------------- as a relay
 
     def may_relay(self, caller: PeerId, target: PeerId) -> bool:
-        """Return whether this peer relays between these two: both must be current witnesses."""
+        """Return whether this peer may relay a tunnel between ``caller`` and ``target``. Both must
+        be current witnesses.
+        """
         pair = {caller, target} - {self._own_id}
         return self._can_relay and len(pair) == 2 and pair <= {*self._witnesses}
 
     def can_call(self, target: PeerId) -> bool:
-        """Return whether the witness is linked and can be called. A relay never dials it."""
+        """Return whether this relay can send the witness a ``TunnelCall``: it must be directly
+        linked, and support tunnels. A relay never dials a witness for this.
+        """
         link = self._peering.by_peer.get(target)
         return link is not None and link.via is None and link.has(Capability.TUNNELS)
 
@@ -456,10 +474,11 @@ class Tunnels:
         *,
         is_awaited: bool,
     ) -> str | None:
-        """Return why this relay refuses a new leg, or None if it accepts it.
+        """Return why this relay refuses the caller's connection for a tunnel, or None if it accepts
+        it.
 
-        ``legs`` has the (caller, target) of each existing leg. ``is_awaited`` is set if the
-        target's leg is already waiting for this one.
+        ``legs`` has the (caller, target) of each existing connection for a tunnel. ``is_awaited``
+        is set if the target has already connected, and is waiting for the caller.
         """
         if not self.may_relay(caller, target):
             return "this peer relays only between current witnesses, if at all"

@@ -26,7 +26,9 @@ class WriteQueue:
         self._config = config
         self._outbox = outbox
         self.own_token: int | None = None
-        """The token of the write of our own entry, while one is in flight."""
+        """The ``token`` that identifies the ``Persist`` request for our own entry, while one is in
+        flight.
+        """
         self.is_failing = False
         """Whether the latest write failed. Writes are retried until one succeeds."""
         self._unsaved: list[Write] = []
@@ -41,8 +43,8 @@ class WriteQueue:
             self._outbox.after("persist", self._config.persist_us)
 
     def save_now(self, write: Write, then: Callable[[], None]) -> None:
-        """Write this and everything queued at once, and call ``then`` when it is durable. A failed
-        write is retried.
+        """Persist ``write`` and everything queued without delay, and call ``then`` when it is
+        durable. A failed write is retried.
         """
         self._unsaved.append(write)
         self._callbacks.append(then)
@@ -57,8 +59,8 @@ class WriteQueue:
         self._outbox.after("persist", self._config.persist_us)
 
     def save(self, *, is_probe: bool = False) -> None:
-        """Write the queued batch, without entries that have left the logs since. With ``is_probe``,
-        write even an empty batch, to test whether the store has recovered.
+        """Persist the queued batch, except for entries that were removed from the logs meanwhile.
+        With ``is_probe``, write even an empty batch, to test whether the store has recovered.
         """
         unsaved, self._unsaved = Write.merged([Write(), *self._unsaved]), []
         logs = self._replica.logs

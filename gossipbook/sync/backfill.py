@@ -28,11 +28,13 @@ BLOCKS_AT_ONCE = 4
 
 RETRY_US = 5_000_000
 LONGEST_RETRY_US = 600_000_000
-"""Blocks that no link has are retried with exponential backoff, and after a new link opens."""
+"""The maximum backoff before ledger blocks that no linked peer had are requested again. A new link
+resets the backoff.
+"""
 
 
 class _Visit(NamedTuple):
-    """A block to load. Newer blocks sort first."""
+    """A ledger block that the backfill still has to load. Newer blocks sort first."""
 
     minus_time_ms: int
     symbol: str
@@ -52,7 +54,7 @@ class _Pass:
 
 
 class Backfill:
-    """Runs the backfill pass, and loads blocks on demand."""
+    """Fetches missing ledger blocks in the background, and loads blocks for readers."""
 
     def __init__(
         self,
@@ -72,7 +74,9 @@ class Backfill:
         self._checkpoints = checkpoints
         self._catch_up = catch_up
         self._max_bytes = max_bytes
-        """The number of bytes after which a pass ends, for a ledger in bounded memory."""
+        """The number of bytes after which the backfill stops loading older blocks, if the ledger is
+        kept in bounded memory.
+        """
         self._pass = _Pass()
         self._retry_us = RETRY_US
         self._step_us = 0  # the earliest time of the next step
@@ -82,7 +86,7 @@ class Backfill:
 
     @property
     def is_running(self) -> bool:
-        """Whether the pass still has blocks to load."""
+        """Whether the current traversal of the ledger still has blocks to load."""
         return bool(self._pass.queue or self._pass.loading)
 
     @property
@@ -91,7 +95,9 @@ class Backfill:
         return sum(self._pass.gaps.values())
 
     def restart(self) -> None:
-        """Begin a new pass. Blocks after the oldest checkpoint are built from the logs instead."""
+        """Begin a new traversal of the ledger, from the Merkle roots in the oldest checkpoint.
+        Later blocks need no backfill, because they are built from the logs.
+        """
         self._pass, extension = _Pass(), self._replica.checkpoints[0].extension
         ledgers = extension.ledgers if extension else ()
         for market, ledger in zip(self._replica.genesis.markets, ledgers, strict=False):
@@ -99,7 +105,7 @@ class Backfill:
                 self._pass.add(market.symbol, root)
 
     def on_load(self, load: LoadBlock) -> None:
-        """Load a block for a reader, independently of the pass."""
+        """Load a ledger block for a reader, independently of the background traversal."""
         reference = load.reference
         self._load(reference, lambda data: self._outbox.put(BlockLoaded(reference.id, data)))
 
@@ -109,7 +115,7 @@ class Backfill:
             self._outbox.after("retry gaps", RETRY_US)
 
     def after_step(self) -> None:
-        """Schedule the next block of the pass. Runs after each step."""
+        """Schedule loading the next block of the ledger. Runs after each protocol step."""
         if self._may_step:
             self._outbox.at("backfill", max(self._step_us, self._outbox.now_us + 1))
 
@@ -136,7 +142,9 @@ class Backfill:
             self._drop_anchors_if_complete()
 
     def _is_wanted(self, visit: _Visit) -> bool:
-        """Return whether this peer retains the block, or needs it for the outcome of its orders."""
+        """Return whether a block is within the retention limits, or may hold trades of this peer's
+        orders that it missed while offline.
+        """
         span = visit.reference.span
         has_room = self._max_bytes is None or self._pass.seen_bytes < self._max_bytes
         return (has_room and span.latest_ms >= self._local.horizon_ms) or any(

@@ -34,13 +34,16 @@ PACE_US = 5_000
 """The minimum interval between two requests on one link, which allows about 3 MB/s."""
 
 ANSWER_TIMEOUT_US = 1_000_000
-"""After this long, plus two round trips, the next link is tried. A late response is accepted."""
+"""If a block request is unanswered after this long, plus two round trips, the next link is tried. A
+late response is still accepted.
+"""
 
 LINK_WAIT_US = 5_000_000
-"""How long a fetch without any source waits for new links to open."""
+"""How long a block fetch waits for new links to open, if no linked peer can supply the block."""
 
 DEADLINE_US = 20_000_000
-"""The timeout of a fetch, plus two round trips. Time spent queued behind other blocks is excluded.
+"""The overall timeout for fetching one block, to which two round trips are added. Time spent queued
+behind other blocks does not count.
 """
 
 POLL_US = 250_000
@@ -180,8 +183,9 @@ class BlockExchange:
         self._outbox.after("fetch blocks", 0)
 
     def _finish(self, id: bytes, data: bytes | None) -> None:
-        """Complete a fetch. If it failed, retry for the callers that joined it later, because the
-        negative responses may predate their calls.
+        """Pass the result of a block fetch to its callers. If it failed, fetch again for callers
+        that arrived after it began, because a peer may have obtained the block since it reported it
+        missing.
         """
         fetch = self._fetches.pop(id)
         for since_us, then in fetch.waiting:

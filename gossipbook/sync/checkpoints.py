@@ -32,14 +32,15 @@ from gossipbook.sync.retention import PIN_US, Pins
 
 MAX_STATE_VOTES = 900
 MAX_ROOTS = 4
-"""The number of different roots kept per witness and checkpoint; a witness signs a second one after
-repairing its state. Beyond this limit the oldest is dropped, not the newest: a Byzantine witness
-may also sign the correct root, and other peers may rely on that vote.
+"""The maximum number of votes for different Merkle roots that are kept per witness and checkpoint.
+A witness signs a second root after repairing its state. Beyond this limit the oldest vote is
+dropped, not the newest: a Byzantine witness may also sign the correct root, and other peers may
+rely on that vote.
 """
 
 
 class StateVotes(NamedTuple):
-    """Witnesses' signatures on checkpoint roots."""
+    """A message with witnesses' signatures on the Merkle roots of checkpoints."""
 
     votes: tuple[Vote, ...]
 
@@ -81,7 +82,8 @@ class Checkpoints:
         """The certified checkpoints, by number. Their votes are kept only if state sync needs them.
         """
         self.mismatch: tuple[int, bytes] | None = None
-        """The number and certified root of a checkpoint that differs locally, and must be fetched.
+        """The number and certified Merkle root of a checkpoint that differs from our own version,
+        and must therefore be fetched.
         """
         self.repaired: Checkpoint | None = None
         """A recomputed checkpoint that differs from the original, and must be installed."""
@@ -93,7 +95,9 @@ class Checkpoints:
         self.pins = Pins()
         outbox.add_timer("prune", self.prune)
         self.latest_of = PerLink(lambda _: 0)
-        """The checkpoint up to which all of the remote peer's checkpoints are certified."""
+        """The number of the remote peer's latest certified checkpoint that has no uncertified one
+        before it.
+        """
 
     def restore(self, stored: StoredState) -> None:
         genesis = self._replica.genesis
@@ -102,7 +106,7 @@ class Checkpoints:
 
     @property
     def number(self) -> int:
-        """The number of the latest checkpoint up to which all local checkpoints are certified."""
+        """The number of our latest certified checkpoint that has no uncertified one before it."""
         latest = 0
         for checkpoint in self._replica.checkpoints:
             if checkpoint.number not in self.vouched:
@@ -188,7 +192,9 @@ class Checkpoints:
             self._count(checkpoints[number])
 
     def _count(self, checkpoint: Checkpoint) -> None:
-        """Certify the checkpoint if a quorum has signed our root, or handle a conflicting root."""
+        """Count the votes on a checkpoint. Certify it if a quorum has signed our Merkle root; if a
+        witness has signed another root, check our state.
+        """
         genesis, ours = self._replica.genesis, checkpoint.vouched
         root = ours.root(genesis.network_id)
         by_root: dict[SealId, list[Vote]] = {}
@@ -206,8 +212,9 @@ class Checkpoints:
                 self._on_mismatch(checkpoint, signed[0])
 
     def _certify(self, vouched: Vouched) -> None:
-        """Record a certificate, prune, and forward its votes. It also certifies the earlier
-        checkpoints, on whose roots its root depends.
+        """Record a checkpoint's certificate, prune history, and forward the certificate's votes.
+        The certificate also covers earlier checkpoints, because each Merkle root depends on the
+        previous one.
         """
         certified = [vouched]
         checkpoints = self._replica.checkpoints
@@ -244,7 +251,9 @@ class Checkpoints:
             self.save_oldest()
 
     def on_seal_number(self, link: Link, number: int) -> None:
-        """Advance a syncing peer's pin to its latest seal, and prune what it no longer needs."""
+        """Record the latest seal of a peer that is in state sync, and prune the history that we
+        retained only for that peer and that it no longer needs.
+        """
         if self.pins.advance(link.peer_id, number, self._outbox.now_us, latest=self.number):
             self.prune()
 
@@ -292,8 +301,9 @@ class Checkpoints:
     # ---------------------------------------------------------------- corruption
 
     def _recompute(self, checkpoint: Checkpoint) -> None:
-        """Recompute a checkpoint for which a witness has signed another root. The witness may be
-        Byzantine; our state was corrupt only if the result differs from the original.
+        """Recompute a checkpoint for which a witness has signed a different Merkle root than ours.
+        The witness may be Byzantine; our state was corrupt only if the result differs from the
+        original.
         """
         recomputed = self._replica.recompute_checkpoint(checkpoint)
         if recomputed.vouched != checkpoint.vouched:
@@ -302,8 +312,8 @@ class Checkpoints:
             self.repaired = recomputed
 
     def _on_mismatch(self, checkpoint: Checkpoint, correct_root: bytes) -> None:
-        """Handle a certified root that differs from ours: our state is corrupt, or our software
-        differs.
+        """Handle a checkpoint whose certified Merkle root differs from ours, which means that our
+        state is corrupt or our software differs. The certified checkpoint is then fetched.
         """
         if self.mismatch is None:
             self.mismatch = checkpoint.number, correct_root

@@ -27,7 +27,7 @@ class _Request(NamedTuple):
 
 @dataclass(eq=False)
 class _Source:
-    """The requests to one link, by chunk index."""
+    """The chunk requests that are outstanding on one link, by chunk index."""
 
     budget: TokenBucket
     window: Window = field(default_factory=Window)
@@ -38,7 +38,9 @@ class _Source:
 
 
 class ChunkDownload:
-    """The download of one checkpoint. It reuses matching chunks from the download ``before``."""
+    """The download of one checkpoint in chunks. It reuses identical chunks from ``before``, the
+    download of an earlier checkpoint.
+    """
 
     def __init__(
         self,
@@ -118,7 +120,9 @@ class ChunkDownload:
         return requests
 
     def _rank(self, link: Link) -> tuple[bool, int]:
-        """Return a link's sort key: unmeasured links first, then the fastest."""
+        """Return a link's sort key: links whose delivery rate is not measured yet first, then the
+        fastest.
+        """
         bytes_per_s = self._sources[link].window.bytes_per_s
         return bytes_per_s > 0, -bytes_per_s
 

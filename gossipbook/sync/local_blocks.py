@@ -17,7 +17,7 @@ from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.util.limits import drop_oldest
 
 OnBlock: TypeAlias = Callable[[bytes | None], None]
-"""Receives a verified block, or None if it is unavailable."""
+"""A callback that receives a verified ledger block, or None if the block is unavailable."""
 
 MAX_UNWRITTEN = 32
 """Backfill pauses while this many fetched blocks are waiting to be written."""
@@ -52,7 +52,9 @@ class LocalBlocks:
 
     @property
     def horizon_ms(self) -> int:
-        """The time before which blocks are deleted. It follows the seals, not the local clock."""
+        """The retention cutoff: ledger blocks dated before this time are deleted. It is computed
+        from the latest seal's time, not from the local clock.
+        """
         return 0 if self._keep_ms is None else max(0, self._replica.sealed.time_ms - self._keep_ms)
 
     @property

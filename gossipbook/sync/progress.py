@@ -38,12 +38,16 @@ from gossipbook.sync.state_sync import StateSync
 from gossipbook.sync.trade_totals import TradeTotals
 
 MAX_LAG_US = 1_000_000
-"""A clock that is slow by less than this does not hold entries back for long enough to matter."""
+"""If our clock is slow by less than this, the entries that it delays as future-dated do not count
+as missing.
+"""
 
 
 @dataclass(slots=True)
 class _Backlog:
-    """The entries and seals that a link has announced but we lack, and its deadline for them."""
+    """The entries and seals that a linked peer has announced but we lack, and the deadline by which
+    it must deliver them.
+    """
 
     asked_us: int
     """When the link's frontier was last requested."""
@@ -52,12 +56,12 @@ class _Backlog:
     """The target length of each incomplete log; None until the link has reported its frontier."""
     seal_number: int = -1
     refilled_us: int = 0
-    """When the backlog was last refilled from the link's announcements."""
+    """When the peer's latest announcements were last added to this backlog."""
     has_timed_out: bool = False
 
 
 class CatchUp:
-    """Tracks each link's backlog, and whether this peer has caught up."""
+    """Tracks what each linked peer holds that we lack, and whether this peer has caught up."""
 
     def __init__(
         self,
@@ -95,12 +99,16 @@ class CatchUp:
 
     @property
     def _has_own_log(self) -> bool:
-        """Whether our own log is confirmed, and has all the entries that it will recover."""
+        """Whether another peer has confirmed our own log, and no more of its entries are expected
+        from other peers.
+        """
         guard = self._own.guard
         return guard.is_confirmed and (guard.has_ended or not self._own.has_late_entries)
 
     def after_step(self) -> None:
-        """Record new backlogs, or detect that this peer has fallen behind. Runs after each step."""
+        """Record what newly linked peers hold that we lack, or detect that this peer has fallen
+        behind. Runs after each protocol step.
+        """
         if self._peering.has_left:
             return
         self._peering.set_caught_up(self.is_done)
@@ -127,7 +135,8 @@ class CatchUp:
             self._check_for_gaps()
 
     def _check_caught_up(self) -> None:
-        """Emit ``CaughtUp`` if every backlog is drained; otherwise request the missing frontiers.
+        """Emit ``CaughtUp`` if we have received everything that the linked peers announced.
+        Otherwise, request the frontiers that they have not reported yet.
 
         A peer that is still being dialled may have more than the linked peers, so it gets a grace
         period of a second.
@@ -162,13 +171,17 @@ class CatchUp:
         self._outbox.after("catch up", self._config.tell_retry_us)
 
     def restart(self) -> None:
-        """Reset all backlogs after a state sync: only later history is still missing."""
+        """Discard the record of what we lack from each link, after a state sync: only the history
+        after the checkpoint is still missing.
+        """
         now_us = self._outbox.now_us
         for link in self._peering.links.values():
             self._backlogs[link] = _Backlog(now_us, now_us + self._config.patience_us)
 
     def _check_for_gaps(self) -> None:
-        """Fall behind if entries have been missing since the last check, or our clock is slow."""
+        """Emit ``FellBehind`` if entries have been missing since the last check, or if our slow
+        clock is delaying entries.
+        """
         self._checked_us = self._outbox.now_us
         incomplete, is_behind = self._fetching.incomplete_authors, False
         for link in self._peering.links.values():
@@ -181,7 +194,9 @@ class CatchUp:
             self._fall_behind("this machine's clock is slow, so orders of others are held back")
 
     def _holds_due(self, ahead_us: int) -> bool:
-        """Return whether a held-back entry would be due on a clock that is ``ahead_us`` ahead."""
+        """Return whether an entry that we hold back as future-dated would already be due on a clock
+        that is ``ahead_us`` ahead of ours.
+        """
         due_ms, clock = self._replica.delivery.next_release_ms, self._outbox.clock
         if due_ms is None or ahead_us <= clock.correction_us + MAX_LAG_US:
             return False
@@ -193,8 +208,9 @@ class CatchUp:
             self._outbox.after("catch up", self._config.coalesce_us)
 
     def on_delivered(self, link: Link, size_bytes: int) -> None:
-        """Extend the link's deadline for delivering new bytes. If they reduce its backlog, extend
-        the deadlines of all links, since they may share our bandwidth.
+        """Extend the link's catch-up deadline, because it has delivered ``size_bytes`` of new data.
+        If we needed that data to catch up, extend the deadlines of all links, since they may share
+        our bandwidth.
         """
         backlog, now_us, config = self._backlogs[link], self._outbox.now_us, self._config
         earned_us, limit_us = size_bytes * config.patience_us_per_byte, now_us + config.patience_us
@@ -234,7 +250,9 @@ class CatchUp:
         return not self._has_missing_entries(link) and has_seals
 
     def _is_old(self, link: Link, trip_us: int) -> bool:
-        """Return whether the link has had time to announce and deliver its backlog."""
+        """Return whether the link's announcements were last added to its backlog long enough ago
+        for those entries to have arrived.
+        """
         age_us = self._outbox.now_us - self._backlogs[link].refilled_us
         return age_us >= max(self._config.missing_us, 4 * trip_us)
 

@@ -12,10 +12,12 @@ from gossipbook.identity import PeerId
 from gossipbook.util.limits import drop_oldest
 
 MAX_PINNED_INTERVALS = 32
-"""No peer can pin more checkpoint intervals than this."""
+"""The maximum number of checkpoint intervals by which a syncing peer can postpone our pruning."""
 
 PIN_US = 60_000_000
-"""A pin outlasts its link, so that the peer can reconnect and resume."""
+"""How long history is retained for an idle syncing peer. This also applies after its link closes,
+so that it can reconnect and resume.
+"""
 
 MAX_PINS = 1_024
 
@@ -32,24 +34,32 @@ class Pins:
         self._pins: dict[PeerId, _Pin] = {}
 
     def pin(self, peer_id: PeerId, number: int, now_us: int) -> None:
-        """Retain this checkpoint for the peer."""
+        """Postpone pruning for a syncing peer, so that checkpoint ``number`` and later history
+        remain.
+        """
         self._pins.pop(peer_id, None)
         self._pins[peer_id] = _Pin(number, now_us + PIN_US)
         drop_oldest(self._pins, MAX_PINS)
 
     def offer(self, peer_id: PeerId, number: int, now_us: int) -> None:
-        """Retain this checkpoint for the peer, unless it already has a pin."""
+        """Postpone pruning for a peer to which checkpoint ``number`` is offered, unless history is
+        already retained for that peer.
+        """
         if self._live(peer_id, now_us) is None:
             self.pin(peer_id, number, now_us)
 
     def renew(self, peer_id: PeerId, now_us: int) -> None:
-        """Extend the peer's pin, if it has one."""
+        """Restart the idle timeout of the history that is retained for a syncing peer, if there is
+        any.
+        """
         if pin := self._live(peer_id, now_us):
             self.pin(peer_id, pin.number, now_us)
 
     def advance(self, peer_id: PeerId, number: int, now_us: int, *, latest: int) -> bool:
-        """Move the peer's pin to its latest seal, or release it at our ``latest`` checkpoint.
-        Return whether the pin has changed."""
+        """Retain history for a syncing peer only from seal ``number`` on, which it has reached, or
+        none if it has reached our ``latest`` checkpoint. Return whether the retained range has
+        changed.
+        """
         pin = self._live(peer_id, now_us)
         if pin is None or number <= pin.number < latest or number < pin.number:
             return False

@@ -51,22 +51,27 @@ MAX_HANDOVER_BYTES = 131_072
 """The size limit of a ``Handovers`` message. Longer chains take several requests."""
 
 STALL_US = 16_000_000
-"""Without progress for this long, plus two round trips, a later checkpoint is preferred."""
+"""If a state sync makes no progress for this long, plus two round trips, it may switch to a later
+checkpoint.
+"""
 
 MIN_GAIN_MS = 1_000
-"""The replay after a checkpoint counts as progressing each time it reduces its lag by this much."""
+"""After a checkpoint is installed, the replay of later history counts as progressing each time the
+age of our latest seal shrinks by this much.
+"""
 
 ANSWER_TIMEOUT_US = 2_000_000
 PAUSE_EVERY_US = 20_000_000
-"""The minimum interval between pauses in fetching, so that new links which claim to have pruned the
-entries we need can block fetching for at most a tenth of the time.
+"""Fetching entries pauses when a new link claims to have pruned those that we need. This is the
+minimum interval between such pauses, so that false claims can block fetching for at most a tenth of
+the time.
 """
 
 POLL_US = 100_000
 
 
 class GetHandovers(NamedTuple):
-    """Requests the chain of certificates from this checkpoint to the latest."""
+    """Requests the chain of certificates from checkpoint ``number`` to the latest checkpoint."""
 
     number: int
 
@@ -90,14 +95,14 @@ class Handovers(NamedTuple):
 
 
 class GetChunk(NamedTuple):
-    """Requests the chunk of a checkpoint at index ``place``."""
+    """Requests one chunk of checkpoint ``number``. The field ``place`` is the chunk's index."""
 
     number: int
     place: int
 
 
 class Chunk(NamedTuple):
-    """Answers ``GetChunk``."""
+    """One chunk of a checkpoint, in response to ``GetChunk``."""
 
     number: int
     place: int
@@ -112,7 +117,11 @@ class Chunk(NamedTuple):
 
 
 class _Replay(NamedTuple):
-    """The age of our latest seal when the replay after a checkpoint last made progress."""
+    """The progress of replaying the history after an installed checkpoint.
+
+    ``progress_us`` is when the replay last made progress, and ``lag_ms`` is how old our latest seal
+    was at that time.
+    """
 
     lag_ms: int
     progress_us: int
@@ -145,9 +154,9 @@ class StateSync:
         self._fetching = fetching
         self._checkpoints = checkpoints
         self.trusted = trusted
-        """The number and root of a checkpoint that the user trusts, until it or a later one is
-        installed. Meanwhile no seals are accepted, since keys of former witnesses may have signed
-        them.
+        """The number and Merkle root of a checkpoint that the user trusts; None once it or a later
+        one is installed. Until then no seals are accepted, since they may have been signed with the
+        keys of former witnesses.
         """
         self._download: ChunkDownload | None = None
         self._replay: _Replay | None = None
@@ -176,7 +185,9 @@ class StateSync:
 
     @property
     def _unverified_trusted(self) -> tuple[int, bytes] | None:
-        """The checkpoint that the user trusts, until a peer has supplied it."""
+        """The number and Merkle root of the checkpoint that the user trusts; None once a peer has
+        supplied it.
+        """
         is_found = self.trusted is None or self.trusted[0] <= max(self._checkpoints.vouched)
         return None if is_found else self.trusted
 
@@ -233,8 +244,8 @@ class StateSync:
             self._request_if_due(link)
 
     def _is_progressing(self, other: Link) -> bool:
-        """Return whether a download, or the replay after it, is progressing, and should be
-        preferred to the checkpoint that the ``other`` link offers.
+        """Return whether the current checkpoint download, or the replay of the history after it, is
+        progressing. If so, we do not switch to the checkpoint that the ``other`` link offers.
         """
         sealed, now_us = self._replica.sealed, self._outbox.now_us
         stalled_us = now_us - timeout_us(other, STALL_US)
@@ -295,12 +306,12 @@ class StateSync:
             self._request_chunks()
 
     def _verify_chain(self, chain: Iterable[Vouched]) -> tuple[Vouched | None, bool]:
-        """Verify a chain of certificates. Return the latest checkpoint that could be installed, if
-        any, and whether the chain had new steps.
+        """Verify a chain of checkpoint certificates. Return the latest checkpoint that could be
+        installed, if any, and whether the chain had certificates that were new to us.
 
-        Each step must be signed by the witnesses that the previous one lists. The first step after
-        our own history must be signed by our current witnesses, which defeats a long-range attack
-        with stolen keys of former witnesses.
+        Each checkpoint must be signed by the witnesses that the previous one lists. The first one
+        after our own history must be signed by our current witnesses, which defeats a long-range
+        attack with stolen keys of former witnesses.
         """
         sealed, known = self._replica.sealed, self._checkpoints.vouched
         network_id = self._replica.genesis.network_id
@@ -365,7 +376,9 @@ class StateSync:
         ]
 
     def _is_wanted(self, download: ChunkDownload) -> bool:
-        """Return whether the checkpoint is still needed: our seals may have passed it meanwhile."""
+        """Return whether the checkpoint being downloaded is still needed. It is not if we have
+        reached its seal meanwhile, unless our own state is corrupt.
+        """
         is_ahead = download.vouched.number > self._replica.sealed.number
         return is_ahead or self._checkpoints.mismatch is not None
 

@@ -47,15 +47,15 @@ POLL_US = 250_000
 
 RECHECK_US = 2_000_000
 MAX_RECHECK_US = 64_000_000
-"""A peer that has totals still checks them against the witnesses' votes: its state may be corrupt,
-and new peers request the votes from it. With too few votes it retries, with exponential backoff
-between these bounds.
+"""The maximum backoff between requests for votes on the trade totals, while a peer has totals but
+too few votes. It needs the votes because its state may be corrupt, and because new peers request
+them from it.
 """
 
 RESET_AFTER_US = 10_000_000
-"""How long a witness without totals searches for them before voting for a reset. A witness with
-uncertified totals does so after three times as long, which is safe: empty totals are always
-correct.
+"""How long a witness without trade totals tries to fetch them, before it votes to restart the
+totals from zero. A witness with uncertified totals does so after three times as long, which is
+safe: empty totals are always correct.
 """
 
 AWAIT_US = 5_000_000
@@ -63,18 +63,24 @@ AWAIT_US = 5_000_000
 
 PART_BYTES: Final = 32_768
 PARTS_AT_ONCE = 2
-"""The number of parts in flight. It is small because votes queue behind them."""
+"""The number of 32 KiB parts of the trade totals that are requested at once. It is small because
+votes queue behind them.
+"""
 
 PART_TIMEOUT_US = 4_000_000
-"""On a 16 kB/s link a part takes 2 s, and may be queued behind another."""
+"""The timeout for one part of the trade totals. On a 16 kB/s link a part takes 2 s, and may be
+queued behind another.
+"""
 
 FIRST_PART_TIMEOUT_US = 1_000_000
-"""The first link's timeout for the first part, in addition to two round trips."""
+"""The initial timeout for the first part of a download of trade totals, to which two round trips
+are added.
+"""
 
 MAX_VOTES: Final = 256
 MAX_VOTES_EACH = 4
-"""The number of votes kept per witness and checkpoint. A correct witness may sign its own totals,
-those that it adopted, and a reset.
+"""The number of votes on trade totals kept per witness and checkpoint. A correct witness may sign
+its own totals, those that it adopted from others, and empty totals to restart from zero.
 """
 
 _VOTE = Struct(">QQ32s32s64s")
@@ -132,7 +138,9 @@ class SumVotes(NamedTuple):
 
 
 class GetSums(NamedTuple):
-    """Requests the part at index ``place`` of the trade totals with this digest."""
+    """Requests one part of the encoded trade totals with this digest. The field ``place`` is the
+    part's index.
+    """
 
     number: int
     digest: bytes
@@ -144,7 +152,7 @@ class GetSums(NamedTuple):
 
 
 class SumsPart(NamedTuple):
-    """Answers ``GetSums`` with one of ``part_count`` parts."""
+    """One of the ``part_count`` parts of the encoded trade totals, in response to ``GetSums``."""
 
     digest: bytes
     place: int
@@ -205,7 +213,9 @@ class TradeTotals:
         self._refused: dict[bytes, None] = {}
         self._download: _Download | None = None
         self._required: tuple[int, int, bytes] | None = None
-        """The (number, since, digest) of missing totals that a final upgrade seal requires."""
+        """The trade totals that a final upgrade seal refers to but we lack, as (last checkpoint,
+        first checkpoint, digest).
+        """
         self._pinned_at = 0  # the number of an upgrade seal that we voted for
         self._seen: object = None
         self._recheck_us = 0  # the current backoff; 0 once our totals are certified
@@ -225,7 +235,9 @@ class TradeTotals:
 
     @property
     def _slack_us(self) -> int:
-        """The time for two attempts to request votes and then totals, on the slowest link."""
+        """The extra time allowed for obtaining the trade totals: four round trips on the slowest
+        link, enough to request the votes and then the totals twice.
+        """
         return 4 * slowest_round_trip_us(self._peering.links.values())
 
     def greet(self, link: Link) -> None:
@@ -309,12 +321,14 @@ class TradeTotals:
     # ---------------------------------------------------------------- voting
 
     def _groups(self, number: int) -> list[tuple[PeerId, ...]]:
-        """Return the witness sets before and after a checkpoint; only one if they are equal."""
+        """Return the witness sets before and after a checkpoint; one set if they are equal."""
         successors = self._checkpoints.vouched[number].witnesses
         return list(dict.fromkeys([self._checkpoints.signers_of(number), successors]))
 
     def _sign(self, number: int) -> None:
-        """As a witness, vote for our totals, and for a reset if none were certified in time."""
+        """As a witness, vote for our trade totals at this checkpoint. If no totals were certified
+        in time, also vote to restart them from zero.
+        """
         past, genesis = self._replica.past, self._replica.genesis
         if not any(self._own_id in group for group in self._groups(number)):
             return
@@ -340,7 +354,9 @@ class TradeTotals:
         return has_timed_out and len(self._peering.links) > 0
 
     def _empty_totals(self, number: int) -> TradeSums | None:
-        """Return the totals after a reset at this checkpoint; None if it has been pruned."""
+        """Return empty trade totals that start at this checkpoint; None if the checkpoint is
+        pruned.
+        """
         for checkpoint in self._replica.checkpoints:
             if checkpoint.number == number:
                 time_ms = checkpoint.state(self._replica.genesis).time_ms
@@ -411,11 +427,12 @@ class TradeTotals:
             self._request_parts(self._download)
 
     def _signed_by_enough(self, number: int) -> list[tuple[int, bytes]]:
-        """Return (since, digest) of each certified set of totals, those with the earliest start
-        first.
+        """Return (first checkpoint, digest) of each version of the trade totals at checkpoint
+        ``number`` that has enough votes, sorted by first checkpoint.
 
-        Any witness can truthfully vote for a reset, so a reset needs a quorum, which shows that too
-        few witnesses remain to certify older totals. Other totals need f + 1 votes.
+        Totals need f + 1 votes, where f witnesses may be Byzantine. Empty totals that restart from
+        zero need a full quorum, because any witness can truthfully vote for them: a quorum shows
+        that too few witnesses remain to certify older totals.
         """
         before = self._replica.genesis.continues
         if before is not None and before.number == number and before.sums_digest:
@@ -459,7 +476,9 @@ class TradeTotals:
     # ---------------------------------------------------------------- fetching
 
     def _request_parts(self, download: _Download) -> None:
-        """Request the missing parts from one link. If it times out, start over with another."""
+        """Request the missing parts of the trade totals from one link. If that link times out,
+        start over with another.
+        """
         if self._retained_checkpoint(download.number) is None:
             self._download = self._required = None
             self._outbox.after("sums", 0)

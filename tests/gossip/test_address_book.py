@@ -55,7 +55,7 @@ def test_gossiped_address_replaces_address_that_failed() -> None:
     assert addresses(book) == [b"named", b"a2", b"b2"], "a bootstrap address is never evicted"
 
 
-def test_linked_peer_can_update_own_address_but_not_claim_another_peers() -> None:
+def test_linked_peer_can_update_own_address_but_not_claim_address_of_other_peer() -> None:
     book = new_book(b"named")
     book.record_success(A, b"a")
     book.record_success(B, b"named")
@@ -207,7 +207,7 @@ def test_sample_excludes_failing_peers_and_recipient() -> None:
     assert len(book.sample(1, leave_out=OWN)) == 1
 
 
-def test_needed_peer_is_redialled_every_second_and_never_evicted() -> None:
+def test_peer_needed_for_finality_is_redialled_every_second_and_never_evicted() -> None:
     config = GossipConfig(link_target=1, forget_after_failures=3)
     book = AddressBook(OWN, config, SeededRandom(1))
     for peer_id in (A, B):

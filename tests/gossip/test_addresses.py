@@ -39,14 +39,14 @@ def dials_in_an_hour(book, now_us):
     return count
 
 
-def test_witness_address_that_never_worked_backs_off():
+def test_dials_back_off_for_witness_address_that_never_worked():
     book = AddressBook(OWN, GossipConfig(), SeededRandom(1))
     book.learn(WITNESS, b"there")
     assert dials_in_an_hour(book, 0) < 40
     assert 3 <= dials_in_an_hour(book, HOUR_US) <= 12
 
 
-def test_witness_address_that_once_worked_keeps_short_retries():
+def test_witness_address_that_once_worked_is_redialled_at_short_intervals():
     book = AddressBook(OWN, GossipConfig(), SeededRandom(1))
     book.record_success(WITNESS, b"there")
     assert dials_in_an_hour(book, 0) > 3_600
@@ -73,7 +73,7 @@ def test_scope_of_classifies_non_public_addresses():
     assert {scope_of(address) for address in PUBLIC} == {""}
 
 
-def test_private_address_claimed_from_public_ip_maps_to_that_ip():
+def test_private_address_advertised_from_public_ip_is_dialled_at_that_public_ip():
     assert dial_address_of(b"192.168.1.2:7000", "203.0.113.9") == b"203.0.113.9:7000"
     assert dial_address_of(b"192.168.1.2:7000", "192.168.1.2") == b"192.168.1.2:7000"
 
@@ -94,7 +94,7 @@ scopes = pytest.mark.parametrize("scope", ["", *sorted({*NON_PUBLIC.values()})])
 
 
 @scopes
-def test_address_is_sent_only_within_its_scope(scope):
+def test_address_is_shared_only_with_peers_in_its_network_scope(scope):
     peer = scoped_peer()
     for peer_id, address in ALL_PEERS:
         peer.handle(Learn(address, peer_id))
@@ -105,7 +105,7 @@ def test_address_is_sent_only_within_its_scope(scope):
 
 
 @scopes
-def test_address_from_outside_its_scope_is_ignored(scope):
+def test_address_received_from_outside_its_network_scope_is_ignored(scope):
     peer = scoped_peer()
     peer.handle(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
     peer.receive(1, Peers(tuple(ALL_PEERS)))

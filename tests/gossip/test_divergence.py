@@ -28,7 +28,9 @@ NOW_MS = START_MS + 1_000 * (SECONDS + 3)
 
 
 def make_entries() -> list[Entry]:
-    """Return 20 seconds of orders in both markets. Those in BBB trade; those in AAA only rest."""
+    """Return 20 seconds of orders in two markets. The orders in market BBB match each other; those
+    in market AAA stay in the book.
+    """
     entries = []
     author, other = TestAuthor(1), TestAuthor(2)
     for second in range(SECONDS):
@@ -59,7 +61,9 @@ class Harness:
     def receive_cuts(
         self, theirs: list[Cut], peer_id: PeerId = ALICE, now_us: int = 0
     ) -> list[Divergence]:
-        """Compare cuts with a peer's, run the audits that are due, and return the events."""
+        """Compare our cuts (Merkle roots of log prefixes and their books) with a peer's, run the
+        audits that are due, and return the ``Divergence`` events.
+        """
         self.outbox.now = Instant(now_us, 0)
         self.detector.compare(SimpleNamespace(peer_id=peer_id, states={}), theirs)
         while self.outbox.due_us("audit") is not None:
@@ -92,7 +96,7 @@ def test_equal_replicas_or_replicas_with_different_entries_report_no_divergence(
     )
 
 
-def test_corrupt_replica_repairs_itself_and_locates_corruption_while_healthy_one_does_not() -> None:
+def test_audit_locates_and_repairs_corruption_at_corrupt_replica_only() -> None:
     for market, target in (("BBB", "trades"), ("AAA", "book")):
         healthy, corrupted = Harness(), Harness()
         assert corrupt(corrupted.replica.market(market).engine, target, SeededRandom(19))
@@ -111,7 +115,7 @@ def test_corrupt_replica_repairs_itself_and_locates_corruption_while_healthy_one
         assert corrupted.replica.queries.trades("BBB") == healthy.replica.queries.trades("BBB")
 
 
-def test_unresolved_claim_blocks_audits_for_that_peer_for_ten_minutes() -> None:
+def test_peer_that_falsely_reports_divergence_cannot_trigger_audit_for_ten_minutes() -> None:
     healthy = Harness()
     assert statuses(healthy.receive_cuts(falsified(healthy.cuts()))) == ["claimed", "unresolved"]
     over_us = CONFIG.audit_per_link_us
@@ -125,7 +129,7 @@ def test_unresolved_claim_blocks_audits_for_that_peer_for_ten_minutes() -> None:
     ]
 
 
-def test_false_claims_from_different_peers_share_one_audit_budget() -> None:
+def test_false_divergence_reports_from_different_peers_share_one_audit_rate_limit() -> None:
     healthy = Harness()
     false_cuts = falsified(healthy.cuts())
     assert statuses(healthy.receive_cuts(false_cuts)) == ["claimed", "unresolved"]

@@ -18,7 +18,7 @@ def entry_id(branch: str, seq: int) -> EntryId:
 @pytest.mark.long
 @settings(max_examples=300)
 @given(st.integers(1, 10**7), st.data())
-def test_bisection_finds_first_differing_seq_in_log_16_rounds(
+def test_bisection_finds_first_conflicting_entry_in_logarithmic_number_of_rounds(
     length: int, data: st.DataObject
 ) -> None:
     least = data.draw(st.integers(0, length - 1))
@@ -49,7 +49,7 @@ def test_reply_that_omits_requested_ids_aborts_fork_search() -> None:
     assert not search.narrow((), lambda seq: entry_id("a", seq))
 
 
-def test_fork_at_seq_0_needs_no_request() -> None:
+def test_fork_at_first_entry_is_located_without_requesting_ids() -> None:
     assert Search(A, 1, high=0, deadline_us=0).next_seqs() == ()
 
 

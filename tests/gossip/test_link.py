@@ -5,7 +5,7 @@ from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link
 from gossipbook.identity import PeerId
 
 
-def test_clock_offset_comes_from_fastest_recent_ping() -> None:
+def test_clock_offset_comes_from_recent_ping_with_shortest_round_trip() -> None:
     clock = ClockOffset()
     assert clock.offset_us is None and clock.round_trip_us == 0
     clock.add(round_trip_us=90_000, offset_us=500)
@@ -25,7 +25,7 @@ def test_remote_clock_jump_discards_earlier_offset_samples() -> None:
     assert clock.offset_us == 30_000_000
 
 
-def test_offset_samples_shift_with_local_clock() -> None:
+def test_offset_samples_are_adjusted_when_local_clock_jumps() -> None:
     clock = ClockOffset()
     clock.shift(5)
     assert clock.offset_us is None

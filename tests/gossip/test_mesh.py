@@ -1,5 +1,5 @@
-"""The witness mesh: witnesses skip relaying broadcasts that the others receive directly, and bridge
-between witnesses that are not linked.
+"""The witness mesh: witnesses do not forward broadcasts that the others receive directly, but do
+forward them between witnesses that are not linked to each other.
 """
 
 from collections import Counter
@@ -35,7 +35,7 @@ def test_ping_token_carries_flags_and_mesh_digest_even_with_large_counter():
     assert (flags_in(token), mesh_in(token)) == (1, 0xABCD)
 
 
-def test_large_ping_counter_from_release_03_is_not_read_as_mesh_digest():
+def test_large_ping_counter_from_old_release_is_not_read_as_mesh_digest():
     assert mesh_in(1 << 30) == NO_MESH
 
 
@@ -86,8 +86,10 @@ def test_votes_in_excess_of_quorum_are_not_verified(monkeypatch):
 
 
 @pytest.mark.parametrize("minority", [2, 3])
-def test_bridge_forwards_entries_at_once(minority):
-    """Peer 0 is the bridge. With a minority of two, the other side has a quorum of its own."""
+def test_witness_linked_to_both_sides_of_partition_forwards_entries_at_once(minority):
+    """Only peer 0 is linked to both sides. If the smaller side has two witnesses, the larger side
+    and peer 0 form a quorum.
+    """
     cluster = witnesses(7, link=NEAR)
 
     def links(sender, receiver):
@@ -103,7 +105,7 @@ def test_bridge_forwards_entries_at_once(minority):
     assert max(arrival.at_s for arrival in across) - began < 0.05
 
 
-def test_lost_push_is_fetched_after_a_hint_even_without_a_seal():
+def test_entry_whose_push_was_lost_is_fetched_after_announcement_even_without_seal():
     cluster = witnesses(7, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
     for peer in cluster.peers:
         peer.outgoing = lambda frame: frame[1] != KINDS.index(Votes)

@@ -1,4 +1,6 @@
-"""Fetch scheduling: missing entries are requested within the links' claims and the limits."""
+"""Fetch scheduling: missing entries are requested only from links that claim to hold them, and
+within the limits on requests in flight.
+"""
 
 from itertools import pairwise
 
@@ -17,7 +19,9 @@ CONFIG = GossipConfig(chunk_entries=10, fetches_per_author=3, fetches_per_link=2
 
 
 class Harness:
-    """A `Requests` object with local log lengths, the links' claims and the requests in flight."""
+    """A `Requests` planner, with the local log lengths, the log lengths that each link claims to
+    hold, and the requests in flight.
+    """
 
     def __init__(self) -> None:
         self.fetcher = Requests(CONFIG, SeededRandom(1))
@@ -46,7 +50,7 @@ def test_request_is_not_sent_before_it_is_due() -> None:
     assert harness.plan(100) == [(1, A, 0, 5)]
 
 
-def test_large_gap_is_split_across_links() -> None:
+def test_large_range_of_missing_entries_is_split_across_links() -> None:
     harness = Harness()
     harness.claimed[A] = {1: 100, 2: 100, 3: 100}
     harness.fetcher.want(A, 0)

@@ -63,7 +63,7 @@ def test_new_peer_backfills_ledger_in_background_only_after_catching_up():
     ],
     ids=["false", "denied", "withheld"],
 )
-def test_ledger_read_succeeds_with_one_correct_link(forge):
+def test_ledger_read_succeeds_if_one_linked_peer_is_honest(forge):
     cluster, trades = traded(3)
     for index in (0, 1):
         answer_with(cluster, index, forge)
@@ -103,7 +103,7 @@ def test_ledger_read_fails_by_deadline_if_links_do_not_reply():
     assert cluster.now - began <= DEADLINE_US / 1e6 + 0.5
 
 
-def test_ledger_read_does_not_inherit_deadline_or_denials_from_backfill():
+def test_ledger_read_succeeds_despite_failing_backfill_fetch_of_same_block():
     cluster, trades = traded()
     answer_with(cluster, 0, lambda _: None)
     answer_with(cluster, 1, lambda block: Block(block.id, b""))
@@ -137,7 +137,7 @@ def test_nothing_is_pruned_before_its_trades_are_on_disk(monkeypatch):
     assert peer.ledger("ONE") == trades
 
 
-def test_block_request_flood_is_rate_limited_without_using_vote_budget():
+def test_block_request_flood_is_throttled_without_consuming_rate_limit_for_votes():
     cluster, _ = traded()
     ((link, _),) = cluster.links_of(1)
     for id in [*cluster.peers[0].store.blocks] * 100:
@@ -148,7 +148,7 @@ def test_block_request_flood_is_rate_limited_without_using_vote_budget():
     assert link.requests.refused_count == 0
 
 
-def test_archive_serves_its_own_trades_while_later_trades_are_unavailable():
+def test_archive_serves_trades_it_holds_while_later_trades_are_unavailable():
     cluster, trades = traded(rounds=7)
     witness, archive = cluster.peers
     witness.place(ROUND[:2])

@@ -58,12 +58,14 @@ def test_download_saturates_slow_bottleneck_and_queues_at_most_one_second(links)
 
 
 def test_download_saturates_link_with_high_bandwidth_delay_product():
-    """The bandwidth allows 10 s. A fixed window of eight chunks per round trip would take 45 s."""
+    """At full bandwidth the download takes 10 s. With a fixed window of eight chunks per round trip
+    it would take 45 s.
+    """
     took_s, queue_s, requests = transfer(600, 1, 60 * CHUNK_BYTES, 600_000)
     assert took_s < 14 and queue_s <= 1 and requests == 600
 
 
-def test_request_is_repeated_on_its_link_only_after_a_later_pong():
+def test_chunk_is_requested_again_on_same_link_only_after_pong_proves_loss():
     download, link = download_of(checkpoint_of([0])), link_of(1)
     assert download.plan([link], 0) == [(link, 0)]
     assert download.plan([link], 60_000_000) == []

@@ -146,7 +146,9 @@ def test_trusted_checkpoint_needs_no_certificate() -> None:
 
 
 def test_peer_with_trusted_checkpoint_rejects_other_checkpoints() -> None:
-    """This includes those that the genesis witnesses signed: their keys may be compromised."""
+    """The peer rejects even checkpoints that the genesis witnesses signed, because their keys may
+    be compromised.
+    """
     another = Newcomer(trusted=(1, bytes(32)))
     assert not another.receive(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
     assert another.seal_number == 0 and not another.drop_reason
@@ -162,8 +164,8 @@ def test_peer_with_trusted_checkpoint_rejects_other_checkpoints() -> None:
     assert later.seal_number == 0
 
 
-def test_peer_started_from_trusted_checkpoint_does_not_serve_earlier_handovers() -> None:
-    """It has no chain of certificates from the genesis to that checkpoint."""
+def test_peer_started_from_trusted_checkpoint_does_not_serve_earlier_certificates() -> None:
+    """Such a peer has no chain of certificates from the genesis to the trusted checkpoint."""
     trusting, following = Newcomer(trusted=TRUSTED), Newcomer()
     trusting.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,)), *CHUNKS)
     following.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
@@ -218,7 +220,9 @@ def pruned_cluster() -> gb.sim.Cluster:
 def tamper(
     cluster: gb.sim.Cluster, index: int, kind: type, change: Callable[[Message], Message | None]
 ) -> None:
-    """Make a peer send the new peer ``change(message)`` instead, or nothing if that is None."""
+    """Make a peer send the new peer ``change(message)`` in place of each message of this ``kind``,
+    or nothing if that is None.
+    """
     peer = cluster.peers[index]
     peer.correct = False
 

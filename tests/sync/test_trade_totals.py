@@ -33,7 +33,7 @@ BEGAN = datetime(2026, 1, 1, tzinfo=UTC)
 
 @pytest.fixture(autouse=True)
 def never_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Prevent the upgrade, as a linked 0.3 peer would."""
+    """Prevent the network's protocol upgrade, as a linked peer that runs release 0.3 would."""
     monkeypatch.setattr(Activation, "_evaluate_readiness", lambda _: False)
 
 
@@ -175,10 +175,12 @@ def is_not_sum_vote(data: bytes) -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_peers_updated_in_two_groups_agree_on_start_of_totals(
+def test_peers_whose_software_is_updated_in_two_groups_agree_on_first_checkpoint_of_totals(
     seed: int,
 ) -> None:
-    """The first group is a quorum and keeps trading. The second is partitioned until updated."""
+    """The first group to be updated is a quorum, and keeps trading. The second group is partitioned
+    from it until its own update.
+    """
     cluster = gb.sim.Cluster(GENESIS, peers=6, witnesses=4, seed=seed)
     trade(cluster, 90, at=range(6), seed=seed)
     late = [seed, 4]
@@ -269,7 +271,9 @@ def test_totals_are_requested_again_if_their_checkpoint_is_pruned_during_downloa
 
 
 def test_peer_keeps_asking_all_links_for_missing_votes_on_totals() -> None:
-    """A new peer that is linked only to this peer needs those votes, however late it joins."""
+    """The peer must obtain the votes, because a new peer that links only to it needs them, however
+    late that peer joins.
+    """
     cluster = HoldingCluster(8, seed=0)
     unblocked: set[int] = set()
     cluster.holds = lambda message: (
@@ -293,7 +297,7 @@ def vote(witness: int, since: int = 0, digest: bytes = SUMS_DIGEST) -> SumVote:
     return SumVote(1, since, digest, author.author).signed_by(author.keypair, SEALED.network_id)
 
 
-def test_sum_vote_signature_covers_network_checkpoint_digest_and_witness() -> None:
+def test_signature_of_vote_on_totals_covers_network_checkpoint_digest_and_witness() -> None:
     valid = vote(0)
     assert valid.is_good(SEALED.network_id)
     assert not valid.is_good(bytes(32))
@@ -306,13 +310,13 @@ def test_sum_vote_signature_covers_network_checkpoint_digest_and_witness() -> No
         assert not changed.is_good(SEALED.network_id)
 
 
-def test_sum_vote_that_starts_after_its_checkpoint_is_protocol_violation() -> None:
+def test_vote_on_totals_that_start_after_their_checkpoint_is_protocol_violation() -> None:
     frame = encode_message(SumVotes((vote(0, since=2),)))
     with pytest.raises(gb.ProtocolViolation, match="later"):
         decode_message(frame, max_size=1 << 20)
 
 
-def test_totals_round_trip_and_encode_independently_of_order() -> None:
+def test_totals_survive_encoding_and_encode_independently_of_insertion_order() -> None:
     sums = TradeSums.decode(SUMS, SEALED)
     backwards = replace(sums, markets=(dict(reversed(sums.markets[0].items())),))
     assert backwards.encode() == SUMS
