@@ -24,13 +24,15 @@ if TYPE_CHECKING:
     from gossipbook.replica.replica import Replica
 
 LAST_WORD_SIGNED: Final = NEVER + 1
-"""The ``votes_from`` of a witness that has signed its last word. In contrast, a witness that has
-lost its votes has NEVER, and resumes voting once it has caught up with the others.
+"""The value of ``StoredState.votes_from`` once a witness has signed its last word, and so never
+votes again. In contrast, a witness that has lost its votes has the value ``NEVER``, and resumes
+voting once it has caught up with the others.
 """
 
 LAST_WORD_SIGNED_VOTES_LOST: Final = NEVER + 2
-"""The ``votes_from`` of a witness that has signed its last word, and whose store may lack votes. It
-cannot repeat its last word, which might now omit a seal that is final elsewhere.
+"""The value of ``StoredState.votes_from`` if a witness has signed its last word, and its store may
+have lost votes. The witness cannot issue its last word again, since that might now omit a seal that
+is final elsewhere.
 """
 
 _WORD = Struct(">32sQ32sI32s64s")
@@ -46,12 +48,16 @@ class LastWord(NamedTuple):
     seal_id: SealId
     view: int
     value: SealId
-    """The next seal that the witness last voted "final" for, in ``view``; NO_SEAL if none."""
+    """The id of the proposal for seal ``number + 1`` that got the witness's latest "final" vote,
+    cast in ``view``; ``NO_SEAL`` if there is no such vote.
+    """
     signature: bytes = b""
 
     @property
     def rank(self) -> tuple[int, int]:
-        """A sort key: the highest last word identifies the latest seal that may be final."""
+        """A sort key. The last word with the highest rank identifies the latest seal that may be
+        final.
+        """
         return self.number, -1 if self.value == NO_SEAL else self.view
 
     def signed_by(self, keypair: Keypair, network_id: bytes) -> LastWord:
@@ -85,8 +91,8 @@ class LastWord(NamedTuple):
 
 
 def last_word(replica: Replica, stored: StoredState, witness: PeerId) -> LastWord:
-    """Return the unsigned last word from a witness's store, which must never vote again. Raises
-    UsageError if the owner is not a witness, or has lost its votes.
+    """Return a witness's last word, unsigned, from its store. The witness must never vote again.
+    Raises UsageError if ``witness`` is not a witness, or has lost its votes.
     """
     sealed = replica.sealed
     if witness not in sealed.membership.witnesses:
@@ -96,14 +102,16 @@ def last_word(replica: Replica, stored: StoredState, witness: PeerId) -> LastWor
         )
     if stored.votes_from not in range(sealed.number + 2) and stored.votes_from != LAST_WORD_SIGNED:
         raise UsageError(
-            f"{short(witness)} has lost its votes with an earlier store or through corruption, so "
+            f"{short(witness)} has lost its votes (its store was replaced or corrupted), so "
             "it has no last word; ask another witness"
         )
     return latest_final(stored.votes, LastWord(witness, sealed.number, sealed.id, 0, NO_SEAL))
 
 
 def latest_final(votes: Iterable[Vote], word: LastWord) -> LastWord:
-    """Return ``word`` with its witness's latest "final" vote for the next seal among ``votes``."""
+    """Return ``word`` with ``view`` and ``value`` taken from its witness's latest "final" vote for
+    the next seal, looked up in ``votes``.
+    """
     finals = [
         (vote.view, vote.value)
         for vote in votes
@@ -114,5 +122,5 @@ def latest_final(votes: Iterable[Vote], word: LastWord) -> LastWord:
 
 
 def last_words_needed(membership: Membership) -> int:
-    """Return the smallest number of witnesses that intersects every quorum."""
+    """Return how many witnesses' last words are needed to include a member of every quorum."""
     return len(membership.witnesses) - membership.quorum + 1

@@ -32,7 +32,7 @@ from gossipbook.replica.stored import StoredState, Write, restored
 
 
 class NextNetwork(NamedTuple):
-    """A continuation, and the first write of a peer's store in it."""
+    """The genesis of a continuation, and the write that switches a peer's store to it."""
 
     genesis: Genesis
     write: Write
@@ -71,7 +71,8 @@ def continue_store(
     *,
     accept_loss: bool = False,
 ) -> NextNetwork:
-    """Create a continuation from this store, with ``terms``; by default with the current terms.
+    """Create a continuation of the network from this store. ``terms`` has its markets, members and
+    witnesses; by default they stay the same.
 
     ``words`` are the last words of other witnesses; the owner's is derived from the store. Raises
     UsageError for invalid or insufficient last words, for invalid terms, and if another store must
@@ -80,7 +81,7 @@ def continue_store(
     replica = replica_of(genesis, stored, owner)
     damage, length = [*stored.damage], replica.head(owner).length
     if length < stored.own_length and not replica.is_closed(owner):  # truncated on last open
-        damage.append(f"{length} of {stored.own_length} own entries are left")
+        damage.append(f"only {length} of {stored.own_length} own entries are left")
     if damage:
         raise UsageError(
             f"the store is corrupt ({damage[0]}); start its peer once, so that it is repaired from "
@@ -108,8 +109,8 @@ def follow(
     *,
     is_vouched: bool = False,
 ) -> NextNetwork:
-    """Return the first write of the owner's store in the continuation ``following``. The initial
-    state is recomputed locally if possible, and otherwise fetched from peers later.
+    """Return the write that switches the owner's store to the continuation ``following``. The
+    initial state is recomputed locally if possible, and otherwise fetched from peers later.
 
     ``is_vouched`` means that the user has the first checkpoint from a trusted source. Raises
     StoreError if the continuation lacks trades that are final in this store, or if unknown
@@ -147,8 +148,9 @@ def first_checkpoint(
 def _recompute_initial_state(
     replica: Replica, stored: StoredState, following: Genesis
 ) -> Checkpoint | None:
-    """Return a continuation's initial state, if this store has all the history behind it. This also
-    preserves the outcomes of the owner's latest orders.
+    """Return the first checkpoint of the continuation ``following``; None if this store lacks the
+    history to compute it. Unlike fetching the checkpoint, this preserves the outcomes of the
+    owner's latest orders.
     """
     end, sealed = following.continues, replica.sealed
     assert end is not None, "the network is not a continuation"
@@ -209,10 +211,10 @@ def _check_witnesses_are_known(replica: Replica, following: Genesis) -> None:
 
 
 def listed_network(replica: Replica, peers: Mapping[PeerId, bytes]) -> NextNetwork:
-    """Return the continuation of a network that witnesses on release 0.3 ended by listing markets.
-    Every peer derives the same continuation and its state.
+    """Return the continuation of a network in which witnesses on release 0.3 listed a market, which
+    ends a network in that release. Every peer derives the same genesis and initial state.
 
-    ``peers`` are the addresses to carry over.
+    ``peers`` are the peer addresses to carry over.
     """
     terms, sealed = current_terms(replica), replica.sealed
     end = End(sealed.number, sealed.id)

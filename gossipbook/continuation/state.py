@@ -1,7 +1,7 @@
 """Derives the initial state of a continuation from the final state of the previous network.
 
 If too few witnesses still have their votes, operators end the network with the last words of the
-remaining ones (``end_by_last_words``). That state is the continuation's first checkpoint::
+remaining ones (``end_by_last_words``). Its final state is the new first checkpoint::
 
     old network   ... 811 --- 812 --- 813          812: the latest seal that witnesses finalized
                                        |           813: seals all remaining applied entries
@@ -84,9 +84,11 @@ def end_by_last_words(
 
 
 def seal_applied_entries(replica: Replica) -> None:
-    """Seal all applied entries. Seal times derive from the entries, so peers with the same entries
-    create the same seals. A local clock could be ahead of all others, and would then stall sealing
-    until they caught up.
+    """Seal all entries that the replica has applied.
+
+    Seal times derive from the entries, so peers with the same entries create the same seals. The
+    local clock is not used: if it were fast, the continuation could not seal until the other clocks
+    reached that time.
     """
     sealed, applied = replica.sealed, replica.delivery.applied_length
     heads = [log.begin_at(applied(author)).hlc for author, log in replica.logs.items()]
@@ -151,11 +153,12 @@ def current_terms(replica: Replica) -> Genesis:
 def continued(
     replica: Replica, end: End, terms: Genesis, *, commits_to_totals: bool
 ) -> tuple[Genesis, Checkpoint]:
-    """Return the continuation of this network with these terms, and its first checkpoint.
+    """Return the genesis and the first checkpoint of a continuation of this network, with the
+    markets, members and witnesses of ``terms``. Raises UsageError for incompatible terms.
 
-    With ``commits_to_totals``, the genesis includes a digest of the trade totals. It must not if
+    With ``commits_to_totals``, the genesis includes a digest of the trade totals. Pass False if
     every peer derives the genesis independently, since their totals may differ; the witnesses then
-    certify theirs. Raises UsageError for incompatible terms.
+    certify the totals later.
     """
     last = last_checkpoint(replica)
     old = replica.genesis
@@ -209,7 +212,9 @@ def continued(
 def _moved_extension(
     extension: Extension, terms: Genesis, places: Sequence[int | None], sums: TradeSums
 ) -> Extension:
-    """Carry over the ledger and the pending listings. The new genesis has all market revisions."""
+    """Return the checkpoint extension for a continuation, with the ledger and the pending listings
+    carried over. It has no market revisions, since the new genesis includes them.
+    """
     approvals = [
         approval
         for approval in extension.approvals

@@ -1,4 +1,4 @@
-"""Encodes trades for the ledger as they become final, so a checkpoint only has to link them."""
+"""Encodes trades for the ledger as they become final, to keep that work out of checkpoints."""
 
 from collections.abc import Sequence
 
@@ -8,10 +8,10 @@ from gossipbook.ledger.tree import Segment, Span
 
 
 class SegmentBuilder:
-    """The final trades of one engine, in segments of ``MAX_ROWS``.
+    """Encodes the final trades of one matching engine, in segments of up to ``MAX_ROWS`` trades.
 
-    ``first`` is the number of the engine's first trade. ``offset`` is what to add to the engine's
-    positions to count the market's commands.
+    ``first`` is the ledger number of the engine's first trade. ``offset`` converts a command's
+    index in the engine to its index in the market's whole history.
     """
 
     def __init__(self, engine: Reports, *, first: int, offset: int) -> None:
@@ -23,7 +23,7 @@ class SegmentBuilder:
         self._scanned = 0  # the position up to which trades were collected
 
     def advance(self, final_position: int) -> None:
-        """Encode the full segments among the trades before ``final_position``."""
+        """Collect the trades of the commands before ``final_position``; encode full segments."""
         if final_position > self._scanned:
             self._records += self._engine.trade_records(self._scanned, final_position)
             self._scanned = final_position
@@ -32,7 +32,9 @@ class SegmentBuilder:
                 del self._records[:MAX_ROWS]
 
     def segments(self, final_position: int) -> list[Segment]:
-        """Return all trades before this position. The last segment may be short."""
+        """Return the encoded trades of the commands before ``final_position``. The last segment may
+        have fewer than ``MAX_ROWS`` trades.
+        """
         self.advance(final_position)
         return [*self._full, self._encode(self._records)] if self._records else [*self._full]
 

@@ -1,4 +1,4 @@
-"""Ledger queries: reads a page of one market's trades by descending from the roots.
+"""Ledger queries: reads a page of one market's trades by descending the Merkle trees of blocks.
 
 A ``Reading`` performs no I/O. Its caller loads each block that it needs::
 
@@ -61,14 +61,16 @@ class Snapshot(NamedTuple):
     symbol: str
     origin: Origin
     first: int
-    """The number of trades before the origin."""
+    """The number of trades before the ledger begins."""
     first_position: int
-    """The number of commands before the origin."""
+    """The number of commands before the ledger begins."""
     roots: Roots
     segments: Sequence[Segment]
     """The trades after the latest checkpoint."""
     anchors: Sequence[Reference] = ()
-    """Roots from before a state sync, which bypass missing blocks: see ``anchors_within``."""
+    """The ledger's Merkle roots from before a state sync. They keep older blocks reachable when a
+    newer block is missing: see ``anchors_within``.
+    """
 
 
 class _Gap(NamedTuple):
@@ -79,7 +81,9 @@ class _Gap(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Query:
-    """The arguments of ``Peer.ledger``; ``position`` counts commands. Raises UsageError."""
+    """The validated arguments of ``Peer.ledger``. ``position`` skips the trades of that many
+    initial commands of the market. Raises UsageError.
+    """
 
     start: int | None = None
     limit: int | None = None
@@ -145,7 +149,7 @@ class Reading:
 
     @property
     def pending(self) -> Span:
-        """The trades at which ``advance`` has stopped: those of a block, or of a gap."""
+        """The range of trades at which ``advance`` has stopped: the requested block, or a gap."""
         return self._stack[-1].span
 
     def supply(self, data: bytes | None) -> None:
@@ -192,8 +196,8 @@ class Reading:
                     return
 
     def _require_covered(self) -> None:
-        """Raise HistoryForgotten if the query's bounds include trades from before the ledger. A
-        query without a lower bound starts where the ledger does.
+        """Raise HistoryForgotten if the query asks for trades made before the ledger begins. A
+        query without ``start``, ``after`` or ``position`` begins at the ledger's first trade.
         """
         snapshot, query = self._snapshot, self._query
         ends_earlier = self._before_ms <= snapshot.origin.time_ms

@@ -32,13 +32,15 @@ MAX_BLOCK_BYTES: Final = MAX_ROWS_BYTES + MAX_RANK * _REFERENCE.size + 16
 
 
 class Span(NamedTuple):
-    """The ranges of numbers, positions and times of consecutive trades, used to skip blocks."""
+    """The ranges of trade numbers, command indices and times that consecutive trades cover. A query
+    uses them to skip blocks.
+    """
 
     first: int
     end: int
-    """The number of the trade after the last."""
+    """The number of the last trade, plus one."""
     end_position: int
-    """The number of the market's commands up to the last trade."""
+    """The number of the market's commands, up to and including the one that made the last trade."""
     earliest_ms: int
     latest_ms: int
 
@@ -51,7 +53,7 @@ class Segment(NamedTuple):
 
 
 class Reference(NamedTuple):
-    """A block's hash, and the span of the block with all its descendants."""
+    """A pointer to a ledger block: its hash, and the trades that it and its descendants cover."""
 
     id: bytes
     rank: int
@@ -59,7 +61,7 @@ class Reference(NamedTuple):
 
 
 Roots: TypeAlias = tuple[Reference, ...]
-"""The roots of one market's trees, oldest first."""
+"""The root blocks of the Merkle trees that form one market's ledger, oldest first."""
 
 
 class LedgerBlock(NamedTuple):
@@ -80,10 +82,10 @@ def block_id(data: bytes) -> bytes:
 def append(
     roots: Roots, segments: Iterable[Segment], *, sealed_ms: int
 ) -> tuple[Roots, list[LedgerBlock]]:
-    """Make a block of each segment, and return the new roots and the blocks.
+    """Append one ledger block per segment, and return the new Merkle roots and the new blocks.
 
-    ``sealed_ms`` is the time of the checkpoint. It counts as a time of each block, so that
-    retention does not drop a backdated trade early.
+    ``sealed_ms`` is the time of the checkpoint. No new block is dated earlier, so that retention
+    does not drop a backdated trade early.
     """
     trees, blocks = list(roots), []
     for span, rows in segments:
@@ -103,10 +105,11 @@ def append(
 
 
 def anchors_within(anchors: Sequence[Reference], missing: Reference) -> list[Reference]:
-    """Return disjoint trees that stand in for descendants of a missing block, oldest first.
+    """Return the non-overlapping anchors among the descendants of a missing block, oldest first.
 
-    A missing block hides all its descendants, even those on the peer's own disk. *Anchors* are the
-    roots that the peer knew before a state sync, through which these stay reachable.
+    A missing block makes all its descendants unreachable, even those on the peer's own disk.
+    *Anchors* are the Merkle roots that the peer had before a state sync; they give another path to
+    those blocks.
     """
     first, end = missing.span[:2]
     most = end - first - (missing in anchors)  # only smaller anchors replace a missing one
@@ -128,12 +131,12 @@ def decode_block(data: bytes) -> tuple[Roots, bytes]:
 
 
 def pack_references(references: Sequence[Reference]) -> bytes:
-    """Encode roots, or the children of a block."""
+    """Encode block references: a ledger's Merkle roots, or the children of a block."""
     return b"".join([_REFERENCE.pack(id, rank, *span) for id, rank, span in references])
 
 
 def unpack_references(packed: object) -> Roots:
-    """Decode roots, or the children of a block. Raises EncodingError."""
+    """Decode the result of ``pack_references``. Raises EncodingError."""
     if type(packed) is not bytes or len(packed) % _REFERENCE.size:
         raise EncodingError(f"invalid block references: expected {_REFERENCE.size} bytes each")
     references = tuple(
@@ -146,5 +149,7 @@ def unpack_references(packed: object) -> Roots:
             raise EncodingError("invalid block reference: time out of range")
     for older, newer in pairwise(references):
         if older.rank <= newer.rank or older.span.end != newer.span.first:
-            raise EncodingError("invalid block references: ranks must decrease, and spans adjoin")
+            raise EncodingError(
+                "invalid block references: expected decreasing ranks and adjacent spans"
+            )
     return references

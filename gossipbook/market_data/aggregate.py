@@ -16,12 +16,12 @@ class Aggregate(ABC, Generic[Change]):
     """A value derived from the events of one market, independently of their order.
 
     A subclass implements ``add``, ``take_back`` and ``changes``. An event is rolled back only after
-    it was added, but not necessarily in reverse order, since a late order rewrites history. So
-    store sums, or the data needed to recompute them.
+    it was added, but not necessarily in reverse order, since a late order rewrites history. A
+    subclass should therefore keep sums, or the data needed to recompute its value.
 
     To keep sums of Decimals exact, ``feed`` runs ``add`` and ``take_back`` with a precision of at
-    least 100 digits, regardless of the decimal context. Divide elsewhere, for example in
-    ``changes``.
+    least 100 digits, regardless of the decimal context. Do divisions outside these two methods, for
+    example in ``changes``.
     """
 
     @abstractmethod

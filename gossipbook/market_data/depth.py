@@ -17,7 +17,7 @@ from gossipbook.market_data.exact import ZERO, add, subtract
 class DepthChange(NamedTuple):
     """The new quantity at each changed price; zero if the level is now empty.
 
-    ``number`` is a sequence number. To mirror the book, keep two dicts, update them with each
+    ``number`` is a sequence number. To mirror the book, keep a dict per side, update it with each
     change, and drop the zeros. If a number is skipped, take a new ``snapshot``. Keep the prices as
     Decimals: after a change to finer units, 10.00 may arrive as 10.000.
     """
@@ -36,8 +36,8 @@ Operation: TypeAlias = Callable[[Decimal, Decimal], Decimal]
 
 
 class Depth(Aggregate[DepthChange]):
-    """The quantity at every price of one market, excluding expired orders. The first change
-    contains all prices.
+    """The resting quantity at every price of one market, excluding expired orders. The first
+    ``DepthChange`` contains all price levels; later ones only those that changed.
     """
 
     def __init__(self) -> None:

@@ -54,8 +54,8 @@ class Position(NamedTuple):
 
 
 def position_of(market: Market, sums: tuple[int, int, int, int]) -> Position:
-    """Convert integer trade totals to a position. ``sums`` are lots bought, lots sold, and ticks
-    times lots spent and received.
+    """Convert integer trade totals to a position. ``sums`` is (bought, sold, spent, received): the
+    first two in lots, the last two in ticks times lots.
     """
     bought, sold, spent, received = map(Decimal, sums)
     lot_size = market.lot_size
@@ -72,9 +72,9 @@ class Positions(Aggregate[dict[PeerId, Position]]):
     """The positions of all authors in one market, as ``positions[author]``, including trades that
     the peer has pruned.
 
-    A change is a dict of the positions that have changed. A peer that starts from a checkpoint may
-    need some seconds to obtain the totals of earlier trades. Until then there are no changes, and
-    reading raises PositionUnknown.
+    ``changes`` returns a dict of the positions that have changed. A peer that starts from a
+    checkpoint may need some seconds to obtain the totals of earlier trades. Until then no changes
+    are reported, and reading a position raises PositionUnknown.
     """
 
     def __init__(self) -> None:

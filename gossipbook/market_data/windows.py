@@ -26,14 +26,18 @@ _WEEK = timedelta(days=7)
 _FIRST_MONDAY = EPOCH + timedelta(days=4)
 
 COPY_EVERY = 1_024
-"""The number of trades between two copies of a summary. It bounds the extra work of a rollback."""
+"""A window's summary is copied after every this many trades. A rollback recomputes the summary from
+the last copy, so this bounds its extra work.
+"""
 
 
 Length: TypeAlias = timedelta | str | float
 
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
 _MONTHS = {f"{count}M": count for count in (1, 2, 3, 4, 6, 12)}
-"""Only month counts that divide a year: "5M" and "15M" are more likely meant as minutes."""
+"""The valid window lengths in months: those that divide a year. "5M" and "15M" are refused, since
+they are more likely meant as minutes.
+"""
 
 
 def _window_function(length: object) -> Callable[[datetime], datetime]:
@@ -96,8 +100,8 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
     contains a time.
 
     ``summary`` creates an empty summary: any class with a method ``add(trade)``, which runs with at
-    least 100 decimal digits, so that sums are exact. A change is a dict of the windows that have
-    changed; a window that has lost all its trades has an empty summary.
+    least 100 decimal digits, so that sums are exact. ``changes`` returns a dict of the windows that
+    have changed; a window that has lost all its trades has an empty summary.
 
     A window is omitted if the peer has pruned any of its trades, so a reported window is complete.
     """
@@ -156,8 +160,9 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
         return summaries or None
 
     def _find(self, trade: Trade) -> tuple[_Window[S], int] | None:
-        """Return a trade's window and its index there, or None if the window was dropped. Rolls the
-        summary back to before that index.
+        """Return a trade's window and its sorted index in it, or None if the window was dropped.
+        Also roll the window's summary back to before that index, so that the trade can be inserted
+        or removed.
         """
         begin = self._begin(trade.time)
         if self._forgotten is not None and begin <= self._forgotten:
@@ -235,10 +240,11 @@ class _Prices:
 
 
 class Candles(Aggregate[list[Candle]]):
-    """Candles of one market over any window (see ``Windows``); weeks begin on Mondays.
+    """Candles of one market, for any window length that ``Windows`` accepts; weeks begin on
+    Mondays.
 
-    A change is a list of the candles that have changed, oldest first: usually only the latest, and
-    an earlier one if a trade in it was rolled back or arrived late.
+    ``changes`` returns a list of the candles that have changed, oldest first: usually only the
+    latest, and an earlier one if a trade in it was rolled back or arrived late.
     """
 
     def __init__(self, length: Length | Callable[[datetime], datetime]) -> None:

@@ -16,8 +16,8 @@ from gossipbook.replica.revising import why_unfit
 
 
 def approval_of(market: Market, replica: Replica) -> bytes:
-    """Return the approval payload to sign. Raises UsageError if it could not take effect. The
-    replica must have no pending entries.
+    """Return the payload that a witness signs to approve the listing of ``market``. Raises
+    UsageError if the listing could not take effect. The replica must have no pending entries.
     """
     if (obstacle := replica.table.obstacle(market) or _why_unfit(market, replica)) is not None:
         raise UsageError(obstacle)
@@ -27,8 +27,8 @@ def approval_of(market: Market, replica: Replica) -> bytes:
 def require_room(
     market: Market, replica: Replica, witness: PeerId, waiting: Iterable[bytes]
 ) -> None:
-    """Raise UsageError if one more approval would evict another by this witness. ``waiting`` are
-    its submitted approvals that are not yet in its log.
+    """Raise UsageError if approving ``market`` would exceed the witness's limit of pending
+    approvals. ``waiting`` are the witness's submitted approvals that are not yet in its log.
     """
     markets = {approval.market for approval in replica.table.approvals_of(witness)}
     log = replica.logs.get(witness)
@@ -41,7 +41,7 @@ def require_room(
     if len(markets - {market}) >= MAX_PENDING:
         raise UsageError(
             f"cannot list {market.symbol}: {MAX_PENDING} of this witness's approvals are pending; "
-            "wait until some take effect, or force it, which withdraws the oldest"
+            "wait until some take effect, or force this approval, which withdraws the oldest"
         )
 
 

@@ -19,7 +19,8 @@ class Damage(NamedTuple):
     """The first difference between a market's state and a replay of its entries.
 
     ``side`` and ``price_ticks`` are None if only the history differs; ``price_ticks`` alone is None
-    if only a cached hash of that side differs. ``ours`` and ``right`` are the two roots.
+    if only a cached hash of that side differs. ``ours`` is the Merkle root of the live state, and
+    ``right`` that of the replay.
     """
 
     side: str | None
@@ -29,7 +30,7 @@ class Damage(NamedTuple):
 
 
 class Audit:
-    """An incremental replay of one market up to a cut."""
+    """A check for memory corruption: replays one market up to a cut, in steps, in a new engine."""
 
     def __init__(
         self, market: MarketReplica, entries: Sequence[Entry], suspect: MarketDigest
@@ -38,7 +39,9 @@ class Audit:
         self.entries: Final = entries
         self._begin, self._revision = market.begin, market.revision
         self.closings: Final[dict[EntryId, KeyedCommands]] = {}
-        """The cancellations for each closed log, recomputed since the originals may be corrupt."""
+        """The commands that cancel the orders of each author whose log was closed. They are
+        recomputed, since the market's own copies may be corrupt.
+        """
         self._suspect = suspect
         self._not_before_ms = [market.order.not_before_ms(at) for at in range(len(entries))]
         self._next = 0

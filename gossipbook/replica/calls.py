@@ -1,4 +1,4 @@
-"""Idempotent calls: commands submitted under a ``client_id``, so that a retry places nothing twice.
+"""Idempotent ``submit`` calls: commands sent under a ``client_id``, so a retry adds no orders.
 
 The id is logged with the commands that were submitted together. Only the author's own peer checks
 it, before signing. A checkpoint retains the calls that still have a resting order, and each
@@ -20,7 +20,9 @@ _CALL = Struct(">32sQQBB")
 
 
 class Call(NamedTuple):
-    """One idempotent call: ``length`` commands from index ``first`` in log entry ``seq``."""
+    """The location of one ``submit`` call's commands: ``length`` commands from index ``first`` in
+    log entry ``seq``.
+    """
 
     author: PeerId
     client_id: int
@@ -30,7 +32,9 @@ class Call(NamedTuple):
 
 
 class SealedCalls:
-    """The calls of the latest checkpoint and those sealed since, by author and ``client_id``."""
+    """The sealed ``submit`` calls that have a ``client_id``, indexed by author and that id: those
+    that the latest checkpoint retains, and all later ones.
+    """
 
     def __init__(self, calls: Iterable[Call]) -> None:
         self._calls: dict[tuple[PeerId, int], Call] = {}
@@ -43,12 +47,15 @@ class SealedCalls:
         return iter(self._calls.values())
 
     def add(self, calls: Iterable[Call]) -> None:
-        """Add calls. Each replaces an earlier one with the same author and ``client_id``."""
+        """Record ``submit`` calls, replacing any with the same author and ``client_id``."""
         self._calls |= {(call.author, call.client_id): call for call in calls}
 
     def prune(self, *, resting: Container[Key], is_closed: Callable[[PeerId], bool]) -> None:
-        """Sort the calls for a checkpoint, and keep only those with a resting order and the one
-        with each author's highest ``client_id``. Authors with closed logs keep none."""
+        """Drop the ``submit`` calls that a checkpoint does not retain, and sort the rest.
+
+        A call is retained if one of its orders still rests, or if it has its author's highest
+        ``client_id``. All calls of an author with a closed log are dropped.
+        """
         calls, self._calls = sorted(self._calls.items(), key=itemgetter(0)), {}
         latest = {call.author: call for _, call in calls}
         closed = {author for author in latest if is_closed(author)}
@@ -63,7 +70,7 @@ class SealedCalls:
 
 
 def calls_in(entry: Entry) -> Iterator[Call]:
-    """Yield the calls with a ``client_id`` in a decoded entry."""
+    """Yield the ``submit`` calls in a decoded entry that have a ``client_id``."""
     first = 0
     for client_id, group in groupby(entry.client_ids):
         count = len(list(group))
@@ -73,14 +80,14 @@ def calls_in(entry: Entry) -> Iterator[Call]:
 
 
 def pack_calls(calls: Iterable[Call]) -> bytes:
-    """Encode calls for a checkpoint, in 50 bytes each."""
+    """Encode the records of ``submit`` calls for a checkpoint, in 50 bytes each."""
     return b"".join([_CALL.pack(*call[:4], call.length - 1) for call in calls])
 
 
 def unpack_calls(packed: bytes) -> tuple[Call, ...]:
     """Decode the result of ``pack_calls``. Raises EncodingError."""
     if len(packed) % _CALL.size:
-        raise EncodingError(f"invalid checkpoint: expected {_CALL.size} bytes per call")
+        raise EncodingError(f"invalid checkpoint: expected {_CALL.size} bytes per client id")
     return tuple(
         Call(PeerId(author), client_id, seq, first, more + 1)
         for author, client_id, seq, first, more in _CALL.iter_unpack(packed)

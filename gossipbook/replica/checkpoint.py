@@ -48,10 +48,14 @@ from gossipbook.replica.rescale import Units
 from gossipbook.replica.trade_sums import TradeSums
 
 CHUNK_BYTES: Final = 32_768
-"""The size of a chunk. On a 16 kB/s link, one chunk delays all other messages by 2 s."""
+"""The size of the chunks in which a checkpoint is transferred. On a 16 kB/s link, one chunk delays
+all other messages by 2 s.
+"""
 
 MAX_CHUNKS: Final = 7_000
-"""The chunk limit: 229 MB, or about 2 million resting orders. The contents just fit one frame."""
+"""The maximum number of chunks in a checkpoint: 229 MB, or about 2 million resting orders. The
+manifest, with one hash per chunk, then just fits in one frame.
+"""
 
 MAX_CONTENTS_BYTES: Final = 250_000
 
@@ -70,9 +74,9 @@ class CarriedLog(NamedTuple):
 class CarriedState:
     """The first part of a checkpoint: all state except the markets.
 
-    ``proofs`` are the fork proofs of closed logs; removed authors have none. ``before`` is the root
-    of the previous checkpoint, so each root commits to all history. ``calls`` are the retained
-    idempotent calls.
+    ``proofs`` are the fork proofs of the logs that were closed for forking. ``before`` is the root
+    hash of the previous checkpoint, so each checkpoint commits to all history. ``calls`` are the
+    retained ``submit`` calls with a ``client_id``.
     """
 
     seal_id: SealId
@@ -208,7 +212,9 @@ class Vouched(NamedTuple):
         return hash_bytes(_ROOT_TAG, network_id, number, witnesses, self.contents_hash)
 
     def name(self, network_id: bytes) -> str:
-        """Return ``number:root``, the format that ``parse_checkpoint`` reads."""
+        """Return the checkpoint's number and root hash as ``number:root``, the format that
+        ``parse_checkpoint`` reads.
+        """
         return f"{self.number}:{self.root(network_id).hex()}"
 
     def is_certified(self, genesis: Genesis, witnesses: Sequence[PeerId]) -> bool:
@@ -252,10 +258,11 @@ MAX_VOUCHED_BYTES: Final = 8_192
 
 @dataclass(frozen=True)
 class Checkpoint:
-    """The replicated state after seal ``number``, in parts.
+    """The replicated state after seal ``number``, as a sequence of encoded parts.
 
     ``signers`` are the witnesses that finalized that seal; they sign the checkpoint. ``beside`` is
-    the peer's local metadata (``replica/pruned.py``), which the root does not cover.
+    the peer's local metadata (``replica/pruned.py``), which the checkpoint's root hash does not
+    cover.
     """
 
     number: int
@@ -290,17 +297,20 @@ class Checkpoint:
             ends = [roots[-1].span.end if roots else first for first, _, roots in extension.ledgers]
             if ends != [totals.trades for totals in self.totals]:
                 raise EncodingError(
-                    "invalid checkpoint: its ledger does not end with its last trade"
+                    "invalid checkpoint: a market's ledger and trade count disagree"
                 )
 
     @cached_property
     def extension(self) -> Extension | None:
-        """The decoded extension; None before the upgrade seal. Raises EncodingError."""
+        """The decoded last part, with the market table, trade totals and ledger; None before the
+        network's upgrade from release 0.3. Raises EncodingError.
+        """
         return Extension.decode(self.parts[-1]) if self._is_extended else None
 
     def extended(self, extension: Extension) -> "Checkpoint":
-        """Return a copy with the extension as its last part. The decoded form is cached, since
-        decoding takes about 0.1 s for each revision with a large table of funds.
+        """Return a copy of the checkpoint with ``extension`` appended as its last part. The decoded
+        extension is cached, since decoding takes about 0.1 s for each market revision with a large
+        table of funds.
         """
         checkpoint = replace(self, parts=(*self.parts, extension.encode()))
         vars(checkpoint)["extension"] = extension
@@ -316,7 +326,7 @@ class Checkpoint:
         return self.parts[1:-1] if self._is_extended else self.parts[1:]
 
     def network(self, genesis: Genesis) -> Genesis:
-        """Return the network with the markets of this checkpoint. Raises EncodingError."""
+        """Return ``genesis`` with the markets as of this checkpoint. Raises EncodingError."""
         later = self.extension.revisions if self.extension else ()
         try:
             network = genesis.with_revisions(later)
@@ -338,13 +348,13 @@ class Checkpoint:
 
     @cached_property
     def calls(self) -> tuple[Call, ...]:
-        """The idempotent calls that the checkpoint retains."""
+        """The ``submit`` calls with a ``client_id`` that are retained to detect retries."""
         fields: Any = decode(self.parts[0], max_size=len(self.parts[0]))
         return unpack_calls(fields[7])
 
     @cached_property
     def totals(self) -> list[Totals]:
-        """The totals of each market since it began."""
+        """The cumulative counts and volumes of each market, such as its commands and trades."""
         totals = []
         for part in self.market_parts:
             fields: Any = decode(part, max_size=len(part)) if part else None
@@ -410,7 +420,7 @@ class Checkpoint:
 
 
 def parse_checkpoint(text: str) -> tuple[int, bytes]:
-    """Parse ``number:root``. Raises UsageError."""
+    """Parse a checkpoint's number and root hash from ``number:root``. Raises UsageError."""
     number, _, root = text.strip().partition(":") if isinstance(text, str) else ("", "", "")
     if not (number.isascii() and number.isdigit() and _ROOT.fullmatch(root)):
         raise UsageError(

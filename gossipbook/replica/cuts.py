@@ -25,14 +25,15 @@ from gossipbook.util.limits import drop_oldest
 
 SCRUBBED_MARKETS_PER_S = 4
 SCRUBBED_LEVELS = 16
-"""To detect memory corruption, each second a few markets, in rotation, rehash this many unchanged
-price levels. The cost does not grow with the number of markets.
+"""The number of unchanged price levels that one scrub rehashes to detect memory corruption. Only a
+few markets are scrubbed each second, in rotation, so the cost does not grow with the number of
+markets.
 """
 
 
 class Cut(NamedTuple):
-    """The two roots that peers compare at a cut. With witnesses, ``frontier_root`` is the seal's
-    id, which identifies the sealed entries.
+    """The Merkle roots of the frontier and of the books, which peers compare at a cut. With
+    witnesses, ``frontier_root`` is the seal's id, which identifies the sealed entries.
     """
 
     number: int
@@ -50,7 +51,9 @@ class _Recorded(NamedTuple):
 
 @dataclass(eq=False, kw_only=True)
 class Cuts:
-    """The retained cuts. Subclasses record them for networks with and without witnesses."""
+    """The recent cuts, with the book digests at each. One subclass records them for networks with
+    witnesses, and one for networks without.
+    """
 
     _markets: Sequence[MarketReplica]
     _settings: ReplicaSettings
@@ -68,7 +71,9 @@ class Cuts:
         return self.kept(count)
 
     def _scrub(self) -> None:
-        """Scrub the next markets in the rotation, skipping those without orders or commands."""
+        """Rehash some price levels of the next markets in the rotation, to expose memory
+        corruption. Markets without orders or commands are skipped.
+        """
         first = self._next_scrubbed
         in_turn = chain(self._markets[first:], self._markets[:first])
         used = (market for market in in_turn if market.engine.position)
@@ -78,14 +83,16 @@ class Cuts:
             self._on_scrubbed(market)
 
     def _on_scrubbed(self, market: MarketReplica) -> None:
-        """Handle a scrub, which may have changed a market's digest without a command."""
+        """Handle the rehashing of a market's price levels, which changes its digest if memory is
+        corrupt.
+        """
 
     def kept(self, count: int = 0) -> list[Cut]:
         """Return the latest ``count`` retained cuts (all if 0), ascending."""
         return [cut for number in list(self._noted)[-count:] if (cut := self.at(number))]
 
     def at(self, number: int) -> Cut | None:
-        """Return the roots at a cut; None if it is not retained."""
+        """Return cut ``number`` with its Merkle roots; None if it is not retained."""
         recorded = self._noted.get(number)
         return None if recorded is None else recorded.cut
 
@@ -104,11 +111,13 @@ class Cuts:
 
     @property
     def is_due(self) -> bool:
-        """Whether pending entries must be applied before the next seal, to record a cut."""
+        """Whether a cut must be recorded at the latest seal. If so, pending entries must be applied
+        before the next seal is committed.
+        """
         return False
 
     def on_all_applied(self) -> None:
-        """Record a due cut, once no market has pending entries."""
+        """Record a cut if one is due. Called when no market has pending entries."""
 
     def are_settled(self, local_ms: int) -> bool:
         """Return whether all entries that the next call of `recent` needs have been applied."""
@@ -135,7 +144,9 @@ class Cuts:
 
 @dataclass(eq=False, kw_only=True)
 class SealCuts(Cuts):
-    """Cuts at the first seal of each second, and at the latest seal while all markets are idle."""
+    """Cuts for a network with witnesses: at the first seal of each second, and at the latest seal
+    while all markets are idle.
+    """
 
     _sealed: SealedHistory
 
@@ -160,7 +171,9 @@ class SealCuts(Cuts):
             self._retain_seal([market.engine.digest() for market in self._markets])
 
     def _on_scrubbed(self, market: MarketReplica) -> None:
-        """Refresh the latest cut, which must reveal corruption while there are no new seals."""
+        """Update the latest cut with the market's rehashed digest, so that peers detect corruption
+        even while there are no new seals.
+        """
         recorded = self._noted.get(self._sealed.number)
         if recorded is None or self._sealed.checkpoint_is_due or not market.is_all_final:
             return

@@ -31,7 +31,7 @@ class DeliveryQueue:
         self.reset({})
 
     def reset(self, logs: Mapping[PeerId, AuthorLog]) -> None:
-        """Switch to another set of logs, of which nothing has been delivered."""
+        """Switch to another set of logs, and treat all their entries as undelivered."""
         self._logs = logs
         self._applied: dict[PeerId, int] = {}  # the delivered length of each log
         self._blocked: dict[PeerId, None] = {}  # authors with undelivered entries
@@ -43,7 +43,7 @@ class DeliveryQueue:
     # ---------------------------------------------------------------- delivery
 
     def set_time(self, local_ms: int) -> None:
-        """Set the local time that decides which entries are due."""
+        """Set the local time, which determines whether a future-dated entry can be delivered."""
         self._latest_hlc = hlc_at(local_ms + self._tolerance_ms)
 
     def take_due_authors(self) -> Iterator[PeerId]:
@@ -55,9 +55,10 @@ class DeliveryQueue:
                 yield author
 
     def advance(self, author: PeerId, arrived: Iterable[Entry] = ()) -> list[Entry]:
-        """Deliver and return the ready entries of a log, and of the logs that waited for it.
+        """Deliver and return the entries of an author's log that are ready, and the entries of
+        other logs that depended on them.
 
-        ``arrived`` are the log's new entries, for ``held_back_count``.
+        ``arrived`` are the log's new entries; they are used only to update ``held_back_count``.
         """
         delivered: list[Entry] = []
         ready = [author]
@@ -82,7 +83,9 @@ class DeliveryQueue:
         return delivered
 
     def deliver_sealed(self, author: PeerId, sealed: Sequence[Entry]) -> Sequence[Entry]:
-        """Deliver and return the undelivered ones of a log's newly sealed entries, due or not."""
+        """Deliver a log's newly sealed entries, even if they are future-dated. Return those that
+        had not been delivered before.
+        """
         applied = self.applied_length(author)
         delivered = sealed[max(0, applied - sealed[0].seq) :]
         for entry in delivered if self._is_causal else ():
@@ -91,7 +94,9 @@ class DeliveryQueue:
         return delivered
 
     def retract(self, author: PeerId, voided: Sequence[Entry]) -> list[Entry]:
-        """Withdraw the voided entries of a log, and return those that had been delivered."""
+        """Withdraw the entries that a fork or the closing of a log has voided, and return those
+        that had been delivered.
+        """
         if not voided:
             return []
         applied = self.applied_length(author)
@@ -122,7 +127,9 @@ class DeliveryQueue:
         return True
 
     def _may_reach(self, author: PeerId, length: int) -> bool:
-        """Return whether a log can still grow to ``length``: no closing or fork cuts it short."""
+        """Return whether a log can still grow to ``length``: it is neither closed nor forked before
+        that length.
+        """
         log = self._logs.get(author)
         if log is None:
             return True
@@ -176,8 +183,9 @@ class DeliveryQueue:
         return missing
 
     def tips(self, own_id: PeerId, *, forked: Container[PeerId]) -> tuple[Name, ...]:
-        """Return the newest delivered, unsealed heads on which no other entry depends, except those
-        of ``own_id`` and of ``forked`` authors."""
+        """Return the causal dependencies for a new entry: the newest delivered, unsealed log heads
+        on which no other entry depends. Heads of ``own_id`` and of ``forked`` authors are omitted.
+        """
         if not self._is_causal:
             return ()
         self._tips = {

@@ -1,6 +1,6 @@
-"""The checkpoint extension: market table, trade totals and ledger, from the upgrade seal on.
+"""The checkpoint extension: market table, trade totals and ledger, added after release 0.3.
 
-    0x00 [level, revisions, approvals, positions, [origin], ledger of each market]
+    0x00 [level, revisions, approvals, trade totals, [origin], ledger of each market]
 
 It is the last part of a checkpoint. Its first byte distinguishes it from a market's part, which
 begins with an array. Release 0.3 rejects a checkpoint with an extension.
@@ -25,7 +25,7 @@ class Approval(NamedTuple):
     witness: PeerId
     market: Market
     base: Market | None
-    """The revision that the witness meant to replace; None for a new symbol."""
+    """The market revision that the approved listing replaces; None for a new symbol."""
 
 
 class MarketLedger(NamedTuple):
@@ -68,7 +68,8 @@ class Extension(NamedTuple):
             case [level, [*revisions], [*approvals], bytes(sums), [int(), int()] as at, [*ledgers]]:
                 if level != LEVEL or max(at) > MAX_START_MS:
                     raise EncodingError(
-                        f"invalid extension: unknown level {level}, or invalid time"
+                        f"invalid checkpoint extension: unknown protocol level {level}, "
+                        "or the ledger's start time is out of range"
                     )
                 return Extension(
                     tuple(map(Market.read_strictly, revisions)),
@@ -78,7 +79,8 @@ class Extension(NamedTuple):
                     tuple(map(_read_ledger, ledgers)),
                 )
         raise EncodingError(
-            "invalid extension: expected [level, revisions, approvals, sums, origin, ledgers]"
+            "invalid checkpoint extension: "
+            "expected [level, revisions, approvals, sums, origin, ledgers]"
         )
 
 

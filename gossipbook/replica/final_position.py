@@ -15,7 +15,9 @@ _COMMANDS = (1 << _EXPIRIES_SHIFT) - 1
 
 
 def pack_position(commands: int, expiries: int) -> int:
-    """Return the cursor after this many commands and subsequent expiries."""
+    """Return the cursor of a subscriber that has read this many final commands, and this many order
+    expiries after the last of them.
+    """
     return -(expiries << _EXPIRIES_SHIFT | commands) if expiries else commands
 
 

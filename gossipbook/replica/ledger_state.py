@@ -1,4 +1,4 @@
-"""The ledger roots that a checkpoint commits to, and their extension by later trades."""
+"""The ledger's Merkle roots at a checkpoint, and the appending of later trades to them."""
 
 from collections.abc import Sequence
 
@@ -11,7 +11,9 @@ from gossipbook.replica.market import MarketReplica
 
 
 class LedgerState:
-    """The ledger at the latest checkpoint. It begins there if the checkpoint has no extension."""
+    """The ledgers of all markets at the latest checkpoint. A checkpoint in the format of release
+    0.3 has no ledgers, so they then begin at that checkpoint, empty.
+    """
 
     def __init__(self, checkpoint: Checkpoint, genesis: Genesis) -> None:
         if (extension := checkpoint.extension) is not None:
@@ -32,7 +34,7 @@ class LedgerState:
     def appended(
         self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int
     ) -> tuple[tuple[MarketLedger, ...], list[LedgerBlock]]:
-        """Append ``segments``, by market index, and return the new ledgers and blocks."""
+        """Append each market's encoded trades to its ledger; return the new ledgers and blocks."""
         ledgers, blocks = list(self._ledgers), []
         for index, later in enumerate(segments):
             roots, made = append(ledgers[index].roots, later, sealed_ms=sealed_ms)

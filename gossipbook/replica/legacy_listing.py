@@ -21,7 +21,7 @@ MAX_APPROVALS = 16
 
 def with_markets(genesis: Genesis, new: Iterable[Market]) -> Genesis:
     """Return a genesis with these markets added or replaced. Raises UsageError if there are too
-    many, or if a tick or lot size does not divide the current one.
+    many markets, or if a new tick or lot size does not divide the current one.
     """
     markets = {market.symbol: market for market in (*genesis.markets, *new)}
     units_between(genesis, markets.values())
@@ -29,7 +29,9 @@ def with_markets(genesis: Genesis, new: Iterable[Market]) -> Genesis:
 
 
 class LegacyListings:
-    """The listing approvals in the format of release 0.3 since the latest checkpoint."""
+    """Counts the listing approvals in the format of release 0.3 that were sealed since the latest
+    checkpoint.
+    """
 
     def __init__(self, genesis: Genesis) -> None:
         self._genesis = genesis
@@ -45,7 +47,7 @@ class LegacyListings:
                 self._approved_by[listing.market] = [*authors, author]
 
     def pending(self, witnesses: Collection[PeerId], quorum: int) -> list[Listing]:
-        """Return the approved markets, in the order of their first approvals."""
+        """Return the listings that at least one witness has approved, ordered by first approval."""
         return [
             Listing(market, by, max(0, quorum - len(by)))
             for market, authors in self._approved_by.items()

@@ -2,7 +2,7 @@
 
     [3, market]          a listing by 0.3, which ends the network (``legacy_listing.py``)
     [4, market, base]    a listing; ``base`` is 1 + the revision that it replaces, or 0
-    [5, level]           a request to activate a level without waiting for peers that run 0.3
+    [5, level]           a request to upgrade the protocol without waiting for peers on 0.3
 
 Release 0.3 ignores the last two. ``market_table.py`` counts the approvals of listings.
 """
@@ -34,9 +34,9 @@ class ListMarket:
     """List a new market, or revise one: a finer tick or lot size, or a different self-trade policy,
     funds or trading hours.
 
-    Amounts are totals, not increments. Funds and hours that ``market`` omits are kept, as are the
-    funds of members that it does not mention. ``clear`` lists the terms to remove instead: "funds",
-    "opens", "closes".
+    Amounts of funds are new totals, not increments. Funds and hours that ``market`` omits are kept,
+    as are the funds of members that it does not mention. ``clear`` lists the terms to remove
+    instead: "funds", "opens", "closes".
     """
 
     market: Market
@@ -49,7 +49,9 @@ class ListMarket:
         object.__setattr__(self, "clear", tuple(name for name in TERMS if name in names))
 
     def applied_to(self, genesis: Genesis) -> Market:
-        """Return the market as this listing would leave it in a network. Raises UsageError."""
+        """Return the market that results from applying this listing to the network ``genesis``.
+        Raises UsageError.
+        """
         market = self.market
         if not isinstance(market, Market):
             raise UsageError(f"{market!r:.80} is not a Market; write ListMarket(Market(symbol))")
@@ -61,7 +63,9 @@ class ListMarket:
         return f"ListMarket({self._arguments()})"
 
     def _arguments(self) -> str:
-        """Format the arguments as Python source, without sizes that a change of terms omits."""
+        """Format the listing's arguments as Python source, leaving out a tick or lot size that the
+        caller did not give.
+        """
         market = self.market
         if not isinstance(market, Market) or not (market.has_terms or self.clear):
             return f"market={market!r}"
@@ -85,7 +89,9 @@ class Upgrade:
 
 
 class Listing(NamedTuple):
-    """A pending market listing: the witnesses that approved it, and how many are ``missing``."""
+    """A pending market listing: the witnesses that approved it, and the number of approvals still
+    ``missing``.
+    """
 
     market: Market
     approved_by: tuple[PeerId, ...]
@@ -97,7 +103,7 @@ class SignedListing(NamedTuple):
 
     market: Market
     base: int | None
-    """The number of the revision that it replaces; None for a new symbol."""
+    """The number of the market revision that this listing replaces; None for a new symbol."""
     is_legacy: bool = False
 
 
@@ -129,7 +135,7 @@ def listings_in(
     entries: Iterable[Entry], authors: Collection[PeerId] | None = None
 ) -> Iterator[tuple[Entry, SignedListing]]:
     """Yield each entry that approves a market, with its decoded approval. If ``authors`` is given,
-    skip other authors without decoding: a table of funds takes about 0.1 s.
+    skip the entries of other authors, since decoding a large table of funds takes about 0.1 s.
     """
     for entry in entries:
         if entry.kind == KIND_APPROVAL and (authors is None or entry.author in authors):

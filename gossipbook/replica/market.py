@@ -6,8 +6,8 @@ Entries arrive in any order, so a late one may sort before others that are alrea
     applied   a b c d | g h i          new: f e
                       ^ roll back to here, then apply e f g h i
 
-If peers compare `cuts` by time, the market's digest is recorded whenever matching passes a whole
-second. An engine with corrupt memory is replaced.
+In a network without witnesses, the market's digest is recorded whenever matching passes a whole
+second, for peers to compare (``cuts.py``). An engine with corrupt memory is replaced.
 
 At a checkpoint, a new engine starts with only the resting orders, and reuses their book
 (``book/handover.py``). The old engine is retired, and stays readable until the replica prunes it::
@@ -46,18 +46,18 @@ constant so that simulations are deterministic.
 """
 
 CLOCK_STEP_MS = 1_000
-"""An expired order reopens if the local clock steps back by more than this. Smaller steps come from
-the continual clock correction by other peers.
+"""An expired order reopens if the local clock steps back by more than this. Smaller steps are
+ignored: they are normal as the clock is adjusted towards those of other peers.
 """
 
 REPLAY_PAUSE_FACTOR = 3
-"""The pause after an expensive replay, as a multiple of its cost. It limits the replays that
-backdated entries cause to a quarter of one core.
+"""The pause after an expensive replay, as a multiple of the replay's estimated duration. Replays
+caused by backdated entries thus use at most a quarter of one core.
 """
 
 INDEX_BATCH_COMMANDS = 128
-"""The batch size for summing and indexing final commands. A checkpoint processes the remainder in
-every market.
+"""The number of new final commands after which a market updates its trade totals and its index of
+own orders. A checkpoint processes any incomplete batch.
 """
 
 T = TypeVar("T")
@@ -73,7 +73,7 @@ class ReplicaSettings:
     tolerance_ms: int = DEFAULT_TOLERANCE_MS
     undo_window: int = 65_536
     snapshot_interval: int = 32_768
-    """These two are accepted but have no effect: rollback can always reach the latest checkpoint.
+    """Accepted but ignored, like ``undo_window``: rollback can always reach the latest checkpoint.
     """
     free_undo: int = 1_024
     """Rollbacks of up to this many commands and order changes are not rate-limited."""
@@ -93,7 +93,7 @@ class Update:
     - ``final_position``: a cursor at the end of the final events, which may be negative. Persist it
       to resume after a restart, with ``subscribe(market, since=final_position)``.
     - ``forgotten``: the totals of the trades that are not delivered as events: those before the
-      first event, and those in a gap.
+      first event, and those that state sync has skipped.
 
     An order expires by the peer's clock, even if no further command arrives. The event is
     ``Cancelled``, with the reason "expired" and the order's own id as ``command_id``. The command
@@ -118,13 +118,13 @@ class Update:
 
 
 class _Retired(NamedTuple):
-    """An engine whose commands are all covered by a checkpoint."""
+    """A matching engine that was replaced at a checkpoint, kept so that its history is readable."""
 
     until: int
-    """The number of that checkpoint."""
+    """The number of the checkpoint at which the engine was replaced."""
     engine: MatchingEngine
     offset: int
-    """The offset from the engine's positions to the market's command count."""
+    """What to add to a command's index in the engine to get its index in the market's history."""
 
 
 class MarketReplica:
@@ -141,7 +141,7 @@ class MarketReplica:
         *,
         begin: bytes = b"",
     ) -> None:
-        """Start from ``begin``, the market's part of a checkpoint."""
+        """Initialize the market from ``begin``, its encoded state in a checkpoint."""
         self.symbol: Final = revision.market.symbol
         self.index: Final = index
         self.revision = revision
@@ -161,7 +161,9 @@ class MarketReplica:
         self._digests: dict[int, MarketDigest] = {}  # taken before each second's first entry
         self._last_unrecorded = -1  # the last second without a recorded digest
         self.closings: dict[EntryId, KeyedCommands] = {}
-        """The cancellations for each closed log in this market, as last applied."""
+        """The commands that cancel the orders of each author whose log was closed, as last applied,
+        by the id of the synthetic entry that closes the log.
+        """
         self.latest_undo = 0
         """The number of commands that the latest ``settle`` rolled back."""
         self.busted_count = 0
@@ -178,9 +180,10 @@ class MarketReplica:
         """Switch to an engine that has applied no commands since the latest checkpoint."""
         self.engine = engine
         self.awaits_expiries = engine.is_timed
-        """Whether the passage of time can still expire an order, or finalize an expiry."""
+        """Whether an order can still expire, or an expiry can still become final."""
         self._offset = engine.totals.commands - engine.position
-        """The offset from the engine's positions to the market's command count."""
+        """What to add to a command's index in the engine to get its index in the market's history.
+        """
         self._emitted_final = engine.final_position = engine.first_position
         self._first_trade = engine.totals.trades
         self._indexed = 0  # the final position at the last `update_indexes` batch
@@ -188,7 +191,7 @@ class MarketReplica:
 
     @property
     def final_position(self) -> int:
-        """The engine position up to which commands are sealed and applied."""
+        """The index, in the current engine, of the first command that is not final."""
         return self.engine.final_position
 
     @property
@@ -223,7 +226,9 @@ class MarketReplica:
     # ---------------------------------------------------------------- applying pending entries
 
     def earliest_settle_us(self) -> int:
-        """Return the earliest time for ``settle``: 0, unless an expensive replay must wait."""
+        """Return the earliest time at which pending entries may be applied: 0, unless they need an
+        expensive replay, which is rate-limited.
+        """
         if not self.order.has_changed:
             return 0  # a seal confirmed the existing order
         position = self.order.changed_position(end=self.engine.position)
@@ -231,8 +236,8 @@ class MarketReplica:
         return 0 if is_cheap else self._replay_not_before_us
 
     def settle(self, *, now_us: int, watched: bool, record_from: int = NEVER) -> Update | None:
-        """Apply the pending entries in merge order, rolling back as far as needed. Digests are
-        recorded from the second ``record_from`` on.
+        """Apply the pending entries in merge order, rolling back as far as needed. Book digests are
+        recorded for each second from the Unix time ``record_from`` on.
         """
         if (unfreed := self._unfreed) is not None:  # deferred to shorten the checkpoint pause
             self._unfreed = None
@@ -252,7 +257,7 @@ class MarketReplica:
         return self._finish(position, before, watched=watched)
 
     def seal(self, entries: Sequence[Entry], seal: Seal) -> None:
-        """Append these entries, in this order, to the market's final prefix."""
+        """Append these entries, in this order, to the market's sealed entries."""
         self.order.seal(entries, seal.not_before_ms, is_timed=self.engine.is_timed)
 
     def _apply(self, entries: Sequence[Entry], record_from: int = NEVER) -> None:
@@ -277,7 +282,9 @@ class MarketReplica:
         self._replaying = len(order), ()
 
     def _finish(self, position: int, before: Sequence[Event], *, watched: bool) -> Update | None:
-        """Update finality and expiries, and return the net change if there is a subscriber."""
+        """Update which commands are final and which orders have expired, after matching. Return the
+        net change in events if there is a subscriber.
+        """
         engine = self.engine
         engine.final_position = self.order.final_position(end=engine.position)
         expired_before, self._expired = self._expired, []
@@ -300,7 +307,9 @@ class MarketReplica:
 
     @property
     def _is_permanently_closed(self) -> bool:
-        """Whether the close, all commands and the expiry of every order are final."""
+        """Whether the market's closing time has passed, and all its commands and order expiries are
+        final.
+        """
         return (
             0 < self.revision.market.closes_ms <= self._final_ms
             and self.is_all_final
@@ -328,11 +337,11 @@ class MarketReplica:
 
     @property
     def emitted_position(self) -> int:
-        """The cursor up to which final events have been emitted."""
+        """The subscriber cursor (``final_position.py``) after the last event emitted as final."""
         return pack_position(self.final_count, self._emitted_expiries)
 
     def _final_expiries(self) -> list[Cancelled]:
-        """Return the expiries after the last final command that were emitted as final."""
+        """Return the order expiries after the last final command that were emitted as final."""
         if not self._emitted_expiries:
             return []
         return self.as_sealed(lambda engine: engine.expiry_events(self._final_ms))[
@@ -358,7 +367,9 @@ class MarketReplica:
         return self._as_at(self.final_position, read)
 
     def _as_at(self, position: int, read: Callable[[MatchingEngine], T]) -> T:
-        """Call ``read`` on the engine as of ``position``, by rolling back and then replaying."""
+        """Call ``read`` on the engine as it was before the command at index ``position``: roll
+        back, read, then replay.
+        """
         engine, end = self.engine, self.engine.position
         if position >= end:
             return read(engine)
@@ -373,12 +384,13 @@ class MarketReplica:
     # ---------------------------------------------------------------- checkpoints
 
     def encode_final_trades(self) -> None:
-        """Encode the ledger segments that are full, ahead of the checkpoint that needs them."""
+        """Encode each full ledger segment of final trades now, to shorten the next checkpoint."""
         self._builder.advance(self.final_position)
 
     def update_indexes(self, owner: PeerId | None) -> None:
-        """Sum the final trades and index the owner's orders, ahead of the checkpoint that needs
-        both."""
+        """Update the trade totals and the index of the owner's orders now, in batches, to shorten
+        the next checkpoint.
+        """
         if self.final_position >= self._indexed + INDEX_BATCH_COMMANDS:
             self._indexed = self.final_position
             self.engine.update_indexes(owner)
@@ -392,8 +404,9 @@ class MarketReplica:
         return self._builder.segments(self.final_position)
 
     def roll_over(self, number: int, table: MarketTable, *, watched: bool) -> Update | None:
-        """Start a new engine at checkpoint ``number``, under the table's latest terms, with only
-        the orders that rest after the latest seal. No entries may be pending.
+        """Replace the engine at checkpoint ``number``. The new engine uses the market's latest
+        revision in ``table``, and starts with only the orders that rest after the latest seal. No
+        entries may be pending.
 
         Unsealed commands are replayed, and their outcomes may change: a cancel of an order that has
         closed no longer finds the order.
@@ -418,7 +431,7 @@ class MarketReplica:
 
     @property
     def past(self) -> MatchingEngine | None:
-        """The most recently retired engine."""
+        """The engine that was replaced at the latest checkpoint, if it is still retained."""
         return self._retired[-1].engine if self._retired else None
 
     def prune(self, number: int) -> None:
@@ -426,9 +439,11 @@ class MarketReplica:
         self._retired = [retired for retired in self._retired if retired.until > number]
 
     def subscriber_state(self) -> tuple[list[Event], list[Event], tuple[int, int]]:
-        """Return the subscriber state that installing a later checkpoint must roll back: the
-        resting orders at the latest seal plus the tentative events; those orders alone; and the
-        times up to which expiries were emitted as tentative and as final.
+        """Return what subscribers have received, for ``changed_since`` after state sync:
+
+        - the events for the orders resting at the latest seal, plus the tentative events;
+        - the events for those resting orders alone;
+        - the times up to which order expiries were emitted, as (tentative, final).
         """
         gone = {end.order_id for end in self._final_expiries()}
         resting = [
@@ -444,8 +459,11 @@ class MarketReplica:
         return resting + tentative, resting, (self._now_ms, self._final_ms)
 
     def events_since(self, number: int) -> tuple[list[Event], list[Event], tuple[int, int]]:
-        """Return all events since a checkpoint; the final ones among them; and the times up to
-        which expiries were emitted as tentative and as final.
+        """Return what subscribers have received since checkpoint ``number``, for ``changed_since``:
+
+        - all events;
+        - the final events;
+        - the times up to which order expiries were emitted, as (tentative, final).
         """
         later = [retired for retired in self._retired if retired.until > number]
         history = self._history_from(later, later[0].offset if later else self._offset)
@@ -457,7 +475,9 @@ class MarketReplica:
         emitted_final: Sequence[Event],
         expired_until_ms: tuple[int, int],
     ) -> Update:
-        """Return the net change from the events already emitted, after installing a checkpoint."""
+        """Return the update that takes subscribers from the events already ``emitted`` to the state
+        after a checkpoint was installed.
+        """
         local_ms, final_ms = expired_until_ms
         self.expire_orders(local_ms=local_ms, final_ms=final_ms, watched=False)
         history = self.history()
@@ -474,14 +494,14 @@ class MarketReplica:
         return offset + oldest.first_position
 
     def history(self) -> Update:
-        """Return the retained history as one update, beginning with the orders that rested at its
-        start. The update's position is that start.
+        """Return the market's retained history as one update. Its first events are the orders that
+        were resting when that history begins.
         """
         offset = self._retired[0].offset if self._retired else self._offset
         return self._history_from(self._retired, offset)
 
     def empty_update(self) -> Update:
-        """Return an empty update at the current position."""
+        """Return an update without events, positioned after the last applied command."""
         position = self._offset + self.engine.position
         return Update(self.symbol, position, (), (), (), self.emitted_position)
 
@@ -501,7 +521,10 @@ class MarketReplica:
             )
 
     def _history_from(self, retired: Sequence[_Retired], position: int) -> Update:
-        """Return the events from ``position`` on. Only the first engine adds its initial orders."""
+        """Return the events from the market's command ``position`` on, read from the ``retired``
+        engines and the current one. Orders carried over a checkpoint are reported only for the
+        oldest engine.
+        """
         old: list[Event] = []
         for place, (_, past, offset) in enumerate(retired):
             old += _events(past, max(position - offset, past.first_position if place else 0))
@@ -521,7 +544,7 @@ class MarketReplica:
         return trades
 
     def latest_signed_ms(self, until: Key) -> int:
-        """Return the latest signing time of the retained commands up to ``until``."""
+        """Return the latest signing time of the retained commands, up to command ``until``."""
         latest_ms = 0
         for engine in [*(past for _, past, _ in self._retired), self.engine]:
             signed_ms, is_reached = engine.latest_signed_ms(until)
@@ -597,7 +620,9 @@ class MarketReplica:
         return None
 
     def closed_by(self, author: PeerId, last: int | None) -> list[OrderStatus]:
-        """Return an author's retained closed or rejected orders: at least the newest ``last``."""
+        """Return an author's retained closed or rejected orders. With ``last``, the result includes
+        the newest ``last`` of them, and may omit older ones.
+        """
         older = [order for _, past, _ in self._retired for order in past.closed_by(author, last)]
         return older + self.engine.closed_by(author, last, self._now_ms, self._final_ms)
 
@@ -622,7 +647,9 @@ class MarketReplica:
     # ---------------------------------------------------------------- digests at cuts
 
     def digest_at(self, second: int) -> MarketDigest | None:
-        """Return the digest of the entries dated before ``second``; None if it is unavailable."""
+        """Return the market's digest after the entries dated before ``second``; None if it is
+        unavailable.
+        """
         mark = self.order.mark
         if second <= self._last_unrecorded or (mark is not None and hlc_second(mark[0]) < second):
             return None
@@ -693,8 +720,9 @@ class MarketReplica:
 
 
 def _events(engine: MatchingEngine, start: int, end: int | None = None) -> list[Event]:
-    """Return the events of a range of commands, as subscribers receive them. An order expires
-    before the command that removes it, so its expiry comes first and carries the order's own id.
+    """Return the events of a range of commands, as subscribers receive them. If a command removes
+    an expired order, the expiry precedes the command's own events, and has the order's id as its
+    ``command_id``.
     """
     emitted: list[Event] = []
     for at in range(start, engine.position if end is None else end):

@@ -40,7 +40,9 @@ CommandsByMarket: TypeAlias = tuple[tuple[int, KeyedCommands], ...]
 
 @dataclass(frozen=True, slots=True)
 class Revision:
-    """The latest revision of one symbol, and the factors that convert its earlier ones."""
+    """The latest revision of one market, and the factors that convert ticks and lots of its earlier
+    revisions.
+    """
 
     market: Market
     number: int
@@ -72,7 +74,8 @@ class MarketTable:
 
     def __init__(self, genesis: Genesis, extension: Extension | None) -> None:
         self.is_active = extension is not None
-        """Whether an upgrade seal is final. Until then, approvals are counted but have no effect.
+        """Whether the network's upgrade from release 0.3 is final. Until then, approvals are
+        counted but have no effect.
         """
         self.approvals = list(extension.approvals if extension else ())
         self._sealed_ms = 0
@@ -81,7 +84,7 @@ class MarketTable:
 
     def _set(self, genesis: Genesis) -> None:
         self.genesis = genesis
-        """The network with its current markets."""
+        """The network's definition, updated with its current markets."""
         self._indexes = [genesis.market_index(market.symbol) for market in genesis.revisions]
         earlier: list[dict[int, Units]] = [{} for _ in genesis.markets]
         self._unrevised_count = len(genesis.revisions)
@@ -100,8 +103,8 @@ class MarketTable:
     # ---------------------------------------------------------------- reading commands
 
     def commands_in(self, entry: Entry) -> CommandsByMarket:
-        """Return the entry's commands by market index, in current units; none at all if any refers
-        to an unknown revision.
+        """Return the entry's commands by market index, in current units. The result is empty if any
+        command refers to an unknown market revision.
         """
         decoded: CommandsByMarket | None = entry.decoded
         if decoded is None:
@@ -130,10 +133,11 @@ class MarketTable:
         membership: Membership,
         replaced: Sequence[Replace] = (),
     ) -> bool:
-        """Count the approvals in a seal, and list the new symbols that have a quorum.
+        """Count the listing approvals in a seal, and add the new markets that a quorum has
+        approved.
 
         ``membership`` is the one after the seal, and ``replaced`` are the seal's key replacements.
-        Returns whether ``revise`` is due.
+        Returns whether the caller must now call ``revise``.
         """
         witnesses, is_upgrade = membership.witnesses, isinstance(seal, UpgradeSeal)
         self.is_active |= is_upgrade
@@ -178,18 +182,22 @@ class MarketTable:
         return self.genesis is not before or self._transfers_funds
 
     def changes(self, market: Market) -> bool:
-        """Return whether the checkpoint after the latest seal must ``carry_over`` this market."""
+        """Return whether this market's state must be converted at the next checkpoint, because the
+        market was revised, or has funds and a key was replaced.
+        """
         return market != self.genesis.market(market.symbol) or bool(market.funds and self._replaced)
 
     def carry_over(self, carried: bytes, market: Market) -> bytes:
-        """Convert a market's encoded state from the terms ``market`` to the latest terms, for the
-        checkpoint after the latest seal.
+        """Convert a market's encoded state from the revision ``market`` to its latest revision, for
+        the checkpoint after the latest seal.
         """
         latest = self.genesis.market(market.symbol)
         return revised(carried, market, latest, sealed_ms=self._sealed_ms, replaced=self._replaced)
 
     def on_checkpoint(self) -> None:
-        """Drop the approvals that a checkpoint cannot carry before the upgrade."""
+        """Drop all pending approvals unless the network is upgraded: a checkpoint in the format of
+        release 0.3 cannot store them.
+        """
         if not self.is_active:
             self.approvals.clear()
 
@@ -220,8 +228,9 @@ class MarketTable:
     # ---------------------------------------------------------------- pending approvals
 
     def has_taken_effect(self, listing: SignedListing) -> bool:
-        """Return whether these terms have been listed since the approval's base revision. A late
-        approval must not revert later changes.
+        """Return whether the approved market definition is in effect, or has been since the
+        revision that the approval meant to replace. Such a late approval is ignored, so that it
+        cannot revert later changes.
         """
         if listing.market in self.genesis.markets:
             return True
@@ -242,7 +251,7 @@ class MarketTable:
         return listings
 
     def obstacle(self, market: Market, base: Market | None = None) -> str | None:
-        """Return why an approval of this market is invalid regardless of the book, or None."""
+        """Return why this market cannot be listed, or None. Resting orders are not considered."""
         genesis, symbol = self.genesis, market.symbol
         if len(genesis.revisions) >= MAX_REVISIONS:
             return f"cannot list {symbol}: a network has at most {MAX_REVISIONS:,} market revisions"
@@ -291,7 +300,9 @@ class MarketTable:
 
 
 def _stale_term(base: Market, approved: Market, present: Market) -> str | None:
-    """Return a term that an approval copied unchanged from its base, and that has changed since."""
+    """Return "hours" or "funds" if the ``approved`` market would revert that term: it kept the
+    value of ``base``, which has changed since. Otherwise return None.
+    """
     if (
         base.opens == approved.opens != present.opens
         or base.closes == approved.closes != present.closes

@@ -1,4 +1,4 @@
-"""Membership: the members, who may write, the witnesses, who finalize seals, and changes to both.
+"""Membership: which keys may write (members) and vote (witnesses), and how these sets change.
 
 The genesis lists the initial members and witnesses. A witness approves a change with an entry in
 its own log. Once a quorum of approvals for the same change is sealed, the change applies from the
@@ -27,8 +27,8 @@ MAX_APPROVALS = 64
 class Admit:
     """Admit a key as a member, and optionally as a witness.
 
-    If ``witness`` is None, the key becomes a witness if the genesis lists no members, or makes
-    every member a witness.
+    If ``witness`` is None, the key becomes a witness in two cases: the network is open to all keys,
+    or every member in its genesis is a witness.
     """
 
     key: PeerId
@@ -125,7 +125,9 @@ def approvals_in(
 
 
 class Proposal(NamedTuple):
-    """A pending membership change: the witnesses that approved it, and how many are ``missing``."""
+    """A pending membership change: the witnesses that approved it, and the number of approvals
+    still ``missing``.
+    """
 
     change: MemberChange
     approved_by: tuple[PeerId, ...]
@@ -137,7 +139,7 @@ class Transition(NamedTuple):
 
     membership: "Membership"
     removed: list[PeerId]
-    """The authors whose logs the seal closes, unless a fork has already closed them."""
+    """The authors that the seal removes or replaces. Their logs are closed, if still open."""
     replaced: list[Replace]
 
 
@@ -186,8 +188,8 @@ class Membership:
         is_closed: Callable[[PeerId], bool],
         has_estate: Callable[[PeerId], bool] = _nobody,
     ) -> Transition:
-        """Return the effect of a seal that covers these approvals. ``is_closed`` must include the
-        forked logs that the seal closes.
+        """Return the membership changes that result from sealing these approvals. ``is_closed``
+        must also be true for the forked logs that the same seal closes.
         """
         kept = dict.fromkeys(self.approvals)
         for witness, data in approvals:
@@ -230,7 +232,8 @@ class Membership:
         has_estate: Callable[[PeerId], bool] = _nobody,
     ) -> bool:
         """Return whether a change would have no effect: it is already applied, or its target is not
-        a member. A removed key can still be replaced while ``has_estate`` reports funds to pass on.
+        a member. Replacing a removed key still has an effect if the key has funds to pass on, as
+        reported by ``has_estate``.
         """
         if isinstance(change, Replace) and has_estate(change.old):
             return False

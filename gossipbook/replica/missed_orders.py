@@ -1,4 +1,4 @@
-"""Infers the outcome of own orders that closed in history that state sync has skipped (a gap).
+"""Infers what happened to a peer's own orders during a gap: history that state sync has skipped.
 
 The inputs are the orders that rested before the gap, the commands signed since, and the absence of
 the orders at the checkpoint. The ledger supplies their trades, so the filled quantity is exact. The
@@ -42,17 +42,17 @@ class Gap(NamedTuple):
 
     first: int
     end: int
-    """The range of ledger trade numbers in the gap."""
+    """The ledger number of the first trade after the gap; ``first`` is that of the first in it."""
     own_lots: int
-    """The lots that the owner bought and sold in the gap; -1 if unknown."""
+    """The total lots that this peer bought and sold in the skipped history; -1 if unknown."""
     until_ms: int
-    """An upper bound on the expiry times of orders that expired in the gap."""
+    """The end of the skipped history: an order that expires later cannot have expired in it."""
     has_unknown_cancels: int
-    """1 if the owner's log was closed during the gap."""
+    """1 if this peer's log was closed in the skipped history, which cancels its orders; else 0."""
     has_funds: int = 0
-    """1 if the market had funds during the gap."""
+    """1 if the market enforced funds (pre-trade limits) in the skipped history; else 0."""
     has_hours: int = 0
-    """1 if the market may have been outside its trading hours during the gap."""
+    """1 if the market may have been outside its trading hours in the skipped history; else 0."""
 
 
 class _Order(NamedTuple):
@@ -69,7 +69,7 @@ class _Order(NamedTuple):
 
 
 class _Change(NamedTuple):
-    """A replacement, or a cancellation if its four terms are 0."""
+    """A command that replaces an order, or cancels it if the last four fields are 0."""
 
     time_ms: int
     seq: int
@@ -86,14 +86,17 @@ class _Fill(NamedTuple):
     time_ms: int
     seq: int
     place: int
-    """The owner's command that made the trade; ``_LAST`` if its order was the maker."""
+    """With ``seq``, the log position of the own command that made the trade; ``_LAST`` if the own
+    order was the maker.
+    """
     lots: int
 
 
 @dataclass(eq=False)
 class MissedOrders:
-    """The owner's orders that closed in one gap. Amounts are in the units of ``market``, which is
-    the revision at the end of the gap."""
+    """A peer's own orders in one market that closed in a gap: history that state sync has skipped.
+    Amounts are in the units of ``market``, which is the revision at the end of the gap.
+    """
 
     owner: PeerId
     market: Market
@@ -112,8 +115,11 @@ class MissedOrders:
         entries: Iterable[Entry],
         gap: Gap,
     ) -> "MissedOrders":
-        """Compare a market before state sync, without pending entries, with the market at the
-        checkpoint. ``entries`` are the owner's entries that were sealed in between.
+        """Find the owner's orders that closed between ``before``, the market before state sync, and
+        ``after``, the market at the installed checkpoint.
+
+        ``before`` must have no pending entries. ``entries`` are the owner's entries that were
+        sealed in between.
         """
         market = after.revision.market
         units = Units.between(before.revision.market, market)
@@ -130,7 +136,7 @@ class MissedOrders:
         return MissedOrders(owner, market, gap, closed, changes)
 
     def includes(self, order_id: CommandId) -> bool:
-        """Return whether an order closed in this gap."""
+        """Return whether an order is one of those that closed in the skipped history."""
         is_ours = (order_id.market, order_id.author) == (self.market.symbol, self.owner)
         return is_ours and any(order[:2] == order_id[2:] for order in self.orders)
 
@@ -162,12 +168,16 @@ class MissedOrders:
 
     @property
     def is_complete(self) -> bool:
-        """Whether all the owner's fills in the gap are known, even if other blocks are missing."""
+        """Whether all the owner's fills in the skipped history have been found in the ledger. This
+        can be true although some ledger blocks are missing.
+        """
         is_read = sum(self._read.values()) == self.gap.end - self.gap.first
         return is_read or self._found_lots == self.gap.own_lots
 
     def statuses(self) -> list[OrderStatus]:
-        """Return the final status of each order whose state is certain, once ``is_complete``."""
+        """Return the final status of each order whose state is certain. Call this only once
+        ``is_complete`` is true.
+        """
         changes: dict[Position, list[_Change]] = {}
         for change in self.changes:
             changes.setdefault((change.target_seq, change.target_index), []).append(change)
@@ -230,12 +240,16 @@ class MissedOrders:
         )
 
     def _may_be_rejected(self, change: _Change) -> bool:
-        """Return whether the market's funds or hours may have caused a change to be rejected."""
+        """Return whether a replacement may have been rejected for lack of funds, or because the
+        market was closed.
+        """
         may_need_funds = self.gap.has_funds and (change.price or change.quantity)
         return bool(may_need_funds or (self.gap.has_hours and any(change[5:])))
 
     def _other_outcomes(self, order: _Order, *, may_self_trade: bool) -> Iterator[Outcome]:
-        """Yield the possible outcomes of an unfilled order, other than through a known change."""
+        """Yield the ways in which an unfilled order may have closed, apart from the owner's known
+        cancellations and replacements.
+        """
         may_be_rejected = order.is_placed_in_gap and not order.filled
         if may_be_rejected and 0 < order.expires_ms <= self.gap.until_ms:
             yield "rejected", "expired"
@@ -301,14 +315,18 @@ def _outcomes_of_partial_changes(
 
 
 def _least_quantity(order: _Order, changes: Sequence[_Change]) -> int:
-    """Return a lower bound of the lots that fill an order, whichever replacements took effect."""
+    """Return the smallest filled quantity, in lots, at which an order may be completely filled,
+    given that any of its replacements may have been rejected.
+    """
     resized = [order.filled + change.quantity for change in changes if change.quantity]
     reduced = min([order.quantity, *resized]) - sum(change.reduce_by for change in changes)
     return max(order.filled + 1, reduced)
 
 
 def terms_in_gap(revisions: Sequence[Market], *, from_ms: int, until_ms: int) -> tuple[int, int]:
-    """Return ``has_funds`` and ``has_hours`` of a gap in which a market had these revisions."""
+    """Return the fields ``Gap.has_funds`` and ``Gap.has_hours`` for a market that had these
+    revisions between ``from_ms`` and ``until_ms``.
+    """
     has_hours = any(
         from_ms < market.opens_ms or 0 < market.closes_ms <= until_ms for market in revisions
     )
@@ -316,7 +334,7 @@ def terms_in_gap(revisions: Sequence[Market], *, from_ms: int, until_ms: int) ->
 
 
 def _digits(numbers: Iterable[int]) -> bytes:
-    """Encode numbers as text, since converted amounts may exceed 64 bits."""
+    """Encode numbers as text, since amounts converted to finer units may exceed 64 bits."""
     return " ".join(map(str, numbers)).encode()
 
 

@@ -1,8 +1,8 @@
-"""Tracks a witness's own approvals until the upgrade from release 0.3 makes them durable.
+"""Tracks a witness's own approvals, to sign them again if the upgrade from release 0.3 loses them.
 
-Checkpoints before the upgrade seal drop pending approvals, and approvals signed by 0.3 do not count
-after it, so the witness signs them again. They are tracked separately from its log, which state
-sync may prune first if the witness was offline.
+Checkpoints before the upgrade drop pending approvals, and approvals signed by release 0.3 do not
+count after it. They are tracked separately from the witness's log, which state sync may prune first
+if the witness was offline.
 """
 
 from gossipbook.identity import PeerId
@@ -43,7 +43,9 @@ class OwnApprovals:
         self._read_length = log.length
 
     def dropped(self) -> list[bytes]:
-        """Return the approvals to sign again, and stop tracking those that are durable."""
+        """Return the approvals that were dropped and must be signed again. Stop tracking those that
+        have taken effect, or that checkpoints now preserve.
+        """
         replica, table = self._replica, self._replica.table
         dropped_length = self._length_at(replica.checkpoints[-1])
         counted = {approval.market for approval in table.approvals_of(self._witness)}

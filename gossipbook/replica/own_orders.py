@@ -1,4 +1,4 @@
-"""Finds the orders of an author that may still be resting after any rollback."""
+"""Finds an author's orders that are resting, or could rest again after a rollback."""
 
 from gossipbook.book.commands import CommandId, OrderId
 from gossipbook.book.order_types import RESTING_TYPES
@@ -8,10 +8,11 @@ from gossipbook.replica.replica import Replica
 
 
 def orders_that_may_rest(replica: Replica, author: PeerId, symbol: str) -> list[OrderId]:
-    """Return the author's orders in a market that are neither closed by a seal nor targeted by a
-    cancel. A tentative fill can be rolled back, so the book alone does not show them all.
+    """Return the author's orders in a market that are not closed in final history, and that the
+    author has not tried to cancel. Some may be absent from the book because of a tentative fill,
+    which can still be rolled back.
 
-    The replica must have witnesses, and no pending entries.
+    The network must have witnesses, and the replica no pending entries.
     """
     market = replica.market(symbol)
     keys = dict.fromkeys(market.as_sealed(lambda engine: engine.resting(author)))

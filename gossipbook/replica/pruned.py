@@ -31,16 +31,20 @@ from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, digest_of
 
 MAX_CLOSED: Final = 1_000
-"""The number of own closed orders that survive pruning: about 100 kB in the store."""
+"""How many of a peer's own closed orders survive pruning. They take about 100 kB in the store."""
 
 MAX_RECOVERED: Final = 10_000
-"""The number of older own orders that are also kept, because they closed in a state sync gap."""
+"""How many own closed orders are kept in addition to ``MAX_CLOSED``, if they closed in history that
+state sync has skipped.
+"""
 
 MAX_GAPS: Final = 4_096
-"""The maximum number of gaps, one per market and state sync, that may wait for ledger blocks."""
+"""The maximum number of ``MissedOrders`` records that wait for ledger blocks. Each state sync adds
+at most one per market.
+"""
 
 MAX_ANCHORS: Final = 256
-"""The maximum number of anchors per market. A state sync adds one per root of the ledger."""
+"""The maximum number of anchors (ledger Merkle roots saved before a state sync) per market."""
 
 _STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
 
@@ -55,8 +59,8 @@ class _Summary(NamedTuple):
 
 
 class CarriedEntry(NamedTuple):
-    """An own entry that the previous network did not seal. It is signed again in the continuation
-    with the same seq, so that its orders keep their ids.
+    """An entry of this peer that was still unsealed when the previous network ended. It is signed
+    again in the continuation with the same seq, so that its orders keep their ids.
     """
 
     seq: int
@@ -72,22 +76,29 @@ class PrunedHistory:
         self.owner = owner
         self._at: dict[int, _Summary] = {}
         self.is_agreed = True
-        """Whether the totals match those of other peers. If not, only their differences are valid.
+        """Whether the trade totals match those of other peers. If not, only the change in the
+        totals between two checkpoints is valid.
         """
         self.late: Sequence[CarriedEntry] = ()
         """The own entries to sign again after a continuation, in log order."""
         self.missed: list[MissedOrders] = []
-        """Own orders that closed in a state sync gap, until the ledger reveals their outcome."""
+        """Own orders that closed in history skipped by state sync, and whose outcomes have yet to
+        be read from the ledger.
+        """
         self.anchors: dict[str, list[Reference]] = {}
-        """By symbol: the roots of the ledger before state syncs, until backfill is complete."""
+        """Each market's ledger Merkle roots from before state syncs, by symbol. They are kept until
+        backfill is complete.
+        """
         self._digest: tuple[TradeSums, bytes] | None = None
         self._first: TradeSums | None = None
-        """The totals at a later checkpoint from which counting starts, until replay reaches it."""
+        """The stored trade totals, if they start counting at a checkpoint that replay has not
+        reached yet. They are adopted at that checkpoint.
+        """
         self._correction: Sequence[SumsByAuthor] | None = None
 
     def begin(self, checkpoint: Checkpoint, time_ms: int) -> None:
-        """Restart from a checkpoint created at ``time_ms``, using its local metadata if it has any.
-        Otherwise, own orders that closed before a state sync are carried over.
+        """Reset the summary to a checkpoint created at ``time_ms``, and load the checkpoint's local
+        metadata. If it has none, as after state sync, keep the own closed orders recorded so far.
         """
         self._first = None
         self._genesis = genesis = checkpoint.network(self._genesis)
@@ -116,7 +127,9 @@ class PrunedHistory:
     def _still_closed(
         self, closed: tuple[OrderStatus, ...], checkpoint: Checkpoint
     ) -> tuple[OrderStatus, ...]:
-        """Drop the tentatively closed orders that rest at this checkpoint, or were placed later."""
+        """Return ``closed`` without the tentatively closed orders that are resting at this
+        checkpoint, or were placed after it.
+        """
         if all(order.final for order in closed) or self.owner is None:
             return closed
         length = checkpoint.begins.get(self.owner, LogBegin()).length
@@ -141,10 +154,11 @@ class PrunedHistory:
         *,
         keeps_tentative: bool = False,
     ) -> TradeSums:
-        """Prepare for state sync to checkpoint ``number``, which has these markets.
+        """Summarize the local history before state sync replaces it with checkpoint ``number``, and
+        return the trade totals in the units of ``markets``.
 
-        Summarizes the final results of these engines, and with ``keeps_tentative`` also the
-        tentatively closed orders. Returns the trade totals.
+        The summary has the final trades and closed orders of ``engines``; with ``keeps_tentative``,
+        also the tentatively closed orders.
         """
         closed = [order for order in self._closed_in(engines) if order.final or keeps_tentative]
         self._at[number] = self._next(engines, closed, markets)
@@ -176,7 +190,7 @@ class PrunedHistory:
                 yield from engine.closed_by(self.owner, MAX_CLOSED)
 
     def _newest_closed(self, engines: Sequence[MatchingEngine]) -> list[OrderStatus]:
-        """Return the owner's ``MAX_CLOSED`` newest closed orders in all these retired engines."""
+        """Return the owner's newest ``MAX_CLOSED`` closed orders across these matching engines."""
         if self.owner is None:
             return []
         by_market = [
@@ -207,7 +221,9 @@ class PrunedHistory:
         return self._at[number].markets
 
     def digest_at(self, number: int) -> tuple[int, bytes]:
-        """Return the starting checkpoint and the digest of the totals at a retained checkpoint."""
+        """Return (number of the checkpoint from which the trade totals count, digest of the totals)
+        for the retained checkpoint ``number``.
+        """
         sums = self._at[number].sums
         if self._digest is None or self._digest[0] is not sums:
             self._digest = sums, digest_of(self._genesis, number, sums.encode())
@@ -223,7 +239,9 @@ class PrunedHistory:
         return self._at[before].closed
 
     def adopt(self, number: int, agreed: TradeSums) -> None:
-        """Adopt the certified totals at a retained checkpoint, and adjust all others to match."""
+        """Adopt the certified trade totals for checkpoint ``number``, and shift the totals at the
+        other retained checkpoints by the same amounts.
+        """
         ours = self._at[number].sums
         self._correction = agreed.growth_since(ours)
         self._at = {
@@ -234,8 +252,8 @@ class PrunedHistory:
         self._first = None
 
     def take_correction(self) -> Sequence[SumsByAuthor] | None:
-        """Return and clear the change in totals caused by adopting totals or installing a
-        checkpoint; None if there was none.
+        """Return and clear the latest correction to the trade totals, or None. Corrections come
+        from adopting certified totals, or from installing a checkpoint.
         """
         correction, self._correction = self._correction, None
         return correction
@@ -248,12 +266,14 @@ class PrunedHistory:
         self._close_missed()
 
     def add_anchors(self, symbol: str, roots: Iterable[Reference]) -> None:
-        """Record a market's ledger roots before state sync replaces them."""
+        """Save a market's ledger Merkle roots before state sync replaces them."""
         if anchors := [*dict.fromkeys([*self.anchors.get(symbol, ()), *roots])]:
             self.anchors[symbol] = anchors[-MAX_ANCHORS:]
 
     def note_trades(self, rows: Rows) -> bool:
-        """Scan a ledger block for own fills, and return whether that resolved any missed orders."""
+        """Scan a ledger block for own fills, and return whether they determined the outcome of any
+        order that closed in history skipped by state sync.
+        """
         for missed in self.missed:
             missed.note(rows)
         return self._close_missed()
@@ -274,8 +294,9 @@ class PrunedHistory:
     def moved(
         self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool
     ) -> PrunedHistory:
-        """Return the summary at checkpoint ``at`` of the continuation ``genesis``: these totals,
-        and the own orders that closed in this network.
+        """Return the pruned-history summary with which the continuation ``genesis`` starts at
+        checkpoint ``at``: the trade totals ``sums``, and the own orders that closed in this
+        network.
         """
         past = PrunedHistory(genesis, self.owner)
         past._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
@@ -284,7 +305,9 @@ class PrunedHistory:
         return past
 
     def next_late(self, own_length: int) -> CarriedEntry | None:
-        """Return the carried-over entry to sign next, given the length of the own log, or None."""
+        """Return the next own entry to sign again after a continuation, or None. ``own_length`` is
+        the current length of the peer's own log.
+        """
         if self.late:
             self.late = [late for late in self.late if late.seq >= own_length]
         return self.late[0] if self.late and self.late[0].seq == own_length else None
@@ -292,7 +315,9 @@ class PrunedHistory:
     # ---------------------------------------------------------------- persistence
 
     def beside(self, number: int, *, has_sums: bool = False) -> bytes:
-        """Encode a checkpoint's local metadata. Omit the totals if the checkpoint ``has_sums``."""
+        """Encode the local metadata for checkpoint ``number``. With ``has_sums``, omit the trade
+        totals, which the checkpoint itself contains.
+        """
         sums, closed, _ = self._at[number]
         is_agreed = self.is_agreed or self._first is not None
         if self._first is not None or sums.since > number:
@@ -379,8 +404,9 @@ class PrunedHistory:
 def _retained(
     known: Sequence[OrderStatus], closed: Iterable[OrderStatus], *, is_recovered: bool = False
 ) -> tuple[OrderStatus, ...]:
-    """Return the newest closed orders, preceded by older ones recovered from a gap. The owner never
-    saw those close, so newer orders must not evict them.
+    """Return the closed orders to retain: the newest ones, preceded by older ones that closed in
+    history skipped by state sync. The owner never saw the latter close, so newer orders must not
+    evict them.
     """
     closed = list(closed)
     recovered, recent = known[:-MAX_CLOSED], newest([*known[-MAX_CLOSED:], *closed], MAX_CLOSED)

@@ -1,4 +1,4 @@
-"""Idempotency after pruning: checks a retried call against the orders that its first attempt left.
+"""Checks a retried ``submit`` whose log entry is pruned against the orders that it first created.
 
 A checkpoint keeps only the id and log position of a pruned call. The remaining evidence is the
 author's orders at that checkpoint: the resting ones and the retained closed ones. An order's
@@ -33,11 +33,11 @@ TYPES_BY_OUTCOME: Mapping[tuple[str, str | None], tuple[int, ...]] = {
     ("cancelled", "reduced-to-zero"): RESTING_TYPES,
     ("cancelled", "expired"): RESTING_TYPES,
 }
-"""The order types that can end with this state and reason. Other outcomes exclude no type."""
+"""The order types that can end with each (state, reason). Any type can have an unlisted outcome."""
 
 
 class _Resting(NamedTuple):
-    """An order at the checkpoint; its quantity includes what was filled."""
+    """A resting order at a checkpoint. The quantity in ``terms`` includes the filled part."""
 
     terms: Placement
     signed_ms: int
@@ -58,7 +58,9 @@ class PrunedOrders:
         }
 
     def could_come_from(self, call: Call, commands: Sequence[Instruction]) -> bool:
-        """Return whether the orders are consistent with the call having had these commands."""
+        """Return whether ``commands`` could be those of the pruned ``submit`` call, judging by the
+        orders that remain.
+        """
         has_later_entries = call.seq + 1 < self._log_head.length
         replaced = {
             (command.target_seq, command.target_index)
@@ -85,7 +87,9 @@ class PrunedOrders:
         return True
 
     def _survived(self, position: Position, cancellation: Cancellation) -> bool:
-        """Return whether the target rests although this cancellation would have removed it."""
+        """Return whether an order is still resting although this cancellation, made at the log
+        position ``position``, would have removed it.
+        """
         target = cancellation.target_seq, cancellation.target_index
         order = self._resting.get(target)
         if order is None or target >= position:
@@ -93,7 +97,7 @@ class PrunedOrders:
         return self._terms(order).market == cancellation.market
 
     def _terms(self, order: _Resting) -> Placement:
-        """Return the order's terms in the market's current units, for comparison with commands."""
+        """Return the order as a placement in current ticks and lots, to compare with a retry."""
         return cast(Placement, self._replica.table.convert(order.terms))
 
     def _matches_resting(
@@ -151,11 +155,12 @@ class PrunedOrders:
 def expiry_matches(
     expires_ms: int, *, stored_ms: int, signed_ms: int, first_signed_by_ms: int | None
 ) -> bool:
-    """Return whether a command's expiry, absolute or relative, can have become the stored one.
+    """Return whether a retried command's expiry, absolute or relative, is consistent with the
+    expiry ``stored_ms`` of the existing order.
 
-    A relative expiry counts from the first signature. An entry that a continuation left unsealed is
-    signed again with the same payload, so its first signature is older than ``signed_ms``.
-    ``first_signed_by_ms`` bounds that time; it is None if ``signed_ms`` is certain to be it.
+    A relative expiry counts from when the entry was first signed. That can be before ``signed_ms``,
+    since a continuation signs unsealed entries again. ``first_signed_by_ms`` is the latest possible
+    time of the first signature, or None if that time is known to be ``signed_ms``.
     """
     if expires_ms >= 0 or stored_ms == 0:
         return expires_ms == stored_ms

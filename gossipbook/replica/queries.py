@@ -27,8 +27,9 @@ from gossipbook.replica.trade_sums import Forgotten, SumsByAuthor, add_sums
 class Queries:
     """The read side of a replica, valid until the replica installs another checkpoint.
 
-    ``markets`` and ``checkpoints`` are the replica's live lists. ``announced`` is the network as
-    its file describes it.
+    ``markets`` and ``checkpoints`` are the replica's own lists, not copies. ``announced`` is the
+    genesis from the network file, which may have market revisions that the replica has not reached
+    yet.
     """
 
     def __init__(
@@ -54,16 +55,19 @@ class Queries:
 
     @property
     def expected_genesis(self) -> Genesis:
-        """The current network, or the announced one while the local seals lag behind its market
-        revisions. Announced revisions are never used for signing or matching."""
+        """The genesis with the current markets, or the one from the network file if that has market
+        revisions that the replica has not reached yet. Those revisions are never used for signing
+        or matching.
+        """
         genesis = self._table.genesis
         known, announced = genesis.revisions, self._announced.revisions
         is_behind = len(known) < len(announced) and known == announced[: len(known)]
         return self._announced if is_behind else genesis
 
     def market(self, symbol: str) -> MarketReplica:
-        """Return a market; an empty one if it is announced but not listed yet. Raises
-        UnknownMarket."""
+        """Return a market; an empty one if the network file has it but the replica has not reached
+        its listing yet. Raises UnknownMarket.
+        """
         genesis = self._table.genesis
         if genesis.lists(symbol):
             return self._markets[genesis.market_index(symbol)]

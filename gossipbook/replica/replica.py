@@ -68,14 +68,15 @@ UNDO_DEPTHS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 10_000, 100_000, 1_000
 """The bucket bounds of the rollback depth histogram, in commands."""
 
 MAX_HISTORY_INTERVALS = 16
-"""The maximum number of checkpoint intervals in retained history. Within this limit, history covers
-``checkpoint_every`` commands before the latest checkpoint, so that checkpoints forced by market or
-witness changes do not shorten it.
+"""The maximum number of checkpoint intervals in retained history. History normally reaches back
+``checkpoint_every`` commands from the latest checkpoint, which takes several intervals if market or
+witness changes have forced early checkpoints.
 """
 
 ENCODED_AHEAD_PER_COMMAND = 8
-"""Resting orders to encode for each command in the last quarter of a checkpoint interval. This
-covers twice as many orders as the interval has commands, which is the most that can rest.
+"""How many resting orders to encode in advance per sealed command, during the last quarter of a
+checkpoint interval. That adds up to twice the interval's commands, which is the most orders that
+can rest at its end.
 """
 
 
@@ -98,10 +99,11 @@ class Replica:
         owner: PeerId | None = None,
     ) -> None:
         """Start from ``checkpoint``, or from the genesis. The closed orders of ``owner`` survive
-        pruning. Market revisions in ``genesis`` are only announcements: see ``expected_genesis``.
+        pruning. Market revisions in ``genesis`` take effect only when their seals arrive: see
+        ``expected_genesis``.
         """
         self.genesis = genesis.origin
-        """The network, with the markets after the latest seal."""
+        """The network's definition, with the markets as of the latest seal."""
         self._announced = genesis
         self.settings = settings or ReplicaSettings()
         self.has_witnesses = len(genesis.witnesses) > 0
@@ -117,7 +119,9 @@ class Replica:
         )
         self.rebuilt_count = 0
         self.change_count = 0
-        """A counter that increases whenever entries or proofs arrive, or a held entry is due."""
+        """A counter that increases whenever entries or fork proofs arrive, or a future-dated entry
+        becomes due.
+        """
         self._faults: list[tuple[str, str]] = []
         self.unwritten = UnwrittenBlocks()
         self.past = PrunedHistory(genesis.origin, owner)
@@ -141,7 +145,9 @@ class Replica:
         self.frontier = Frontier()
         self.entry_count = 0
         self.wanted: dict[PeerId, int] = {}
-        """The lengths of forked logs that a final seal covers and this replica still lacks."""
+        """For each forked log whose sealed branch this replica lacks, the length to fetch, as given
+        by a final seal.
+        """
         self._markets = [
             MarketReplica(revision, index, self.settings, begin=begin)
             for index, (revision, begin) in enumerate(
@@ -163,7 +169,7 @@ class Replica:
             else SecondCuts(**common, _logs=self.logs, _frontier=self.frontier)
         )
         self.unsettled_commands = 0
-        """The number of commands delivered since the last ``settle``."""
+        """The number of commands passed to the markets since the last call of ``settle``."""
         self._dirty: dict[int, None] = {}  # indices of markets with pending changes
         self._unsealed: dict[PeerId, None] = {}
         self._forked: dict[PeerId, None] = {}  # forked authors whose logs are not closed yet
@@ -210,17 +216,21 @@ class Replica:
 
     @property
     def has_begun(self) -> bool:
-        """Whether the replica has the network's initial state, which a continuation must fetch."""
+        """Whether the replica has the network's initial state. In a continuation, a peer may first
+        have to fetch that state from other peers.
+        """
         return self.sealed.number >= self.genesis.first_seal
 
     @property
     def is_upgraded(self) -> bool:
-        """Whether an upgrade seal is final."""
+        """Whether the seal that upgrades the network from release 0.3 is final."""
         return self.table.is_active
 
     @property
     def expected_genesis(self) -> Genesis:
-        """The current network, including market revisions that are announced but not yet sealed."""
+        """The genesis with the current markets, including revisions from the network file whose
+        seals have not arrived yet.
+        """
         return self.queries.expected_genesis
 
     @property
@@ -244,8 +254,8 @@ class Replica:
         """Apply the pending entries, with one rollback and replay for each changed market. Then
         create a checkpoint if one is due.
 
-        ``now_us`` is monotonic. Expensive replays are rate-limited: such a market defers all its
-        pending entries until ``next_settle_us``, unless ``at_once`` is set.
+        ``now_us`` is monotonic. Expensive replays are rate-limited: a market that needs one defers
+        all its pending entries until ``next_settle_us``, unless ``at_once`` is set.
         """
         updates: list[Update] = []
         self.unsettled_commands = 0
@@ -291,7 +301,9 @@ class Replica:
         return update
 
     def expire_orders(self, *, local_ms: int) -> list[Update]:
-        """Report the orders that have expired by ``local_ms`` without an intervening command."""
+        """Return updates for the orders that have expired by ``local_ms``, but that no command has
+        removed from the book yet.
+        """
         final_ms = self.sealed.not_before_ms
         updates = [
             market.expire_orders(local_ms=local_ms, final_ms=final_ms, watched=self.watched)
@@ -344,9 +356,9 @@ class Replica:
     ) -> None:
         """Replay known history: each seal with the entries that it covers, then the unsealed rest.
 
-        ``entries`` are logs without gaps; ``uncounted`` are entries outside the effective logs, in
-        any order. Replay of seals stops at the first with missing entries. Signatures are not
-        verified.
+        ``entries`` are logs without gaps; ``uncounted`` are further entries in any order, such as
+        those on other branches of forked logs. Replay of seals stops at the first seal with missing
+        entries. Signatures are not verified.
         """
         logs: dict[PeerId, list[Entry]] = {}
         for entry in entries:
@@ -382,7 +394,9 @@ class Replica:
     # ---------------------------------------------------------------- state and counters
 
     def market(self, symbol: str) -> MarketReplica:
-        """Return a market; an empty one if it is only announced. Raises UnknownMarket."""
+        """Return a market; an empty one if the network file has it but the replica has not reached
+        its listing yet. Raises UnknownMarket.
+        """
         return self.queries.market(symbol)
 
     def book_root(self) -> bytes:
@@ -482,13 +496,15 @@ class Replica:
         )
 
     def lacks_sums_for(self, seal: Seal) -> bool:
-        """Return whether this is an upgrade seal whose trade totals must be fetched first."""
+        """Return whether this seal upgrades the network from release 0.3, and commits to trade
+        totals that the replica must fetch first.
+        """
         return isinstance(seal, UpgradeSeal) and self.sums_named_by(seal) is None
 
     def sums_named_by(self, seal: UpgradeSeal) -> TradeSums | None:
-        """Return the trade totals at the latest checkpoint that an upgrade seal commits to; None if
-        they cannot be derived locally. The seal may count from a later checkpoint than this
-        replica.
+        """Return the trade totals that an upgrade seal commits to, as of the latest checkpoint;
+        None if they cannot be derived locally. The seal's totals may start counting at a later
+        checkpoint than the local ones.
         """
         number = self.checkpoints[-1].number
         sums = self.past.sums_at(number)
@@ -563,7 +579,9 @@ class Replica:
             self.change_count += 1  # an upgrade seal may have waited for them
 
     def _follow_table(self) -> None:
-        """Open newly listed markets, and merge the unsealed entries that refer to new revisions."""
+        """Bring the markets in line with the market table: create the newly listed ones, and queue
+        the unsealed entries that refer to new revisions for matching.
+        """
         if self.table.genesis is self.genesis:
             return
         known_count, self.genesis = len(self.genesis.revisions), self.table.genesis
@@ -642,7 +660,9 @@ class Replica:
         return [update for update in updates if update is not None] + self.take_totals_updates()
 
     def _extension(self, segments: Sequence[Sequence[Segment]]) -> Extension:
-        """Return the extension for the new checkpoint, and queue its ledger blocks for writing."""
+        """Return the new checkpoint's extension (market table, trade totals and ledger), and queue
+        the new ledger blocks for writing.
+        """
         number, ledger = self.sealed.number, LedgerState(self.checkpoints[-1], self.genesis)
         ledgers, blocks = ledger.appended(segments, sealed_ms=self.sealed.time_ms)
         self.unwritten.add(number, blocks)
@@ -652,7 +672,10 @@ class Replica:
         return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers)
 
     def history_begin(self, checkpoints: Sequence[Checkpoint]) -> Checkpoint:
-        """Return the latest of these consecutive checkpoints that leaves enough history."""
+        """Return the checkpoint at which retained history starts: the latest of these consecutive
+        checkpoints that is ``checkpoint_every`` commands, or ``MAX_HISTORY_INTERVALS`` intervals,
+        before the last. If there is none, return the first.
+        """
         length = 0
         for count, (later, earlier) in enumerate(pairwise(reversed(checkpoints)), 1):
             length += self._interval_lengths[later.number]
@@ -667,7 +690,9 @@ class Replica:
         self._encoded_until = max(self.genesis.checkpoint_every, resting) * 3 // 4
 
     def _encode_ahead(self) -> None:
-        """In the last quarter of a checkpoint interval, encode some orders per sealed command."""
+        """Encode some resting orders in advance, to spread the cost of the next checkpoint over the
+        last quarter of its interval.
+        """
         length = self.sealed.interval.length
         budget = ENCODED_AHEAD_PER_COMMAND * (length - self._encoded_until)
         self._encoded_until = max(length, self._encoded_until)
@@ -782,7 +807,9 @@ class Replica:
         return updates
 
     def _anchor_ledger(self) -> None:
-        """Keep the locally final trades readable, even if no peer has the later blocks."""
+        """Save the ledger's current Merkle roots before state sync, so that the trades that are
+        final here stay readable even if no peer has the later blocks.
+        """
         if not self.is_upgraded:
             return
         segments = [self._guarded(market, market.segments) for market in self._markets]
@@ -793,7 +820,7 @@ class Replica:
             self.past.add_anchors(market.symbol, roots)
 
     def _skip_to(self, checkpoint: Checkpoint) -> None:
-        """Skip ahead to a later checkpoint, and record the own orders that closed in the gap."""
+        """Skip ahead to a later checkpoint, and record the own orders that closed in between."""
         owner, markets, logs = self.past.owner, self._markets, self.logs
         for market in markets:
             self.carried(market.index)  # rebuilds an engine that is too corrupt to read
@@ -872,7 +899,9 @@ class Replica:
             self._advance(author, offered.added)
 
     def _update_head(self, author: PeerId, grown_by: int) -> None:
-        """Update the frontier and the counts after a change to an author's log."""
+        """Update the frontier, the entry count and the set of authors with unsealed entries after a
+        change to an author's log.
+        """
         log = self.logs[author]
         length = log.length
         self.entry_count += grown_by
@@ -883,7 +912,7 @@ class Replica:
             self._unsealed.pop(author, None)
 
     def _advance(self, author: PeerId, arrived: Iterable[Entry] = ()) -> None:
-        """Merge the entries that have become deliverable after a change to an author's log."""
+        """Pass the markets the entries that became deliverable when an author's log changed."""
         self.change_count += 1
         self._merge(self.delivery.advance(author, arrived))
 

@@ -11,7 +11,9 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
 
 MAX_TOTAL_LOTS = 1 << 112
-"""Totals have 128 bits for lots and 256 for notional value; the rest is headroom for trades."""
+"""The limit on a market's total volume after conversion to finer units. It is encoded in 128 bits
+(the notional value in 256); the bits above the limit are headroom for later trades.
+"""
 MAX_NOTIONAL = 1 << 240
 
 
@@ -23,14 +25,16 @@ class Units(NamedTuple):
 
     @staticmethod
     def between(old: Market, new: Market) -> "Units":
-        """Return the factors. Raises UsageError if the new sizes do not divide the old ones."""
+        """Return the factors that convert ticks and lots from ``old`` to ``new``. Raises UsageError
+        if a new tick or lot size does not divide the old one.
+        """
         counts = []
         for name in ("tick_size", "lot_size"):
             (a, b), (c, d) = (getattr(market, name).as_integer_ratio() for market in (old, new))
             count, rest = divmod(a * d, b * c)
             if rest:
                 raise UsageError(
-                    f"{name}={getattr(new, name):f} for {new.symbol}: orders rest at multiples of "
+                    f"invalid {name}={getattr(new, name):f} for {new.symbol}: the current size is "
                     f"{getattr(old, name):f}; give a size that divides this"
                 )
             counts.append(count)
@@ -44,7 +48,8 @@ def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
     markets = {market.symbol: market for market in new}
     if missing := [market.symbol for market in old.markets if market.symbol not in markets]:
         raise UsageError(
-            f"{', '.join(missing)} is missing: the terms must list every market of {old.name!r}"
+            f"{', '.join(missing)} is missing: the terms must list every market of {old.name!r}; "
+            "add each missing market, or give no terms to keep the current ones"
         )
     return tuple(Units.between(market, markets[market.symbol]) for market in old.markets)
 
@@ -68,7 +73,9 @@ def converted(state: CarriedMarket, units: Units, market: Market) -> CarriedMark
         max(totals.lots, totals.cancelled) > MAX_TOTAL_LOTS
         or max([totals.notional, *amounts]) > MAX_NOTIONAL
     ):
-        raise UsageError(f"the totals of {market.symbol} would overflow; give larger sizes")
+        raise UsageError(
+            f"the trade totals of {market.symbol} would overflow; give larger tick and lot sizes"
+        )
     bids, asks = (
         tuple([_in_units(order, units, market) for order in orders]) for orders in state.dump
     )
@@ -81,6 +88,7 @@ def _in_units(order: DumpedOrder, units: Units, market: Market) -> DumpedOrder:
     if max(price, remaining) > MAX_INTEGER:
         raise UsageError(
             f"an order in {market.symbol} would have more than 2^63 ticks or lots: "
-            f"{CommandId(market.symbol, *key)}; give larger sizes, or have it cancelled first"
+            f"{CommandId(market.symbol, *key)}; give larger sizes for ticks and lots, or have the "
+            "order cancelled first"
         )
     return key, price, quantity * units.lots, remaining, ticket, order_type, expires_ms

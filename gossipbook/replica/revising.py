@@ -1,4 +1,4 @@
-"""Converts a market's state at a checkpoint to new terms and to replacement keys."""
+"""Converts a market's state at a checkpoint when the market is revised or a key is replaced."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -18,8 +18,11 @@ from gossipbook.replica.rescale import Units, converted
 def revised(
     carried: bytes, old: Market, new: Market, *, sealed_ms: int, replaced: Iterable[Replace] = ()
 ) -> bytes:
-    """Return a market's part of a checkpoint under new terms, after a seal at ``sealed_ms`` with
-    these key replacements. Raises UsageError if an order or a balance does not fit the terms.
+    """Convert a market's encoded state from the revision ``old`` to ``new``, and pass the funds of
+    ``replaced`` keys to their successors.
+
+    ``sealed_ms`` is the time of the latest seal. Raises UsageError if an order or a balance is
+    incompatible with ``new``.
     """
     replaced = [*replaced] if new.funds else []
     if (old == new or not carried) and not replaced:
@@ -40,7 +43,7 @@ def revised(
 
 
 def why_unfit(carried: bytes, old: Market, new: Market, *, sealed_ms: int) -> str | None:
-    """Return why a market's state does not fit new terms; None if it does."""
+    """Return why a market's orders or balances prevent the revision ``new``, or None."""
     try:
         revised(carried, old, new, sealed_ms=sealed_ms)
     except UsageError as error:
@@ -49,7 +52,9 @@ def why_unfit(carried: bytes, old: Market, new: Market, *, sealed_ms: int) -> st
 
 
 def _cap_expiries(state: CarriedMarket, end_ms: int) -> CarriedMarket:
-    """Cap all expiries at ``end_ms``, which is never before the seal: final expiries must stay."""
+    """Make every resting order expire by ``end_ms``. That time must not precede the latest seal,
+    since expiries that are final must not change.
+    """
 
     def shortened(order: DumpedOrder) -> DumpedOrder:
         *terms, expires_ms = order
@@ -60,7 +65,7 @@ def _cap_expiries(state: CarriedMarket, end_ms: int) -> CarriedMarket:
 
 
 def _require_covered(state: CarriedMarket, market: Market, *, ended_ms: int) -> None:
-    """Raise UsageError if these funds would overdraw an author."""
+    """Raise UsageError if an author's trades and open orders exceed its funds in ``market``."""
     needed = Counter[tuple[PeerId, int]]()
     for author, side, amount in _commitments(state, ended_ms):
         needed[author, side] += amount
@@ -75,7 +80,9 @@ def _require_covered(state: CarriedMarket, market: Market, *, ended_ms: int) -> 
 
 
 def _commitments(state: CarriedMarket, ended_ms: int) -> Iterator[tuple[PeerId, int, int]]:
-    """Yield (author, side, amount) for net outflows, and for the reserves of unexpired orders."""
+    """Yield (author, side, amount) for each use of funds: the net cash spent and lots sold in
+    trades, and the amount reserved by each unexpired order.
+    """
     for author, holding in state.holdings.items():
         yield author, BUY, -holding.cash
         yield author, SELL, -holding.lots

@@ -11,16 +11,18 @@ from gossipbook.log.seal import MAX_BACKDATING_MS, MAX_LOGS, MAX_PROOFS, Seal, S
 from gossipbook.replica.replica import Replica
 
 MIN_AGE_MS = 50
-"""The leader omits younger entries, since an earlier one may still be in transit. It waits less if
-all authors have low latency (``consensus/pace.py``).
+"""The minimum age of an entry in a seal proposal, since an entry that sorts earlier may still be in
+transit. The leader uses a lower age if all authors have low latency (``consensus/pace.py``).
 """
 
 MAX_CLOCK_ERROR_MS = 1_000
-"""The maximum distance of a proposal's time from the local clock. Slow links allow older ones."""
+"""The maximum difference between a seal proposal's time and the local clock. On slow links, older
+proposals are accepted too.
+"""
 
 
 class SealBuilder:
-    """The rules for the next seal, applied to the state of one replica."""
+    """Builds and validates proposals for the next seal, from the state of one replica."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -75,7 +77,9 @@ class SealBuilder:
         return min(self._replica.delivery.applied_length(author), log.length_below(newest_hlc))
 
     def _trim_to_causal_prefix(self, lengths: dict[PeerId, int], forked: list[PeerId]) -> None:
-        """Shorten ``lengths`` until the dependencies of every included entry are included too."""
+        """Reduce the proposed log ``lengths`` until every included entry has its causal
+        dependencies included too.
+        """
         logs = self._replica.logs
         del forked[MAX_PROOFS:]
         for author in sorted(lengths)[MAX_LOGS:]:
@@ -96,7 +100,9 @@ class SealBuilder:
     def _has_dependencies_in(
         self, entry: Entry, lengths: dict[PeerId, int], closing: list[PeerId]
     ) -> bool:
-        """Return whether an entry's dependencies are sealed, in ``lengths``, or in closed logs."""
+        """Return whether each causal dependency of an entry is already sealed, within the proposed
+        log ``lengths``, or in a closed log.
+        """
         for author, length in entry.names:
             log = self._replica.logs.get(author)
             if log is None:

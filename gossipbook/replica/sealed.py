@@ -31,10 +31,14 @@ class CheckpointInterval:
     def __init__(self, every: int, resting: int = 0) -> None:
         self._limit = max(every, resting)
         self.length = 0
-        """The number of commands so far. A seal and an entry without commands each count as one."""
+        """The number of commands sealed in this interval. Each seal, and each entry without
+        commands, counts as one command.
+        """
 
     def add(self, command_counts: Iterable[int]) -> bool:
-        """Count a seal with these commands per entry; return whether the interval is complete."""
+        """Count a seal whose entries have these numbers of commands, and return whether a
+        checkpoint is now due.
+        """
         self.length += 1 + sum(max(1, count) for count in command_counts)
         return self.length >= self._limit
 
@@ -55,13 +59,17 @@ class SealedHistory:
         self._is_checkpoint_certain = False
         self.table = MarketTable(genesis, extension)
         self.listed: tuple[Market, ...] = ()
-        """The listed markets with which witnesses on release 0.3 have ended the network, if any."""
+        """The markets that witnesses listed under the rules of release 0.3. If there are any, the
+        network has ended, and a continuation replaces it.
+        """
         self._genesis = genesis.origin
         self._set_membership(state.membership)
 
     @property
     def not_before_ms(self) -> int:
-        """The earliest effective time of an entry that is sealed from now on."""
+        """The earliest time that an entry sealed from now on can have in matching; an entry dated
+        earlier counts as dated at this time.
+        """
         return max(0, self.time_ms - MAX_BACKDATING_MS) if self._genesis.witnesses else 0
 
     def _set_membership(self, membership: Membership) -> None:
@@ -103,7 +111,8 @@ class SealedHistory:
         self.checkpoint_is_due = self._is_checkpoint_certain = True
 
     def decide_on_checkpoint(self, carried: Callable[[int], bytes]) -> bool:
-        """Revise the approved markets, and return whether a checkpoint follows the latest seal.
+        """Apply the approved market revisions, and return whether a checkpoint must follow the
+        latest seal.
 
         A revision that a resting order blocks does not force a checkpoint. ``carried(index)``
         encodes a market as of that seal.
@@ -113,7 +122,7 @@ class SealedHistory:
         return self.checkpoint_is_due
 
     def begin_interval(self, resting: int) -> None:
-        """Start the interval after a checkpoint that has ``resting`` orders."""
+        """Start a new checkpoint interval, given the number of ``resting`` orders."""
         self.checkpoint_is_due = self._is_checkpoint_certain = False
         self.interval = CheckpointInterval(self._genesis.checkpoint_every, resting)
         self.legacy_listings = LegacyListings(self._genesis)

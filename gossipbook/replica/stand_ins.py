@@ -1,4 +1,4 @@
-"""Test networks: substitutes the keys of test peers for a genesis's members and funded keys."""
+"""Adapts a genesis to a test network: test peers replace its members and receive their funds."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -32,8 +32,9 @@ def _placeholder(index: int) -> PeerId:
 def joined_by(
     genesis: Genesis, keys: Sequence[Keypair], witnesses: int, *, stand_in: bool
 ) -> Genesis:
-    """Return the genesis with the first ``witnesses`` of these peers as its witnesses. With
-    ``stand_in``, the peers also replace its members and witnesses, and receive their funds.
+    """Return the genesis with the first ``witnesses`` of the test peers' ``keys`` as its witnesses.
+    With ``stand_in``, the test peers also replace the original members and witnesses, and receive
+    their funds.
     """
     ids = tuple([keypair.peer_id for keypair in keys])
     members, chosen, markets = genesis.members, genesis.witnesses, genesis.markets
@@ -51,7 +52,7 @@ def joined_by(
 
 
 def for_peers(listing: ListMarket, ids: Sequence[PeerId]) -> ListMarket:
-    """Return the listing with these keys, by index, in place of those from ``peer_key``."""
+    """Return the listing with each placeholder ``peer_key(index)`` replaced by ``ids[index]``."""
     if not isinstance(listing.market, Market) or not listing.market.funds:
         return listing
     return replace(listing, market=_with_keys(listing.market, _placeholders(ids)))
@@ -62,7 +63,9 @@ def _placeholders(ids: Sequence[PeerId]) -> dict[PeerId, PeerId]:
 
 
 def _stand_ins(genesis: Genesis, ids: Sequence[PeerId]) -> dict[PeerId, PeerId]:
-    """Pair the peers with the witnesses, then the other members, then the other funded keys."""
+    """Map the keys of a genesis to the test peers that replace them: first the witnesses, then the
+    other members, then the other keys with funds.
+    """
     funded = {key for market in genesis.markets for key in market.funds or () if key is not None}
     placeholders = _placeholders(ids)
     if funded & {*placeholders, *ids}:  # the funds already belong to these peers

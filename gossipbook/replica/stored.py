@@ -31,9 +31,11 @@ class Write(NamedTuple):
     peers: Mapping[PeerId, bytes] = {}
     """The advertised addresses of peers that this peer has been linked to."""
     signed: bool = False
-    """Whether the write has a newly signed own entry, so the own log head was confirmed."""
+    """Whether the write contains an entry that this peer has just signed. That implies that the
+    head of its own log has been confirmed.
+    """
     asides: Sequence[Entry] = ()
-    """Entries that a seal covers on other branches of forked logs."""
+    """Sealed entries of a forked log that are on another branch than the stored one."""
     seals: Sequence[Seal] = ()
     """Seals that are final, or that a vote refers to."""
     votes: Sequence[Vote] = ()
@@ -41,12 +43,13 @@ class Write(NamedTuple):
     vouched: Sequence[Vouched] = ()
     """Checkpoint certificates."""
     checkpoint: Checkpoint | None = None
-    """The new start of history. After writing everything else, the store prunes what precedes it.
+    """The checkpoint at which the stored history now starts. The store writes everything else
+    first, and then prunes the history before it.
     """
     is_anew: bool = False
     """Whether the checkpoint came from other peers: it and ``entries`` replace all logs."""
     votes_from: int = 0
-    """The seal number from which the record of own votes is complete; 0 if unchanged."""
+    """The seal number from which the store has all of this peer's votes; 0 if unchanged."""
 
     @staticmethod
     def merged(writes: Iterable["Write"]) -> "Write":
@@ -80,12 +83,12 @@ class StoredState:
     clock_high_water: int = 0
     peers: dict[PeerId, bytes] = field(default_factory=dict)
     own_length: int = 0
-    """The recorded length of the own log at the last write. It exceeds the number of own entries if
-    the store is corrupt.
+    """The length of the peer's own log, as recorded at the last write. It exceeds the number of
+    loaded own entries if corruption has destroyed some.
     """
     own_suspect: bool = False
-    """Whether the own log may have been longer than ``own_length``, because that record is missing
-    or may be stale. Only other peers can confirm the head.
+    """Whether the peer's own log may have been longer than ``own_length``, because the recorded
+    length is missing or may be stale. Only other peers can then confirm the log's head.
     """
     asides: list[Entry] = field(default_factory=list)
     seals: list[Seal] = field(default_factory=list)
@@ -94,8 +97,8 @@ class StoredState:
     checkpoint: Checkpoint | None = None
     """The checkpoint at which the logs begin; None if they begin at the genesis."""
     votes_from: int = NEVER
-    """The seal number from which the record of own votes is complete; ``NEVER`` in a new or corrupt
-    store.
+    """The seal number from which the store has all of this peer's votes; ``NEVER`` in a new or
+    corrupt store.
     """
     damage: list[str] = field(default_factory=list)
     """Human-readable descriptions of the corruption that was found."""

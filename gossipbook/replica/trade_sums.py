@@ -41,9 +41,9 @@ _FIRST_TAG = b"gossipbook/1 first trade sums"
 class Forgotten:
     """A summary of the trades that a market's subscribers do not receive as events.
 
-    Add ``sums`` to the totals computed from the delivered events. While ``is_whole`` is False, the
-    rest follows in an update without events. ``latest`` is an upper bound on the times of these
-    trades.
+    Add ``sums``, the trade totals by author, to the totals computed from the delivered events. If
+    ``is_whole`` is False, ``sums`` is incomplete, and the rest follows in an update without events.
+    ``latest`` is an upper bound on the times of these trades.
 
     ``trades`` are their numbers in the ledger. To read them, call ``peer.ledger(market,
     trades.start, limit=len(trades))``.
@@ -60,8 +60,8 @@ class Forgotten:
 class TradeSums:
     """The trade totals of all authors at a checkpoint, by market.
 
-    They count from checkpoint ``since``, at time ``since_ms``. That is 0, the start of the network,
-    unless an earlier release has pruned the first trades.
+    They cover the trades after checkpoint ``since``, whose time is ``since_ms``. ``since`` is 0,
+    the start of the network, unless an earlier release has pruned the first trades.
     """
 
     since: int
@@ -75,7 +75,7 @@ class TradeSums:
         return TradeSums(number, began_ms, ({},) * len(genesis.markets))
 
     def not_begun(self) -> "TradeSums":
-        """Return the totals as they were at checkpoint ``since``: empty."""
+        """Return empty totals that count from the same checkpoint as these."""
         return replace(self, markets=({},) * len(self.markets))
 
     def in_units(
@@ -98,7 +98,9 @@ class TradeSums:
         return replace(self, markets=tuple(tables))
 
     def revised(self, old: Sequence[Market], new: Sequence[Market]) -> "TradeSums":
-        """Return the sums for a later market table, which may have more markets and finer units."""
+        """Convert the totals from the markets ``old`` to ``new``, which may have more markets and
+        finer units.
+        """
         if old == new:
             return self
         places = [place if place < len(old) else None for place in range(len(new))]
@@ -110,12 +112,14 @@ class TradeSums:
         return replace(self, markets=tuple(_added(table, more, 1) for table, more in markets))
 
     def growth_since(self, earlier: "TradeSums") -> tuple[SumsByAuthor, ...]:
-        """Return the difference from ``earlier``, which is negative if that is in fact later."""
+        """Return these totals minus ``earlier``. Amounts are negative if ``earlier`` is newer."""
         markets = zip_longest(self.markets, earlier.markets, fillvalue=NO_SUMS)
         return tuple(_added(table, less, -1) for table, less in markets)
 
     def adds_up_to(self, totals: Iterable[tuple[int, int]]) -> bool:
-        """Return whether each market's buys and sells both sum to its (lots, price x lots)."""
+        """Return whether, in each market, the authors' buys and their sells each add up to the
+        market's volume in ``totals``, given as (lots, price x lots).
+        """
         return all(
             [sum(column) for column in zip(NOTHING, *table.values(), strict=True)]
             == [lots, lots, notional, notional]
@@ -124,7 +128,9 @@ class TradeSums:
 
     @property
     def is_encodable(self) -> bool:
-        """Whether no total is negative, as one can be at a checkpoint before ``since``."""
+        """Whether all totals are non-negative. Totals can be negative at a checkpoint before the
+        one from which they count (``since``).
+        """
         return all(min(sums) >= 0 for table in self.markets for sums in table.values())
 
     def encode(self) -> bytes:

@@ -22,11 +22,11 @@ class UnwrittenBlocks:
         self._blocks.update((block.id, (number, block)) for block in blocks)
 
     def get(self, block_id: bytes) -> LedgerBlock | None:
-        """Return a block, unless it is written or unknown."""
+        """Return the buffered block with this id; None if it is already persisted, or unknown."""
         return self._blocks[block_id][1] if block_id in self._blocks else None
 
     def until(self, number: int) -> list[LedgerBlock]:
-        """Return the blocks of the checkpoints up to this one."""
+        """Return the buffered blocks that were created at or before checkpoint ``number``."""
         return [block for made_at, block in self._blocks.values() if made_at <= number]
 
     def remove(self, block_id: bytes) -> None:

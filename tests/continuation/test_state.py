@@ -142,21 +142,21 @@ def test_parse_rejects_malformed_last_word(text: str) -> None:
         LastWord.parse(text)
 
 
-def test_non_witness_and_witness_without_its_votes_have_no_last_word(ended: Cluster) -> None:
+def test_last_word_is_refused_for_a_non_witness_and_after_lost_votes(ended: Cluster) -> None:
     peer = ended.peers[0]
     non_member = gb.Keypair.from_seed(bytes(32)).peer_id
     with pytest.raises(UsageError, match="is not a witness of 'club'"):
         last_word_in(peer.network, peer.store, non_member)
     store = peer.store.copy()
     store.votes_from = 1_000
-    with pytest.raises(UsageError, match="has lost its votes with an earlier store"):
+    with pytest.raises(UsageError, match=r"has lost its votes \(its store was replaced"):
         last_word_in(peer.network, store, peer.peer_id)
     store.votes_from = LAST_WORD_SIGNED
     assert last_word_in(peer.network, store, peer.peer_id)  # a last word can be repeated
 
 
 def test_store_that_lost_own_entries_cannot_create_a_continuation(ended: Cluster) -> None:
-    """The first open finds the corruption and truncates the log; later ones find it too short."""
+    """Opening a corrupt store truncates the log, so later opens see only that it is too short."""
     peer, store = ended.peers[0], ended.peers[0].store.copy()
     store.own_length = 3
     with pytest.raises(UsageError, match=r"2 of 3 own entries are left\); start its peer once"):

@@ -22,8 +22,9 @@ AUTHORS = [bytes([number]) * 32 for number in range(4)]
 
 @cache
 def ledger(block_count, first=0):
-    """Return a snapshot, its blocks by id, and all trades. Each block, and the tail, has three
-    trades. Command 2n + 1 makes trade n at about 10 n ms; every seventh trade is backdated.
+    """Return a ledger snapshot, its blocks by id, and all its trades. Each block has three trades,
+    and three more follow the last block. Command 2n + 1 makes trade n, at about 10 * n ms; every
+    seventh trade is backdated.
     """
     random, roots, blocks, trades, segments = Random(block_count), (), {}, [], []
     for _ in range(block_count + 1):
@@ -106,7 +107,7 @@ def test_every_block_is_reachable_by_hash_and_not_older_than_its_children():
     assert sorted(reference.id for reference in references) == sorted(blocks)
 
 
-def test_missing_block_raises_with_the_gap_unless_the_query_avoids_it():
+def test_query_that_needs_a_missing_block_raises_and_names_the_missing_trades():
     snapshot, blocks, trades = ledger(7)
     holed = {id: data for id, data in blocks.items() if id != snapshot.roots[1].id}
     with pytest.raises(gb.HistoryForgotten, match=r"TEA lacks trades 12 to 17 .* start=18"):

@@ -72,7 +72,7 @@ def test_segments_exclude_tentative_trades():
     assert SegmentBuilder(engine, first=0, offset=0).segments(engine.position - 1) == []
 
 
-def test_one_command_can_fill_several_segments_and_wide_rows_fit():
+def test_one_command_can_fill_several_segments_and_largest_segment_fits_the_size_limit():
     engine = sweep(MAX_ROWS + 1)
     segments = SegmentBuilder(engine, first=0, offset=0).segments(engine.position)
     assert trades_in(segments) == engine.trades()

@@ -1,4 +1,6 @@
-"""Aggregates continue across finer units: live, resumed from a pickle, and over a gap."""
+"""Aggregates stay correct when a market changes to finer tick and lot sizes: while subscribed, when
+resumed from a pickle, and across state sync.
+"""
 
 import pickle
 from collections.abc import AsyncIterator
@@ -39,7 +41,7 @@ async def after_first_round(
 
 
 async def second_round(witness: gb.Peer, member: gb.Peer) -> None:
-    """Trade in finer units."""
+    """Make further trades, in finer tick and lot sizes."""
     await witness.approve(gb.ListMarket(FINER_TEA))
     await trio.sleep(1)
     await member.place(tea("buy", "10.005", "1.5"))
@@ -51,7 +53,7 @@ async def second_round(witness: gb.Peer, member: gb.Peer) -> None:
 async def following(
     peer: gb.Peer, aggregates: list[Any], **options: Any
 ) -> AsyncIterator[list[Any]]:
-    """Subscribe each aggregate to TEA, and drain the subscriptions when the block ends."""
+    """Subscribe each aggregate to TEA, and drain the subscriptions when the ``with`` block ends."""
     async with AsyncExitStack() as stack:
         subscriptions = [
             await stack.enter_async_context(peer.subscribe("TEA", aggregate=aggregate, **options))
@@ -64,7 +66,9 @@ async def following(
 
 
 @pytest.mark.parametrize("final", [False, True])
-async def test_live_aggregates_continue_in_finer_units(final: bool) -> None:
+async def test_subscribed_aggregates_stay_correct_after_a_change_to_finer_units(
+    final: bool,
+) -> None:
     candles, depth, positions = aggregates = [Candles(CENTURY), Depth(), Positions()]
     async with after_first_round() as (witness, member), following(member, aggregates, final=final):
         await second_round(witness, member)
@@ -88,7 +92,7 @@ async def test_pickled_aggregates_resume_in_finer_units_at_another_peer() -> Non
     assert positions[member.peer_id] == POSITION
 
 
-async def test_aggregates_that_begin_after_pruning_count_both_units() -> None:
+async def test_aggregates_created_after_pruning_count_trades_in_old_and_new_units() -> None:
     candles, depth, positions = aggregates = [Candles(CENTURY), Depth(), Positions()]
     async with after_first_round() as (witness, member):
         await second_round(witness, member)
@@ -100,7 +104,7 @@ async def test_aggregates_that_begin_after_pruning_count_both_units() -> None:
     assert positions[member.peer_id] == POSITION
 
 
-async def test_ledger_completes_aggregates_whose_cursor_was_pruned() -> None:
+async def test_aggregates_catch_up_from_the_ledger_after_their_resume_point_is_pruned() -> None:
     candles, positions = aggregates = [Candles(CENTURY), Positions()]
     async with after_first_round() as (witness, member):
         async with following(member, aggregates, final=True) as subscriptions:
@@ -119,7 +123,9 @@ async def test_ledger_completes_aggregates_whose_cursor_was_pruned() -> None:
 
 
 @pytest.mark.parametrize("final", [False, True])
-async def test_aggregates_continue_over_a_gap_that_includes_finer_units(final: bool) -> None:
+async def test_aggregates_stay_correct_when_state_sync_skips_a_change_to_finer_units(
+    final: bool,
+) -> None:
     network, completed = gb.MemoryNetwork(), Candles(CENTURY)
     candles, depth, positions = aggregates = [Candles(CENTURY), Depth(), Positions()]
     async with (

@@ -138,7 +138,7 @@ def test_candle_is_corrected_when_its_trade_is_rolled_back() -> None:
     assert candles.feed(update()) is None
 
 
-def test_large_window_is_recomputed_from_the_last_copy() -> None:
+def test_rollback_recomputes_a_large_window_from_the_last_saved_summary() -> None:
     read = 0
 
     class Count:
@@ -199,7 +199,7 @@ class Volume:
 
 @pytest.mark.parametrize("digits", [8, 28])
 def test_no_sum_depends_on_the_decimal_context(digits: int) -> None:
-    """A token with 18 decimals, in a program that has set its own decimal precision."""
+    """Sums are exact for an asset with 18 decimal places, at any precision set by the program."""
     tick, lots = Decimal("1E-18"), [1_234_567_890_123_456_789, 7, 10**18 + 1]
     market = gb.Market("TOKEN", tick, tick)
     price = market.ticks_to_price(3_456_123_456_789_012_345)
@@ -226,7 +226,7 @@ def test_no_sum_depends_on_the_decimal_context(digits: int) -> None:
     assert candles.rows[0].volume == float(volume.quantity) == sum(lots) / 10**18
 
 
-def test_sweep_opens_its_candle_at_the_best_price_in_any_decimal_context() -> None:
+def test_candle_of_a_multi_level_sweep_opens_at_the_best_price_in_any_decimal_context() -> None:
     best, worse = Decimal("64000.00000002"), Decimal("64000.00000001")
     sale = replace(trade(1, 1), taker_side="sell", price=best)
     second = replace(sale, price=worse, maker=gb.OrderId("TEA", ALICE, 0, 0))
@@ -292,7 +292,9 @@ async def test_subscription_streams_the_changes_of_an_aggregate() -> None:
 
 
 @virtual_time
-async def test_expired_order_leaves_the_depth_at_once_and_the_book_at_the_next_command() -> None:
+async def test_expired_order_leaves_depth_immediately_but_stays_in_book_until_next_command() -> (
+    None
+):
     genesis = gb.Genesis("tea", [gb.Market("TEA")])
     async with (
         gb.open_peer(genesis, gb.Keypair.generate()) as peer,

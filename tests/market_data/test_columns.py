@@ -35,7 +35,7 @@ def test_trades_become_one_list_for_each_field() -> None:
     assert columns([]) == {}
 
 
-def test_commands_carry_their_outcome_and_share_their_columns() -> None:
+def test_commands_of_all_types_form_one_table_with_their_outcomes() -> None:
     table = columns(sample_records()["commands"])
     assert table["command"][:5] == [
         "LimitOrder", "LimitOrder", "ReplaceOrder", "CancelOrder", "MarketOrder"

@@ -1,4 +1,6 @@
-"""Memory scrubbing has a constant budget, which the markets share in rotation."""
+"""The periodic rehashing (scrubbing) that detects memory corruption has a constant cost per second:
+markets take turns.
+"""
 
 from collections import Counter
 
@@ -10,7 +12,7 @@ from gossipbook.book.matching import MatchingEngine
 
 
 def idle_cluster(*, markets: int, used: range, witnesses: int) -> gb.sim.Cluster:
-    """Return a cluster of two peers, with a resting order in each used market."""
+    """Return a cluster of two peers, with a resting order in each market listed in ``used``."""
     genesis = gb.Genesis("idle", [gb.Market(f"M{index}") for index in range(markets)])
     cluster = gb.sim.Cluster(genesis, peers=2, witnesses=witnesses, seed=1)
     cluster.run_for(0.5)
@@ -32,7 +34,7 @@ def count_calls(monkeypatch: pytest.MonkeyPatch, method: str) -> Counter[str]:
 
 
 @pytest.mark.parametrize("witnesses", [0, 2])
-def test_used_markets_share_four_scrubs_a_second_equally(
+def test_four_non_empty_markets_are_scrubbed_per_second_in_rotation(
     witnesses: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     used = range(0, 30, 3)
@@ -44,7 +46,7 @@ def test_used_markets_share_four_scrubs_a_second_equally(
     assert scrubs == {f"M{index}": 2 for index in used}
 
 
-def test_idle_peer_with_witnesses_digests_only_the_scrubbed_markets(
+def test_idle_peer_with_witnesses_recomputes_digests_only_for_scrubbed_markets(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = idle_cluster(markets=30, used=range(30), witnesses=2)

@@ -1,4 +1,6 @@
-"""Witnesses change markets in-band. An approval takes effect, stays pending, or is refused."""
+"""Witnesses list and revise markets in a running network. Each approval takes effect, stays
+pending, or is refused.
+"""
 
 from decimal import Decimal
 
@@ -106,7 +108,7 @@ def test_command_that_overflows_in_finer_units_is_rejected():
     check_replay(cluster)
 
 
-def test_entry_sealed_before_its_revision_is_permanently_ignored():
+def test_entry_sealed_before_its_market_is_listed_is_permanently_ignored():
     cluster = cluster_of(2, witnesses=1)
     sign_raw(cluster, 1, (Placement(0, 0, 5, 1, 0), Placement(1, 0, 5, 1, 0)))
     cluster.run_for(1)
@@ -119,7 +121,7 @@ def test_entry_sealed_before_its_revision_is_permanently_ignored():
 
 
 @pytest.mark.parametrize("market", [SOL, FINER])
-def test_unsealed_entry_is_matched_once_its_revision_is_known(market):
+def test_unsealed_entry_is_matched_once_its_market_revision_is_known(market):
     cluster = cluster_of(3, witnesses=1)
     cluster.partition({0})
     approve(cluster, market)
@@ -132,7 +134,7 @@ def test_unsealed_entry_is_matched_once_its_revision_is_known(market):
         assert [order.price for order in peer.book(market.symbol).orders] == [5 * market.tick_size]
 
 
-def test_pending_approvals_survive_checkpoints_and_state_sync_without_new_entries():
+def test_pending_approvals_survive_checkpoints_and_state_sync_without_being_signed_again():
     cluster = cluster_of(every=20)
     approve(cluster, SOL, (0, 1))
     cluster.crash(0)
@@ -241,7 +243,7 @@ def test_removing_a_witness_drops_its_approvals_and_may_complete_a_quorum():
     check_replay(cluster)
 
 
-def test_revisions_do_not_shorten_history_up_to_a_bound():
+def test_checkpoints_forced_by_revisions_keep_history_for_up_to_max_history_intervals():
     cluster = cluster_of(1, witnesses=1)
     (peer,) = cluster.peers
     _, taker = peer.place([limit("sell", 5), limit("buy", 5)])

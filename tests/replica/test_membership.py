@@ -132,7 +132,7 @@ def test_forked_witness_loses_its_seat_and_its_approvals() -> None:
     assert NEW in (replaced.members or ()) and NEW not in replaced.witnesses
 
 
-def test_closed_key_cannot_be_readmitted() -> None:
+def test_key_with_a_closed_log_cannot_be_readmitted() -> None:
     before = club(A, B, C)
     for change in (Admit(D), Replace(C, D)):
         assert sealed(before, approved(change, A, B, C), closed=[D]) == (before, [])
@@ -149,8 +149,8 @@ def test_sole_witness_can_be_replaced_but_not_removed() -> None:
 
 
 @pytest.mark.parametrize("order", list(permutations([A, B])))
-def test_removing_all_witnesses_in_one_seal_keeps_the_last(order: list[PeerId]) -> None:
-    """The result equals that of removing them in consecutive seals."""
+def test_removing_all_witnesses_in_one_seal_leaves_one_witness(order: list[PeerId]) -> None:
+    """Removing all witnesses in one seal has the same result as removing one per seal."""
     first, last = order
     both = [approved(Remove(witness), A, B) for witness in order]
     after, removed = sealed(club(A, B), *both)

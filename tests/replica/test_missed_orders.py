@@ -24,7 +24,9 @@ def cluster_of(self_trade="allow"):
 
 
 def leave_after_signing(cluster, commands):
-    """Let the witness receive these commands, and the member crash before it sees their seal."""
+    """Submit these commands at the member, and crash it after the witness has received them but
+    before it sees them sealed.
+    """
     receipts = cluster.submit(MEMBER, commands) if commands else []
     while cluster.peers[WITNESS].entry_count < cluster.peers[MEMBER].entry_count:
         cluster.step()
@@ -106,7 +108,7 @@ def test_outcomes_equal_those_at_a_peer_that_stayed_online(self_trade, rounds, c
             assert replace(seen, state=true.state, reason=true.reason) == true
 
 
-def test_each_unambiguous_outcome_has_its_reason():
+def test_orders_closed_in_skipped_history_get_their_state_and_reason():
     cluster = cluster_of()
     witness = cluster.peers[WITNESS]
     expiring = gb.LimitOrder("ONE", "buy", price=1, quantity=1, expires=timedelta(seconds=1))
@@ -146,7 +148,7 @@ def filled_while_offline():
     return cluster, order_id
 
 
-def test_outcome_survives_a_restart(filled_while_offline):
+def test_order_outcome_inferred_after_state_sync_survives_a_restart(filled_while_offline):
     cluster, order_id = filled_while_offline
     member = restart_member(cluster)
     cluster.partition({MEMBER})
@@ -168,7 +170,7 @@ def test_outcome_is_unknown_until_missing_ledger_blocks_arrive_even_across_a_res
     assert restart_member(cluster).order(order_id).filled == 3
 
 
-def test_outcome_needs_no_ledger_blocks_if_the_gap_has_no_own_trades():
+def test_outcome_needs_no_ledger_blocks_if_skipped_history_has_no_own_trades():
     cluster = cluster_of()
     witness = cluster.peers[WITNESS]
     order_id = cluster.peers[MEMBER].place(limit("buy", 1)).order.order_id
@@ -179,7 +181,7 @@ def test_outcome_needs_no_ledger_blocks_if_the_gap_has_no_own_trades():
     assert restart_member(cluster).order(order_id).reason == "requested"
 
 
-def test_newer_closed_orders_do_not_evict_a_recovered_one(monkeypatch):
+def test_newer_closed_orders_do_not_evict_an_order_closed_in_skipped_history(monkeypatch):
     monkeypatch.setattr(pruned, "MAX_CLOSED", 8)
     cluster = cluster_of()
     order_id = cluster.peers[MEMBER].place(limit("buy", 5, 3)).order.order_id
@@ -206,7 +208,7 @@ def funded_cluster():
     return cluster
 
 
-def test_order_rejected_for_funds_in_a_gap_gets_no_wrong_reason():
+def test_order_rejected_for_funds_in_skipped_history_is_reported_without_a_reason():
     cluster = funded_cluster()
     ioc = gb.LimitOrder("ONE", "sell", price=100, quantity=6, time_in_force="ioc")
     (receipt,) = leave_after_signing(cluster, [ioc])
@@ -225,7 +227,7 @@ def test_order_rejected_for_funds_in_a_gap_gets_no_wrong_reason():
         ({"quantity": 1, "price": 900}, 1, True, "cancelled", None),
     ],
 )
-def test_replacement_rejected_for_funds_in_a_gap_causes_no_wrong_state(
+def test_order_gets_no_wrong_state_if_its_replacement_was_rejected_in_skipped_history(
     change, sold, is_halted, true_state, seen_state
 ):
     cluster = funded_cluster()

@@ -1,4 +1,6 @@
-"""A reused client id is refused after pruning whenever the remaining orders prove a difference."""
+"""After pruning, a ``submit`` that reuses a client id is refused if the retained orders show that
+its commands differ from the original ones.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +86,7 @@ def is_refused(cluster: Cluster, commands: gb.Command | list[gb.Command]) -> boo
     "drop_history",
     [prune, list_finer_units, prune_then_list, list_then_prune, continue_in_finer_units],
 )
-def test_partly_filled_order_of_the_last_entry_is_compared_in_full(
+def test_retry_must_match_every_field_of_an_order_from_the_last_pruned_entry(
     cluster: Cluster, drop_history: Any
 ) -> None:
     receipt = cluster.submit(BOT, order(expires=HOUR), 7)
@@ -110,7 +112,7 @@ def test_partly_filled_order_of_the_last_entry_is_compared_in_full(
     )
 
 
-def test_replaced_order_is_compared_only_by_its_immutable_fields(cluster: Cluster) -> None:
+def test_retry_of_a_replaced_order_must_match_only_its_immutable_fields(cluster: Cluster) -> None:
     receipt = cluster.submit(BOT, order(), 7)
     cluster.submit(BOT, gb.ReplaceOrder(receipt.order_id, price=9, quantity=8))
     prune(cluster)
@@ -119,7 +121,7 @@ def test_replaced_order_is_compared_only_by_its_immutable_fields(cluster: Cluste
         assert is_refused(cluster, other), other
 
 
-def test_call_that_replaces_its_own_order_can_be_repeated(cluster: Cluster) -> None:
+def test_submission_that_replaces_its_own_order_can_be_retried(cluster: Cluster) -> None:
     order_id = gb.OrderId("ONE", cluster.peers[BOT].peer_id, 0, 0)
     commands: list[gb.Command] = [order(), gb.ReplaceOrder(order_id, price=9, expires=HOUR)]
     cluster.submit(BOT, commands, 7)
@@ -128,7 +130,7 @@ def test_call_that_replaces_its_own_order_can_be_repeated(cluster: Cluster) -> N
 
 
 @pytest.mark.parametrize("time_in_force", ["ioc", "fok"])
-def test_order_that_never_rested_is_compared_despite_later_entries(
+def test_retry_of_an_order_that_never_rested_must_match_even_after_later_entries(
     cluster: Cluster, time_in_force: str
 ) -> None:
     cluster.submit(BOT, order(time_in_force=time_in_force), 7)
@@ -143,7 +145,9 @@ def test_order_that_never_rested_is_compared_despite_later_entries(
         assert is_refused(cluster, other), other
 
 
-def test_cancel_of_an_order_that_still_rests_is_not_a_retry(cluster: Cluster) -> None:
+def test_reused_client_id_is_refused_for_a_cancel_whose_target_still_rests(
+    cluster: Cluster,
+) -> None:
     cancelled, resting = cluster.submit(BOT, [order(), order()])
     cluster.submit(BOT, gb.CancelOrder(cancelled.order_id), 7)
     prune(cluster)
@@ -152,7 +156,7 @@ def test_cancel_of_an_order_that_still_rests_is_not_a_retry(cluster: Cluster) ->
 
 
 @pytest.mark.parametrize("is_pruned", [False, True])
-def test_relative_expiry_can_be_repeated_after_its_entry_was_signed_again(
+def test_order_with_relative_expiry_can_be_retried_after_its_entry_was_signed_again(
     cluster: Cluster, is_pruned: bool
 ) -> None:
     cluster.peers[WITNESS].place(order(market="TWO"))
@@ -169,7 +173,7 @@ def test_relative_expiry_can_be_repeated_after_its_entry_was_signed_again(
 
 @pytest.mark.parametrize("expires", [None, 2 * HOUR])
 @pytest.mark.parametrize("is_halted", [False, True])
-def test_order_whose_expiry_a_market_close_shortened_can_be_retried(
+def test_order_can_be_retried_after_a_market_close_shortened_its_expiry(
     cluster: Cluster, expires: timedelta | None, is_halted: bool
 ) -> None:
     cluster.submit(BOT, order(expires=expires), 7)
@@ -187,7 +191,7 @@ def test_order_whose_expiry_a_market_close_shortened_can_be_retried(
 def test_retry_is_accepted_while_its_recovered_entry_refers_to_an_unknown_revision(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a lost store, own entries may be recovered before the seal of a listing."""
+    """A peer that lost its store may recover its entries before their market's listing."""
     list_finer_units(cluster)
     cluster.submit(BOT, order(), 7)
     bot = cluster.peers[BOT]

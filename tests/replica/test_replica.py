@@ -404,7 +404,7 @@ def long_log(length: int) -> tuple[Replica, TestAuthor]:
     return replica, author
 
 
-def test_expensive_replay_delays_the_next_by_three_times_its_cost() -> None:
+def test_expensive_replay_delays_the_next_replay_by_three_times_its_cost() -> None:
     replica, _ = long_log(20)
     now_us = 5_000_000
     replica.add([TestAuthor(2).write(buy(5), hlc=at(50))], local_ms=LATER_MS)
@@ -456,8 +456,8 @@ def test_clock_reset_to_1970_does_not_change_the_state() -> None:
     assert {cut.book_root for cut in cuts} == {Replica(GENESIS).book_root()}, "every entry is later"
 
 
-def test_cut_above_a_held_back_entry_is_withheld() -> None:
-    """After a backward clock step, an entry may be held back below cuts that were recorded."""
+def test_cut_is_not_reported_while_an_entry_before_it_is_held_back() -> None:
+    """After the clock steps back, an entry dated before a recorded cut may be held back."""
     early, late = TestAuthor(1).write(buy(10), hlc=at(100)), TestAuthor(2).write(hlc=at(30_000))
     replica = Replica(GENESIS)
     replica.add([early], local_ms=LATER_MS)

@@ -25,7 +25,7 @@ NETWORKS = {
 
 
 @pytest.mark.parametrize("name", NETWORKS)
-def test_simulated_peers_get_the_funds(name):
+def test_simulated_peers_receive_the_funds_defined_in_the_genesis(name):
     genesis, expected = NETWORKS[name]
     cluster = Cluster(genesis, peers=3, witnesses=1)
     assert [peer.available("X") for peer in cluster.peers] == expected
@@ -36,7 +36,7 @@ def test_simulated_peers_get_the_funds(name):
 
 @virtual_time
 @pytest.mark.parametrize("name", NETWORKS)
-async def test_real_peers_get_the_funds(name):
+async def test_real_peers_receive_the_funds_defined_in_the_genesis(name):
     genesis, expected = NETWORKS[name]
     async with gb.open_peers(genesis, 3) as peers:
         assert [peer.available("X") for peer in peers] == expected
@@ -47,7 +47,7 @@ def test_peer_key_refuses_anything_but_an_index():
         peer_key(-1)
 
 
-def test_printed_schedule_resolves_current_peer_keys_and_keeps_omitted_sizes():
+def test_printed_schedule_replays_listings_with_peer_key_placeholders_and_omitted_sizes():
     steps = Begin(KeyLoss(2)), End(0), RunFor(2000)
     steps += (
         Begin(MarketListing(gb.Market("X", funds={peer_key(2): THREE}, closes=gb.HALTED))),
@@ -76,7 +76,7 @@ def test_transcript_with_market_revisions_replays():
     assert [peer.available("X") for peer in again.peers] == [ONE, TWO]
 
 
-def test_proposed_reopening_follows_the_halt_even_if_a_peer_missed_the_halt():
+def test_proposed_reopening_applies_after_the_halt_even_if_a_peer_missed_the_halt():
     cluster = Cluster(genesis_with(ONE), peers=3)
     cluster.run_for(1)
     cluster.partition({2})
