@@ -44,7 +44,7 @@ def main(arguments: list[str] | None = None) -> None:
     except BrokenPipeError:  # the reader of the pipe, such as `head`, has exited
         os._exit(0)
     except KeyboardInterrupt:
-        sys.exit("stopped; the same command resumes")
+        sys.exit("interrupted; run the same command again to resume")
 
 
 def run(options: argparse.Namespace) -> bool:
@@ -66,7 +66,7 @@ def run(options: argparse.Namespace) -> bool:
     _report(f"{selected.name}: {len(distinct)} runs, {len(distinct) - len(todo)} already stored")
     for code in codes[1:]:
         if code.digest == codes[0].digest:
-            _report(f"{code.commit} has the same package as the checkout, and shares its runs")
+            _report(f"{code.commit} has the same package as the checkout, so its runs are reused")
     problems: list[str] = []
 
     def done(item: Run, result: dict[str, Any]) -> None:
@@ -170,7 +170,9 @@ def stored_rows(options: argparse.Namespace) -> Rows:
 
 
 def _figure_name(options: argparse.Namespace, name: str) -> str:
-    """Return a file name derived from the options, so that other options get another figure."""
+    """Return a file name for the figure that depends on the options, so that figures drawn with
+    different options do not overwrite each other.
+    """
     changes = [*options.set, *(f"against {commit}" for commit in options.against)]
     changes += [f"{key} {getattr(options, key)}" for key in ("seeds", "x", "y", "by")]
     changes = [name, *(change for change in changes if not change.endswith(" None"))]
@@ -211,7 +213,7 @@ def parser() -> argparse.ArgumentParser:
         metavar="COMMIT",
         help="also run this commit's package, and print ratios",
     )
-    add("--seeds", type=int, metavar="N", help="use seeds 1 to N")
+    add("--seeds", type=int, metavar="N", help="repeat each run with seeds 1 to N")
     add("--dask", metavar="ADDRESS", help="run on this Dask cluster")
     for command in (top, running):
         command.add_argument(

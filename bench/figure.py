@@ -66,7 +66,7 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
 def _add_legend(panel: Any, shown: set[str], width_in: float) -> float:
     """Add a legend above the panel, where it covers no data, and return its height in inches.
 
-    Labels in ``shown`` are omitted, because an earlier panel's legend has them.
+    Labels in ``shown`` are omitted, because an earlier panel's legend already lists them.
     """
     handles, labels = panel.get_legend_handles_labels()
     new = {
@@ -169,7 +169,9 @@ def _draw_stack(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -
 
 
 def _label_bars(panel: Any, bars: list[list[str]]) -> None:
-    """Label each bar with its last value, and each group of bars once with their shared values."""
+    """Label the x axis of a bar chart: each bar with the value of its last setting, and each group
+    of bars once with the setting values that they share.
+    """
     depth = len(bars[0])
     ticks: dict[float, list[str]] = {}
     for level in range(depth):
@@ -204,7 +206,9 @@ def _set_scales(panel: Any, view: View, rows: Sequence[Row], *, with_lines: bool
 def _draw_references(
     panel: Any, view: View, rows: Sequence[Row], smallest: int, largest: int
 ) -> None:
-    """Draw the view's reference lines; the push model once for each fan-out of the runs."""
+    """Draw the view's theoretical reference curves. The push gossip model gets one curve for each
+    fan-out that occurs in ``rows``.
+    """
     sizes = [smallest * (largest / smallest) ** (step / 50) for step in range(51)]
     fanouts, dashes = sorted(set(pooled(rows, "fanout")) - {0}), cycle(("--", ":", "-."))
     for name in view.lines:

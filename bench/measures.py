@@ -12,7 +12,9 @@ class Caption(NamedTuple):
 
     label: str
     unit: str = ""
-    """With the unit "%", a fraction of 1 is shown in per cent."""
+    """The unit. With "%", values are fractions and are shown as percentages.
+    @S"time to half of the peers" => "time to half of the peers"
+    """
 
     @property
     def axis(self) -> str:
@@ -73,9 +75,9 @@ MEASURES = {
     "equal_s": Caption("time to equal books", "s"),
     "detected_s": Caption("failure detection time", "s"),
     "false_alarms": Caption("false positives"),
-    "proven_s": Caption("time to spread the proof", "s"),
+    "proven_s": Caption("time to spread fork proof", "s"),
     "joined_s": Caption("time to catch up", "s"),
-    "joined_bytes": Caption("received to catch up", "bytes"),
+    "joined_bytes": Caption("download to catch up", "bytes"),
     "told_trades": Caption("trades emitted"),
     "taken_back_0s": Caption("trades rolled back", "%"),
     "taken_back_1s": Caption("after 1 s", "%"),
@@ -86,7 +88,7 @@ MEASURES = {
     "fills_taken_back": Caption("fills rolled back", "%"),
     "final_s": Caption("time to finality", "s"),
     "final_p99_s": Caption("time to finality, p99", "s"),
-    "not_final": Caption("never final", "submits"),
+    "not_final": Caption("never final", "submissions"),
     "drained_s": Caption("time to finalize backlog", "s"),
     "checks_per_order": Caption("signature checks", "per peer and order"),
     "cpu_ms_per_s": Caption("CPU time", "ms/s per peer"),
@@ -149,7 +151,7 @@ MEASURES = {
     "redone_per_s": Caption("replayed", "1/s"),
     "events_per_s": Caption("converted to events", "1/s"),
     "funds_times": Caption("with funds", "times"),
-    "terms_times": Caption("with funds and a close", "times"),
+    "terms_times": Caption("with funds and closing time", "times"),
     "table_times": Caption("table of orders", "times"),
     "cases_times": Caption("matching case", "times"),
     "toml_times": Caption("markets in a TOML file", "times"),
@@ -165,7 +167,7 @@ MEASURES = {
     # The ledger
     "trade_bytes": Caption("ledger file", "bytes per trade"),
     "first_page_ms": Caption("first 100 trades", "ms"),
-    "middle_page_ms": Caption("100 in the middle", "ms"),
+    "middle_page_ms": Caption("middle 100 trades", "ms"),
     "last_page_ms": Caption("last 100 trades", "ms"),
     "newcomer_mb": Caption("memory, new peer", "MB"),
     "start_times": Caption("start time", "times"),
@@ -261,14 +263,15 @@ HEADLINES = (
     "peer_bytes_per_s",
     "settled_s",
 )
-"""The main measures of the simulator harness, shown if a scenario selects none."""
+"""The main measures of the simulator harness, which are shown if a scenario selects no measures."""
 REFERENCES: dict[str, Callable[[float, int], float]] = {
     "push model": lambda peers, fanout: log(peers, fanout + 1) + log(peers) / fanout,
     "log2 N + ln N": lambda peers, _: log2(peers) + log(peers),
     "log3 N": lambda peers, _: log(peers, 3),
 }
-"""Models of the number of rounds until all peers are informed, as functions of network size and
-fan-out. The last two ignore the fan-out: they assume one push per round, and one push and one pull.
+"""Theoretical models of the number of gossip rounds until a message reaches all peers, as functions
+of network size and fan-out. The last two ignore the fan-out: one assumes a single push per round,
+the other a push and a pull.
 """
 
 

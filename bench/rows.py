@@ -61,7 +61,9 @@ class Run(NamedTuple):
 
 
 def archive_codes(against: Iterable[str], *, own: Path | None = None) -> list[Code]:
-    """Return the checkout's code, followed by that of each other commit, with distinct names."""
+    """Return code archives of the checkout and of each commit in ``against``, in that order and
+    with distinct names.
+    """
     others = {code.commit: code for code in (archive_code(commit, own=own) for commit in against)}
     ours = archive_code(own=own)
     return [ours._replace(commit="checkout") if ours.commit in others else ours, *others.values()]
@@ -172,7 +174,9 @@ class Rows:
         self.by_run: dict[str, Row] = {row["run"]: row for row in _lines(path)}
 
     def add(self, scenario: str, run: Run, measures: dict[str, Any]) -> None:
-        """Persist a run's measures. Lists are written first, so a row implies complete lists."""
+        """Persist a run's measures. List-valued measures are written before the row, so they are
+        complete whenever the row exists.
+        """
         clash = run.settings.keys() & measures.keys()
         assert not clash, f"{run.world} has measures with the names of settings: {clash}"
         lists = {name: value for name, value in measures.items() if isinstance(value, list)}
@@ -184,17 +188,17 @@ class Rows:
         self.by_run[run.id] = row
 
     def record_query(self, runs: Iterable[Run]) -> None:
-        """Record which runs the current command selects, for ``latest``.
+        """Record which runs the current command selects, so that ``latest`` can return their rows.
 
-        The commit of each run is recorded too, because commits with equal packages share their
-        runs.
+        The commit of each run is recorded too, because one stored run serves all commits whose
+        packages are identical.
         """
         self.path.parent.mkdir(parents=True, exist_ok=True)
         query = [{"run": run.id, "commit": run.code.commit} for run in runs]
         self._query_path.write_text(json.dumps(query))
 
     def latest(self, *, lists: bool = False) -> list[Row]:
-        """Return the stored rows of the recorded query, in its order.
+        """Return the stored rows of the runs last passed to ``record_query``, in the same order.
 
         With ``lists``, list-valued measures are returned whole instead of as medians.
         """

@@ -54,7 +54,9 @@ class Scenario:
     """The user's Python file with custom events and measures, relative to the scenario file."""
 
     def combinations(self) -> list[Settings]:
-        """Return the settings of each combination of a case and sweep values."""
+        """Return the settings for every combination of one of the ``cases`` with the ``sweep``
+        values.
+        """
         return [
             {**self.settings, **case, **dict(zip(self.sweep, values, strict=True))}
             for case in self.cases
@@ -143,7 +145,9 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
 
 
 def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
-    """Return the document. Raises ScenarioError if a key that is not a setting has a wrong type."""
+    """Check the types of a scenario file's reserved keys, such as ``sweep`` and ``cases``, and
+    return the document. Raises ScenarioError if a type is wrong.
+    """
     for name, value in document.items():
         if name in ("about", "world", "python") and not isinstance(value, str):
             raise ScenarioError(f"{name} = {value!r}; give text in quotes")
@@ -205,7 +209,9 @@ def _checked(world: str, name: str, value: Any) -> Any:
 
 
 def _merged(document: dict[str, Any], smaller: dict[str, Any]) -> dict[str, Any]:
-    """Apply the ``small`` overrides: tables of settings are merged, sweeps and cases replaced."""
+    """Apply a scenario's overrides for ``--small``. Tables of settings are merged; ``sweep`` and
+    ``cases`` are replaced.
+    """
     merged = dict(document)
     for name, value in smaller.items():
         before = merged.get(name)

@@ -19,7 +19,7 @@ from bench.rows import Row, median_or_none
 from bench.scenario import ScenarioError, flat, is_setting
 
 LABELS = "run", "scenario", "world", "commit", "seed"
-"""The fields of a row that are neither settings nor measures."""
+"""The fields that identify a row, as opposed to its settings and measures."""
 DEFAULT_COLUMNS, DEFAULT_PANELS = 4, 2
 
 
@@ -30,7 +30,7 @@ class View:
     x: str
     """The setting on the x axis; empty for distributions."""
     y: list[list[str]]
-    """The measures of each panel, except those without a numeric value in any run."""
+    """The measures to plot, one list per panel. Measures that have no numeric value are omitted."""
     by: list[str]
     table: list[str]
     lines: Sequence[str] = ()
@@ -157,7 +157,10 @@ def _cell(name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
 
 
 def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) -> str:
-    """Format the median ratio of these runs to a commit's runs with the same settings and seed."""
+    """Format the ratio of measure ``name`` in the runs of ``group`` to the runs of ``commit``.
+
+    Runs are paired by settings and seed, and the result is the median of the pairs' ratios.
+    """
     same = ["seed", *(setting for setting in _settings(rows) if setting != "commit")]
 
     def key(row: Row) -> str:
@@ -184,7 +187,7 @@ def _commits(rows: Iterable[Row]) -> list[str]:
 
 
 def median_and_range(rows: Sequence[Row], name: str) -> tuple[float, float, float]:
-    """Return the lowest median of a run, the median of all values, and the highest of a run."""
+    """Return a measure's lowest per-run median, overall median, and highest per-run median."""
     runs = [value for row in rows if (value := median_or_none(pooled([row], name))) is not None]
     return min(runs), median(pooled(rows, name)), max(runs)
 
@@ -218,8 +221,8 @@ def is_number(value: Any) -> bool:
 
 
 def is_list(rows: Sequence[Row], name: str) -> bool:
-    """Return whether ``name`` is a list-valued measure, not a list-valued setting like a latency
-    range.
+    """Return whether ``name`` is a list-valued measure. List-valued settings, such as a latency
+    range, do not count.
     """
     listed = any(isinstance(row.get(name), list) for row in rows)
     return listed and not is_setting(rows[0]["world"], name)

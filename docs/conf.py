@@ -88,14 +88,18 @@ def adjust_signature(
 def skip_fields_of_named_tuples(
     app: Sphinx, what: str, name: str, obj: object, skip: bool, options: object
 ) -> bool | None:
-    """Skip the fields, which the signature shows; each would read "Alias for field number 0"."""
+    """Skip the fields of named tuples: the signature shows them, and each would be documented only
+    as "Alias for field number 0".
+    """
     return True if type(obj).__name__ == "_tuplegetter" else None
 
 
 def mark_literal_blocks(
     app: Sphinx, what: str, name: str, obj: object, options: object, lines: list[str]
 ) -> None:
-    """Make an indented block after a paragraph literal, as ``::`` at the paragraph's end would."""
+    """Mark each indented block that follows a paragraph as a literal block, as if the paragraph
+    ended in ``::``.
+    """
     marked: list[str] = []
     paragraph = ""
     for line in lines:
@@ -111,7 +115,9 @@ def mark_literal_blocks(
 def resolve_public_name(
     app: Sphinx, env: BuildEnvironment, node: pending_xref, contents: TextElement
 ) -> Element | None:
-    """Link a type alias, which annotations qualify by its defining module, to its public name."""
+    """Link a type alias to the documentation of its public name. Annotations refer to it by the
+    module that defines it.
+    """
     name = node["reftarget"].rpartition(".")[2]
     if node["refdomain"] != "py" or name not in gossipbook.__all__:
         return None

@@ -17,7 +17,7 @@ TEA = gb.Market("TEA", tick_size="0.05")
 
 
 def draw(candle: Candle, note: str = "") -> None:
-    """Print a thin line from the low to the high, and a thick one from the open to the close."""
+    """Print a candle: a thin line from its low to its high, and a thick one from open to close."""
     line = "(all trades were busted)"
     if candle.volume:
         prices = candle.low, *sorted([candle.open, candle.close]), candle.high

@@ -40,7 +40,9 @@ async def change_terms(peers: dict[str, gb.Peer], terms: gb.Market) -> None:
 
 
 async def quote(name: str, peer: gb.Peer, margin: int) -> None:
-    """Cancel a bot's order, and quote one mug at this margin if its funds allow."""
+    """Replace a bot's order with one for a single mug, if its funds allow. The price is ``margin``
+    below a buyer's value, or above a seller's cost.
+    """
     await peer.cancel_orders("MUG")
     left = peer.available("MUG")
     if name in VALUES and left.cash >= VALUES[name] - margin:

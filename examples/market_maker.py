@@ -23,7 +23,7 @@ GENESIS = gb.Genesis(
 
 
 async def quote(maker: gb.Peer, value: float) -> None:
-    """Replace the maker's quotes with a bid and an ask for ten each, around ``value``."""
+    """Replace the maker's quotes with a bid and an ask of ten units each, around ``value``."""
     held = maker.position("TEA").quantity
     quotes: list[gb.Command] = [gb.CancelOrder(order.order_id) for order in maker.orders("TEA")]
     for side, distance in (("buy", -0.1), ("sell", 0.1)):

@@ -34,7 +34,7 @@ class Exchange(ClusterMachine):
         self.ordered = Decimal(0)
 
     def bot_turn(self) -> None:
-        """Join the best bid for TEA with a quantity of one, while the budget lasts."""
+        """Bid for one unit of TEA at the best bid price, while the bot's budget lasts."""
         bid = self.bot.book("TEA").best_bid
         if bid is not None and self.ordered + bid.price <= BUDGET:
             self.cluster.submit(0, gb.LimitOrder("TEA", "buy", price=bid.price, quantity=1))

@@ -46,7 +46,9 @@ def payment(trade: gb.Trade) -> tuple[str, str, str, str]:
 
 
 async def visit(folder: Path, witness: gb.Peer) -> None:
-    """Run the treasurer's program, which keeps only its two files between runs."""
+    """Run the treasurer's program once. Only its peer store and payments database persist between
+    runs.
+    """
     print("the treasurer comes online")
     at, store = NETWORK.transport("treasurer"), folder / "treasurer.db"
     async with gb.open_peer(

@@ -55,7 +55,7 @@ async def trade_on_signal(peer: gb.Peer) -> None:
 
 
 async def buy(peer: gb.Peer, price: Decimal, signal: Decimal) -> None:
-    """Buy at this price, and offer the filled quantity at a higher one."""
+    """Buy at ``price``, then offer the quantity bought at a higher price."""
     bought = await peer.place(limit("buy", price, SIZE, "ioc"))
     if bought.filled:  # otherwise another order took the ask first
         offer = price + PROFIT

@@ -97,7 +97,7 @@ def test_generated_reference_is_up_to_date() -> None:
 
 
 @pytest.mark.parametrize("name", ["adversaries", "checkers"])
-def test_modules_listed_whole_have_docstrings_for_all_public_names(name: str) -> None:
+def test_public_names_of_simulator_modules_in_the_reference_have_docstrings(name: str) -> None:
     assert f"gossipbook.sim.{name}" in names_in_the_reference()
     module = importlib.import_module(f"gossipbook.sim.{name}")
     public = [

@@ -33,7 +33,7 @@ import gossipbook as gb
 ROOT = Path(__file__).parent.parent
 EXAMPLES = sorted(path.name for path in (ROOT / "examples").glob("*.py"))
 APP = "fastapi_app.py"
-"""The one example that a web server runs, and that prints nothing."""
+"""The only example that runs under a web server instead of as a script. It prints nothing."""
 NOTEBOOK = ROOT / "examples/notebook.ipynb"
 
 

@@ -1,4 +1,4 @@
-"""The experiment of races.toml: peer 0 places offers, and two bots race to take each one."""
+"""The experiment of races.toml: peer 0 places sell orders, and two bots race to fill each one."""
 
 from typing import Any
 

@@ -15,7 +15,9 @@ alias_moved_modules()  # before any harness imports gossipbook
 Measures = dict[str, Any]
 
 GTC, IOC = 0, 1
-"""Order types in payloads. Defined here because older packages have them in other modules."""
+"""The payload codes of good-till-cancelled and immediate-or-cancel orders. They are not imported,
+because older versions of gossipbook define them in other modules.
+"""
 
 
 class MissingFeature(Exception):

@@ -22,7 +22,7 @@ FORMER_MODULES = {
 }
 """The former path of each moved module that a harness or ``tests/hostile/attackers.py`` imports."""
 FORMER_NAMES = {"cli.replay.runner": {"read_file": "_read"}}
-"""For each moved module, the former spelling of the names that changed with the move."""
+"""For each moved module, the old names of the definitions that were renamed in the move."""
 
 
 def alias_moved_modules() -> None:

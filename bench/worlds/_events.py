@@ -50,7 +50,9 @@ def leave(cluster: Any, random: SeededRandom, *, count: int = 1, share: float = 
 
 
 def restart(cluster: Any, random: SeededRandom, *, store: str = "kept") -> None:
-    """Restart all peers that are down, with their store "kept", "lost" or "stale"."""
+    """Restart all peers that are down. ``store`` is the state of their stores: "kept", "lost" or
+    "stale".
+    """
     for peer in cluster.peers:
         if not peer.alive:
             cluster.restart(peer.index, store)
@@ -92,7 +94,9 @@ EVENTS = {
 
 
 def make_action(event: dict[str, Any], peers: int, random: SeededRandom) -> Callable[[Any], None]:
-    """Validate one ``at`` table, and return a function that applies its event to a cluster."""
+    """Validate one event definition from a scenario's ``at`` list, and return a function that
+    applies the event to a cluster.
+    """
     options = {name: value for name, value in event.items() if name not in ("s", "do")}
     name = event.get("do", "")
     action: Any = custom_function(name) or EVENTS.get(name)

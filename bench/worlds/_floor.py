@@ -19,7 +19,9 @@ from gossipbook.transport.certificate import dialler_context, listener_context
 
 
 def floor_us(peers: int, batch: int) -> float:
-    """Return the lower bound in microseconds per order and peer, for ``batch`` orders per entry."""
+    """Return the CPU time that signatures, hashing and TLS alone need, in microseconds per order
+    and peer, with ``batch`` orders per entry.
+    """
     payload = encode_payload([Placement(0, BUY, 64_000, 100 + n, GTC) for n in range(batch)])
     header, others, keypair = bytes(150), peers - 1, Keypair.generate()
     entry_us = (

@@ -33,7 +33,7 @@ def in_virtual_time(main: Callable[..., Awaitable[Measures]], *arguments: Any) -
 
 
 def link_of(round_trip_ms: float, kbit_per_s: float | None = None) -> gb.Link:
-    """Return a link without jitter."""
+    """Return a link model with this round-trip time and bandwidth, and no jitter."""
     bandwidth = None if kbit_per_s is None else kbit_per_s * 125
     return gb.Link(latency=(round_trip_ms / 2_000,) * 2, bandwidth=bandwidth)
 

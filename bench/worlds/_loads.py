@@ -10,12 +10,16 @@ from bench.worlds import Measures
 from bench.worlds._requests import Answer, percentile
 
 START_DELAY_S = 0.1
-"""The delay before a common start, which lets every process receive the start time."""
+"""The delay before all processes start their load together, so that each receives the start time in
+advance.
+"""
 KEPT_LATENCIES = 1_000
 
 
 class Flood(NamedTuple):
-    """A closed-loop load on each node. Times come from ``time.monotonic``."""
+    """A closed-loop load: each node starts a new request as soon as one completes. Times come from
+    ``time.monotonic``.
+    """
 
     batch: int
     in_flight: int

@@ -53,8 +53,8 @@ def _order(side: int, beyond: int, size: int, time_in_force: Any) -> gb.LimitOrd
 
 
 def order_flow(count: int, batch: int, seed: int) -> Iterator[tuple[Key, Instruction]]:
-    """Yield the commands of 16 randomly interleaved authors, keyed for entries of ``batch``
-    commands.
+    """Yield the commands of 16 randomly interleaved authors, each with its (author, seq, index)
+    key. The keys assume ``batch`` commands per entry.
 
     The commands are also applied to an engine, so that the authors can keep about 3,000 orders
     resting.
@@ -86,7 +86,9 @@ class Log:
         self.basket: list[Instruction] = []
 
     def write(self, now_ms: int, instructions: Sequence[Instruction] = ()) -> Entry:
-        """Sign and return the next entry, with ``instructions`` or else those in ``basket``."""
+        """Sign and return the next entry. It contains ``instructions``, or by default the
+        instructions collected in ``self.basket``.
+        """
         entry = sign_entry(
             self._keypair,
             network_id=self._network_id,

@@ -9,9 +9,9 @@
         alice.kill()                                # SIGKILL; another `start` reuses the store
 
 ``PeerRequests`` defines the requests. Requests and answers are JSON lines on stdin and stdout, and
-requests are served concurrently. A process exits when its stdin closes: at the end of the block, or
-when the parent dies. A peer's key is derived from its name and its store is ``NAME.db`` in the
-folder, so both survive a restart. Warnings and tracebacks are written to ``NAME.stderr``.
+requests are served concurrently. A process exits when its stdin closes: at the end of the ``with``
+block, or when the parent dies. A peer's key is derived from its name and its store is ``NAME.db``
+in the folder, so both survive a restart. Warnings and tracebacks are written to ``NAME.stderr``.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class PeerProcessFailed(Exception):
 
 @asynccontextmanager
 async def open_processes(folder: Path, genesis: gb.Genesis) -> AsyncIterator[PeerProcesses]:
-    """Yield a launcher of peer processes. Leaving the block kills them and waits for their exit."""
+    """Yield a launcher of peer processes. On exit, kill the processes and wait for them to end."""
     require_fine_clock(monotonic)  # the processes report timestamps from this clock
     async with trio.open_nursery() as nursery:
         processes = PeerProcesses(folder, genesis, nursery)
@@ -108,8 +108,8 @@ class PeerProcess:
         self.peer_id = keypair_of(name).peer_id
         self.pid = process.pid
         self.acknowledged: list[str] = []
-        """The hex ids of the entries whose submit has returned since ``start_trading``. The process
-        reports each immediately, so the list survives a kill.
+        """The hex ids of the entries that the peer has acknowledged since ``start_trading``. The
+        process reports each id immediately, so the list is valid even after the process is killed.
         """
         self._stderr_path = folder / f"{name}.stderr"
         self._process = process

@@ -111,7 +111,7 @@ class PeerRequests:
         """Submit ``count`` random orders in batches of ``batch``.
 
         With ``orders_per_s``, submit at that rate from ``start_s``, without waiting for earlier
-        submits; otherwise submit sequentially. With ``until_final``, also wait for finality and
+        batches; otherwise submit sequentially. With ``until_final``, also wait for finality and
         measure its latency.
         """
         submits = self._submits(batch, seed, until_final=until_final)
@@ -130,7 +130,7 @@ class PeerRequests:
         return {}
 
     async def stop_trading(self) -> Answer:
-        """Stop trading, wait for pending submits, and return the same results as ``submit``."""
+        """Stop trading, wait for pending submissions, and return the same results as ``submit``."""
         if self._trading is None:
             raise ValueError("the peer is not trading; request start_trading first")
         trading, self._trading = self._trading, None
@@ -141,7 +141,7 @@ class PeerRequests:
         return _Submitter(self.peer, random_orders(self.peer, seed), batch, **options)
 
     async def watch(self) -> Answer:
-        """Start recording when a subscription delivers the first event of each command."""
+        """Start recording the time at which a subscription delivers each command's first event."""
         await self._nursery.start(self._watch)
         return {}
 
@@ -264,8 +264,8 @@ class _Submitter:
     async def flow(self, orders_per_s: float | None, start_s: float, count: float) -> None:
         """Submit ``count`` orders, or fewer if ``stop`` is called.
 
-        With a rate, each submit starts on schedule in its own task; otherwise submits are
-        sequential.
+        With ``orders_per_s``, each submission starts on schedule in its own task; otherwise
+        submissions are sequential.
         """
         async with trio.open_nursery() as nursery:
             with self._scope:
@@ -282,7 +282,7 @@ class _Submitter:
         self._stopped.set()
 
     async def stop(self) -> None:
-        """Stop submitting, and wait for the pending submits."""
+        """Stop submitting, and wait for the pending submissions."""
         self._scope.cancel()
         await self._stopped.wait()
 

@@ -48,7 +48,7 @@ PYSYNCOBJ: dict[str, dict[str, Any]] = {
 
 
 class Steady(NamedTuple):
-    """An open-loop load: ``nodes`` nodes write in round-robin order, ``share`` records each."""
+    """An open-loop load: the nodes take turns writing at a fixed rate, ``share`` records each."""
 
     nodes: int
     share: int
@@ -63,7 +63,7 @@ class Steady(NamedTuple):
         return cls(nodes, share, per_s, monotonic() + START_DELAY_S)
 
     def due_s(self, node: int, number: int) -> float:
-        """Return the time at which a node's record is due."""
+        """Return the time at which ``node`` is scheduled to write its ``number``-th record."""
         return self.start_s + (number * self.nodes + node) / self.per_s
 
 
@@ -262,7 +262,7 @@ class _Node:
         return {"seen_s": dict(zip(self._list.rawData(), seen_s, strict=True)), "final_s": final_s}
 
     def flood(self, load: Sequence[Any]) -> Answer:
-        """Keep requests in flight until the end time, and wait for the last commit."""
+        """Keep requests in flight until ``load.end_s``, then wait for the last one to commit."""
         batch, in_flight, start_s, end_s = load
         records, latencies_s, ended = _endless_records(self._me), [], Semaphore(0)
 
@@ -311,7 +311,7 @@ class GroupCommit:
         self._send, transport.send = transport.send, self._send_or_hold
 
     def sync(self) -> None:
-        """Sync the journal if it has grown, and send the acknowledgements."""
+        """Sync the journal to disk if it has grown, then send the delayed acknowledgements."""
         if len(self._journal) != self._synced_length:
             self._journal.flush()
             self._synced_length = len(self._journal)

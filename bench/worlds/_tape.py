@@ -48,7 +48,9 @@ Record = tuple[int, int, int, int, int, int, int]
 
 
 def play(path: str) -> Measures:
-    """Match a tape, and return the message rate and the SHA-256 of the report stream."""
+    """Run a tape's orders through the matching engine. Return the messages per second and the
+    SHA-256 of the resulting report lines.
+    """
     try:
         records = read_tape(Path(path).read_bytes())
     except (OSError, ValueError) as error:
@@ -91,7 +93,7 @@ def to_instructions(records: Sequence[Record]) -> Iterator[Instruction]:
 
 
 def report_lines(engine: MatchingEngine, records: Sequence[Record]) -> Iterator[str]:
-    """Yield the lines of the report stream."""
+    """Yield one line per matching event, in the external benchmark's report format."""
     for position, (kind, side, _, quantity, seq, order, price) in enumerate(records):
         outcome, *others = engine.events(position)
         if isinstance(outcome, Rejected):

@@ -56,7 +56,8 @@ def genesis_of(settings: dict[str, Any]) -> gb.Genesis:
 def fill_store(folder: Path, settings: dict[str, Any], seed: int) -> int:
     """Write ``witness.db`` and its ledger file, and return the number of trades in the ledger file.
 
-    Trading stops halfway between two checkpoints, so that every start replays the same amount.
+    Trading stops halfway between two checkpoints, so that a peer replays the same number of
+    commands at startup whatever the ledger's size.
     """
     if not hasattr(gb.Peer, "ledger"):
         raise MissingFeature("a ledger")
@@ -102,7 +103,7 @@ async def _discard(link: Any) -> None:
 
 
 def _rounds(genesis: gb.Genesis, settings: dict[str, Any], seed: int) -> Iterator[list[bytes]]:
-    """Yield the encoded entries of each second since the start of virtual time."""
+    """Yield one list of encoded entries for each second of virtual time."""
     random, batch = SeededRandom(seed).child("venue"), settings["batch"]
     logs = [Log(keypair_of(f"author-{at}"), genesis) for at in range(settings["authors"])]
     orders, count = _orders(settings, random), max(1, genesis.checkpoint_every // ROUNDS // batch)

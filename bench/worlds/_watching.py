@@ -41,9 +41,9 @@ class Watcher:
 
     cluster: Any
     submits: list[Submit]
-    """The submits so far; the load generator appends to this list."""
+    """The submissions so far; the load generator appends to this list."""
     stopped_s: float
-    """The time at which the load stops, on the time axis of ``sample``."""
+    """The time at which the load stops, in seconds after the first order."""
     event_us: int = 0
     """The time of the latest scenario event, such as a partition or a crash."""
 
@@ -66,7 +66,7 @@ class Watcher:
 
     @property
     def since_event_s(self) -> float:
-        """The time since the latest event."""
+        """The seconds since the latest scenario event, such as a partition or a crash."""
         now_us: int = self.cluster.now_us
         return (now_us - self.event_us) / 1_000_000
 
@@ -76,7 +76,9 @@ CURVES = "second", "roots", "roots_at_cut", "lacking", "overdue"
 
 @dataclass
 class Roots(Watcher):
-    """Measures convergence: the number of distinct book roots, and of entries that peers lack."""
+    """Measures convergence: how many distinct book Merkle roots the peers have, and how many
+    entries they lack.
+    """
 
     curves: dict[str, list[Any]] = field(default_factory=lambda: {name: [] for name in CURVES})
     written_at_event: dict[bytes, int] = field(default_factory=dict)
@@ -114,7 +116,9 @@ class Roots(Watcher):
         return {peer.peer_id: peer.replica.head(peer.peer_id).length for peer in peers}
 
     def _most_lacking(self, written: dict[Any, int]) -> int:
-        """Return the largest number of ``written`` entries that any correct peer lacks."""
+        """Return the largest number of entries that any correct peer lacks, given the log length of
+        each author in ``written``.
+        """
         replicas: list[Replica] = [peer.replica for peer in self.cluster.correct_peers]
         return max(
             sum(max(0, length - replica.head(author).length) for author, length in written.items())
@@ -135,7 +139,9 @@ def roots_at_newest_cut(cluster: gb.sim.Cluster) -> int | None:
 def time_to_stabilize_s(
     curves: dict[str, list[Any]], name: str, wanted: int, *, since_s: float
 ) -> float | None:
-    """Return the seconds from ``since_s`` until a time series stays at ``wanted``, or None."""
+    """Return the seconds from ``since_s`` until the time series ``name`` reaches ``wanted`` and
+    stays there, or None if it never does.
+    """
     pairs = list(zip(curves["second"], curves[name], strict=True))
     other_s = max((second for second, value in pairs if value != wanted), default=-1.0)
     stable = [second for second, _ in pairs if second > other_s and second >= since_s]
@@ -270,7 +276,7 @@ class Trades(Watcher):
 
 @dataclass
 class Finality(Watcher):
-    """Measures the time until an author has a seal that covers its order, as ``place`` waits for.
+    """Measures the time until an order is final at its author, which is how long ``place`` waits.
 
     Pending orders of authors that are down are not counted.
     """
@@ -318,8 +324,8 @@ class Finality(Watcher):
 class Work(Watcher):
     """Measures signature checks and CPU time per peer under load.
 
-    Simulated peers share their verification results. The cost of each check that this saves is
-    added to the CPU time, to approximate peers in separate processes.
+    Simulated peers share their verification results, so they skip some checks. The cost of the
+    skipped checks is added to the CPU time, to approximate peers in separate processes.
     """
 
     def __post_init__(self) -> None:
@@ -357,7 +363,7 @@ class Work(Watcher):
 
 
 class Pauses(Watcher):
-    """Measures the CPU time of the longest step, with and without garbage collection.
+    """Measures the CPU time of the longest simulator step, with and without garbage collection.
 
     A real peer's event loop would be blocked for this long.
     """
@@ -400,7 +406,9 @@ class Pauses(Watcher):
 
 
 class Priority(Watcher):
-    """Measures priority inversions: consecutive orders of two authors that merge in reverse."""
+    """Measures time-priority inversions: how often two consecutive orders by different authors
+    appear in the opposite order in the merged log.
+    """
 
     def measures(self) -> Measures:
         entries = self.cluster.correct_peers[0].replica.merged_entries()

@@ -38,13 +38,13 @@ WARM_TURNS = 2  # not measured: writes are cheaper once the files have grown
 
 
 class Turn(NamedTuple):
-    """The write counts and timings of one system in one turn."""
+    """The write counts and timings of one system during one measurement interval."""
 
     orders: int
     commits: int
     wall_s: float
     delays_ms: list[float]
-    """The duration of each submit, or of each commit."""
+    """The duration of each ``submit`` call, or of each plain SQLite commit."""
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:

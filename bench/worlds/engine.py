@@ -49,7 +49,8 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 def _cost_of_terms(flow: Sequence[Any]) -> Measures:
-    """Return the relative CPU cost of funds and of a closing time.
+    """Return the CPU time of matching with funds, and with funds and a closing time, relative to a
+    market with neither.
 
     The three markets match the same commands in interleaved turns, and produce the same trades.
     """

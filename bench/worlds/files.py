@@ -1,4 +1,6 @@
-"""Scaling of input handling: order tables, matching cases, network files and prompt commands."""
+"""How processing time grows with input size, for order tables, matching test cases, network files
+and prompt commands.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ SETTINGS: dict[str, Any] = {"lines": 10_000}
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """For each kind of input, measure the CPU time for ten times the lines, as a ratio."""
+    """For each kind of input, measure the factor by which CPU time grows for 10 times the size."""
     require_fine_clock(process_time)
     random, lines = Random(seed), settings["lines"]
     kinds: dict[str, tuple[Callable[[int], str], Callable[[Path], object]]] = {
@@ -69,7 +71,9 @@ def _markets(count: int) -> str:
 
 
 async def _cancel(path: Path) -> None:
-    """Place as many orders as the file specifies, 50 per entry, and cancel them by number."""
+    """Place as many orders as the file specifies, 50 per entry, and cancel them with one prompt
+    command that lists their numbers.
+    """
     entries = int(path.read_text()) // 50
     order = gb.LimitOrder("A", "buy", price=1, quantity=1)
     genesis = gb.Genesis("files", [gb.Market("A")])

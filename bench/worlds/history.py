@@ -51,13 +51,15 @@ SETTINGS: dict[str, Any] = {
 TURN = 256  # minimum number of commands in a peer's turn
 SLOWEST_PER_S = 1_000  # commands per second; a slower run times out
 LEAST_JOIN_S = 1.0
-"""The minimum window in which submits count as concurrent with a join. All peers send the new peer
-a burst of data.
+"""The minimum time after a new peer joins during which submission latency counts as "during join".
+It covers the burst of data that all peers send to the new peer.
 """
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Build the history, then measure memory, store size, starts and joins."""
+    """Build a long trading history, then measure memory, store size, and the times to restart a
+    peer and to sync a new one.
+    """
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         return trio.run(_measure, settings, seed, Path(name))
 
@@ -199,8 +201,8 @@ def _resting_orders(peer: gb.Peer) -> list[Any]:
 
 
 async def since_checkpoint(peer: gb.Peer) -> Answer:
-    """Count the commands after the latest checkpoint, once it is certified and all orders are
-    final.
+    """Wait until all orders are final and the latest checkpoint is certified, then return the
+    number of commands after that checkpoint.
     """
     replica, checkpoints = peer.replica, peer.running.checkpoints
     while (

@@ -1,4 +1,4 @@
-"""Start time, memory and read times of a peer with a long ledger, relative to a tenth of it.
+"""Start time, memory and read times of a peer with a long ledger, and with one a tenth as long.
 
 Both stores come from the same order flow, and end halfway between two checkpoints. They are
 measured alternately, ``tries`` times each:
@@ -41,7 +41,7 @@ RATIOS = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Return the measures of the long ledger, and their ratios to those of the short one."""
+    """Return the measures of the long ledger, and their ratios to one a tenth as long."""
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         stores = {}
         for divisor in (10, 1):
@@ -54,7 +54,9 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 async def _measure(stores: dict[Path, int], settings: dict[str, Any]) -> list[Measures]:
-    """Return the best of all tries for each store; ``stores`` has the number of trades in each."""
+    """Measure each store several times, and return the minimum of each measure. ``stores`` maps
+    each store's folder to its number of trades.
+    """
     genesis = _venue.genesis_of(settings)
     tries: dict[Path, list[Measures]] = {folder: [] for folder in stores}
     for number in range(settings["tries"]):
@@ -122,7 +124,7 @@ async def read_pages(peer: gb.Peer) -> Answer:
 
 
 async def catch_up(peer: gb.Peer) -> Answer:
-    """Wait until the peer has caught up, and return the time."""
+    """Wait until the peer has caught up, and return the monotonic clock's time at that moment."""
     await peer.wait_until_caught_up()
     return {"at_s": monotonic()}
 

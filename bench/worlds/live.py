@@ -41,7 +41,9 @@ from bench.worlds._rivals import measure_rival
 OURS = "gossipbook"
 STALL_WARNING = "no trade becomes final"
 PREPARED_ORDERS = 16_384
-"""The flood cycles through this many orders, so that generating them is not measured."""
+"""The number of orders that the closed-loop load generates in advance and cycles through, so that
+generating them is not measured.
+"""
 
 SETTINGS: dict[str, Any] = {
     "system": OURS,  # or a system in _rivals.py: "PySyncObj, tuned", "pycrdt"
@@ -57,7 +59,7 @@ SETTINGS: dict[str, Any] = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure one system."""
+    """Run the configured loads on gossipbook or on a baseline library, and return the measures."""
     if not (settings["flood.seconds"] or settings["steady.seconds"]):
         raise gb.UsageError("nothing to do: set flood.seconds or steady.seconds")
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
@@ -105,8 +107,8 @@ async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> M
 
 
 async def _steady(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the time from each order's scheduled submit until all other peers emit it, and until
-    it is final at its author.
+    """Run the open-loop load. Measure the time from each order's scheduled submission until all
+    other peers emit it, and until it is final at its author.
     """
     count = round(settings["steady.seconds"] * settings["steady.orders_per_s"])
     each_s = len(peers) / settings["steady.orders_per_s"]
@@ -145,13 +147,13 @@ _prepared: list[gb.LimitOrder] = []
 
 
 async def prepare(peer: gb.Peer, seed: int) -> Answer:
-    """Generate the orders of the flood."""
+    """Generate the orders of the closed-loop load in advance."""
     _prepared[:] = islice(random_orders(peer, seed), PREPARED_ORDERS)
     return {}
 
 
 async def flood(peer: gb.Peer, load: Sequence[Any], coalesce: bool) -> Answer:
-    """Keep requests in flight until the end time, and wait until the last one is final."""
+    """Keep requests in flight until ``load.end_s``, then wait until the last one is final."""
     batch, in_flight, start_s, end_s = load
     orders, latencies_s = cycle(_prepared), []
     one_at_a_time = nullcontext() if coalesce else trio.Lock()

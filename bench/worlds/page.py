@@ -30,7 +30,7 @@ REQUEST = b"GET /api/stream?market=BTC-USD HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure CPU time and submit latency with and without readers."""
+    """Measure the peer's CPU time and submission latency with and without web clients."""
 
     async def start() -> Measures:
         with TemporaryDirectory() as stores:
@@ -47,7 +47,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 async def serve(peer: gb.Peer, port: int) -> None:
-    """Serve the page, in the peer's process."""
+    """Serve the peer's web page and API. Runs in the peer's process."""
     from gossipbook.services import web
 
     sys.setswitchinterval(0.0005)  # as `gossipbook peer` does

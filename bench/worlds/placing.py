@@ -17,7 +17,9 @@ QUIET_S = 2.0
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure single calls on a quiet network, and the rate of a loop of calls."""
+    """Measure the latency of single ``place`` calls on an idle network, and the rate of
+    back-to-back calls.
+    """
     return trio.run(_measure, settings, seed, clock=MockClock(autojump_threshold=0))
 
 

@@ -1,4 +1,6 @@
-"""The cost of a property test: two small programs under the default fault schedules."""
+"""The CPU cost of a property test that runs two small trading programs under the default fault
+schedules.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ LOTS = 5
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the processor time of one example."""
+    """Measure the CPU time per Hypothesis example."""
     if find_spec("gossipbook.testing") is None or find_spec("hypothesis") is None:
         raise MissingFeature("gossipbook.testing, or Hypothesis, which it needs")
     import hypothesis

@@ -42,7 +42,9 @@ READS: dict[str, Callable[[gb.Peer, gb.Receipt], object]] = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the median time of each kind of read, and the highest ratio to a small peer."""
+    """Measure the median time of each kind of read, and the largest slowdown relative to a peer
+    with few orders.
+    """
     return trio.run(_measure, settings)
 
 

@@ -17,7 +17,7 @@ MONTH_S = 30 * 86_400
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure an idle market, and then one with an order each second."""
+    """Measure the network traffic of an idle market, and then of one with an order each second."""
     return in_virtual_time(_measure, settings, seed)
 
 

@@ -38,7 +38,9 @@ ORDERS_PER_TASK = 200  # submitted sequentially
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure with the default garbage collector, and tuned as in docs/operations/running.md."""
+    """Measure a restart twice: with default garbage collector settings, and with those that
+    docs/operations/running.md recommends.
+    """
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         path = Path(name) / "long.db"
         with closing(LogFile(path, GENESIS, AUTHORS[0].peer_id)) as file:
@@ -102,7 +104,9 @@ async def _submit(peer: gb.Peer, orders: list[gb.LimitOrder]) -> None:
 
 
 def _record_pause(pauses_s: list[float], phase: str) -> None:
-    """Record the duration of a collection: store the negated start time, then add the end time."""
+    """Record the duration of a garbage collection: store the negated start time, then add the end
+    time.
+    """
     if phase == "start":
         pauses_s.append(-perf_counter())
     else:

@@ -38,7 +38,9 @@ from gossipbook.randomness import SeededRandom
 
 SYMBOL = "BTC-USD"
 DEADLINE_S = 1_200.0
-"""Generous, because with 50 % message loss the last of 32 peers may wait for a minute or two."""
+"""The limit on any wait for the cluster, in simulated seconds. It is generous because, with 50 %
+message loss, the last of 32 peers may wait for a minute or two.
+"""
 POISSON_SUBMITS = 20
 RESTING_LEVELS = 1_000
 RESTING_BATCH = 250
@@ -226,7 +228,7 @@ class Flow:
         """The traffic between ``count_from_now`` and ``stop``."""
 
     def start(self) -> None:
-        """Submit now; each submit schedules the next."""
+        """Submit a batch of orders now, and schedule the next batch."""
         if self.traffic or not self._per_s:
             return
         author = self._random.below(self._authors)
@@ -245,8 +247,8 @@ class Flow:
             yield self._random.between(0, round(2_000_000 / self._per_s))
 
     def _poisson_pauses_us(self) -> Iterator[int]:
-        """Yield the gaps of a Poisson process with a fixed number of submits per period, so that
-        even a short run has the requested rate.
+        """Yield the pauses between submissions of a Poisson process. The number of submissions per
+        period is fixed, so that even a short run has the requested rate.
         """
         period_us, latest_us = round(1_000_000 * POISSON_SUBMITS / self._per_s), 0
         while True:
@@ -290,8 +292,9 @@ class Flow:
     def _count(self) -> dict[str, int]:
         """Return the bytes sent so far by category, and the numbers of entries received.
 
-        The bytes of ``News`` messages are divided into entries and heads (with framing) by the
-        receivers' counters. Lost entries therefore count as heads, but the total is correct.
+        The bytes of ``News`` messages are attributed either to entries or to log heads and framing,
+        according to the receivers' counters. Lost entries therefore count as log heads, but the
+        total is correct.
         """
         names = "first", "again", *PURPOSES, "upkeep"
         total = dict.fromkeys((*names, "novel_entries", "duplicate_entries"), 0)

@@ -25,7 +25,7 @@ CHUNK_ORDERS = 1_024
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure each stage in microseconds per order."""
+    """Measure the CPU time of each pipeline stage, in microseconds per order."""
     require_fine_clock(process_time)
     chunks = list(_chunks(settings["orders"], settings["batch"], seed))
     decode_run.cache_clear()
@@ -65,7 +65,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 def _chunks(orders: int, batch: int, seed: int) -> Iterator[tuple[list[bytes], int]]:
-    """Yield each chunk as encoded runs of entries, with its Unix time in milliseconds."""
+    """Yield chunks of orders as encoded runs of entries, with their Unix time in milliseconds."""
     entries, size = list(sample_log(orders, batch, seed)), CHUNK_ORDERS // batch
     for first in range(0, len(entries), size):
         group = entries[first : first + size]

@@ -1,4 +1,4 @@
-"""CPU time per order, from the submit until the order is final and covered by a checkpoint.
+"""CPU time per order, from its submission until the order is final and covered by a checkpoint.
 
 Witnesses with SQLite stores submit in round-robin order at a steady rate. They run in one process,
 in virtual time, so their work does not depend on the machine's speed or load. They share no work:
@@ -40,7 +40,7 @@ SETTINGS: dict[str, Any] = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the CPU time from the first submit until all orders are final and persisted."""
+    """Measure the CPU time from the first submission until all orders are final and persisted."""
     tune_gc()
     with (
         tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name,
@@ -98,10 +98,10 @@ async def _open_witnesses(
 def _baskets(
     peers: Sequence[gb.Peer], settings: dict[str, Any], seed: int
 ) -> list[list[gb.LimitOrder]]:
-    """Return the orders of each submit.
+    """Return the batches of orders to submit, enough for the configured number of checkpoints.
 
-    A checkpoint follows a seal, which may overshoot ``checkpoint_every``. An extra quarter second
-    of orders per checkpoint allows for this.
+    A checkpoint is taken only at a seal, so its interval may exceed ``checkpoint_every``. An extra
+    quarter second of orders per checkpoint allows for this.
     """
     batch, share = settings["batch"], settings["expiring"]
     each = settings["checkpoint_every"] // batch + settings["entries_per_s"] // 4

@@ -62,7 +62,7 @@ def spread_rows(*fanouts: int) -> list[Row]:
     ]
 
 
-def test_spread_draws_the_push_model_for_each_fan_out_of_its_runs() -> None:
+def test_spread_figure_has_a_push_model_curve_for_each_fan_out() -> None:
     seconds, rounds, hops = drawn(spread_rows(1, 5), scenario.load("spread").show).axes
 
     def references(panel: Any) -> dict[str, float]:
@@ -75,7 +75,7 @@ def test_spread_draws_the_push_model_for_each_fan_out_of_its_runs() -> None:
 
 
 @pytest.mark.parametrize("fanouts", [(5,), (1, 3, 5)])
-def test_legends_lie_within_the_figure_and_cover_no_panel(fanouts: tuple[int, ...]) -> None:
+def test_legends_fit_in_the_figure_and_overlap_no_panel(fanouts: tuple[int, ...]) -> None:
     figure = drawn(spread_rows(*fanouts), scenario.load("spread").show)
     legends = [panel.get_legend() for panel in figure.axes if panel.get_legend()]
     assert [len(legend.texts) for legend in legends] == [2 * len(fanouts), len(fanouts)]

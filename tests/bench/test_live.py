@@ -73,12 +73,12 @@ def test_sample_log_holds_all_orders_in_entries_of_the_requested_size(
     assert abs(len(log) - entries) <= 8, "the last entry of each author may be short"
 
 
-def test_records_are_distinct_orders_of_100_bytes() -> None:
+def test_baseline_records_are_distinct_orders_of_100_bytes() -> None:
     records = {_rivals.record(node, number) for node in range(8) for number in range(100)}
     assert len(records) == 800 and {len(record.encode()) for record in records} == {100}
 
 
-def test_flood_rate_is_measured_until_the_last_node_finishes() -> None:
+def test_closed_loop_throughput_is_measured_until_the_last_node_finishes() -> None:
     answers = [
         {"latencies_s": [0.1, 0.3], "done_s": 11.5, "processor_s": 0.25},
         {"latencies_s": [0.2], "done_s": 12.0, "processor_s": 0.5},

@@ -99,12 +99,16 @@ def test_memory_measures_are_absent_without_proc(
     [FileNotFoundError(), [subprocess.CompletedProcess([], 1, "-c\n")]],
     ids=["Windows", "macOS"],
 )
-def test_file_system_is_absent_without_gnu_stat(stat: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_system_type_is_unknown_without_gnu_stat(
+    stat: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(subprocess, "run", MagicMock(side_effect=stat))
     assert _platform.file_system_of(".") is None
 
 
-def test_cpu_lower_bound_is_absent_with_a_coarse_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cpu_lower_bound_is_not_measured_with_a_coarse_clock(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(_floor, "process_time", coarse_clock("process_time"))
     assert isnan(_floor.floor_us(3, 1)) and isnan(_floor.check_us())
 
@@ -113,7 +117,7 @@ def test_cpu_lower_bound_is_absent_with_a_coarse_clock(monkeypatch: pytest.Monke
     ("world", "module", "clock"),
     [("stages", stages, "process_time"), ("history", _peer_processes, "monotonic")],
 )
-def test_harness_that_needs_a_fine_clock_reports_a_coarse_one(
+def test_harness_that_times_short_operations_refuses_a_coarse_clock(
     world: str, module: Any, clock: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, clock, coarse_clock(clock))
@@ -137,7 +141,7 @@ def test_multi_source_attack_reports_missing_loopback_addresses(
     ("missing", "kind", "message"),
     [("trio", "error", "cannot import trio; install"), ("gossipbook.ledger", "lacks", "ledger")],
 )
-def test_missing_dependency_is_distinguished_from_a_feature_of_a_newer_package(
+def test_missing_dependency_is_reported_differently_from_a_missing_gossipbook_module(
     missing: str, kind: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     error = ModuleNotFoundError(f"No module named {missing!r}", name=missing)

@@ -41,7 +41,9 @@ HAS_HISTORY = (rows.ROOT / ".git").exists()
 
 
 class FakeRunner:
-    """A fake ``rows.measure`` that records its requests, and can interrupt before a given one."""
+    """A fake ``rows.measure`` that records its requests, and can raise KeyboardInterrupt after a
+    given number of them.
+    """
 
     def __init__(self) -> None:
         self.executed: list[tuple[int, int]] = []
@@ -85,7 +87,7 @@ def test_interrupted_sweep_resumes_and_prints_the_same_table(
     assert whole == [(peers, seed) for peers in (2, 3, 4) for seed in (1, 2, 3, 4)]
 
     runner.executed, runner.stops_before = [], 5
-    assert "the same command resumes" in str(run_scenario(tmp_path / "cut"))
+    assert "same command again to resume" in str(run_scenario(tmp_path / "cut"))
     runner.stops_before = -1
     assert run_scenario(tmp_path / "cut", "--jobs", "2") == 0
     assert sorted(runner.executed) == whole, "each run is executed once"
@@ -133,14 +135,16 @@ def test_changed_options_run_only_new_settings_and_save_a_separate_figure(
     assert (found[0]["link.loss"], found[1]["hops"]) == ("0.0", "1.5")  # the median of 1 and 2
 
 
-def test_list_measures_are_restored_with_their_rows(runner: FakeRunner, tmp_path: Path) -> None:
+def test_list_valued_measures_are_loaded_with_their_rows(
+    runner: FakeRunner, tmp_path: Path
+) -> None:
     assert run_scenario(tmp_path) == 0
     found = Rows(tmp_path / "mine.jsonl").latest(lists=True)
     assert [row["hops"] for row in found[:2]] == [[1.0, 1], [1.0, 2]]
 
 
 @pytest.mark.long
-def test_unknown_by_option_is_refused(runner: FakeRunner, tmp_path: Path) -> None:
+def test_by_option_with_an_unknown_setting_is_refused(runner: FakeRunner, tmp_path: Path) -> None:
     assert "--by weather: no run has this setting" in str(run_scenario(tmp_path, "--by", "weather"))
 
 
@@ -177,7 +181,7 @@ def test_child_process_reports_the_exception_of_a_failed_run(tmp_path: Path) -> 
 
 @pytest.mark.long
 @pytest.mark.skipif(not HAS_HISTORY, reason="no git history")
-def test_against_runs_another_commit_with_the_current_harnesses(tmp_path: Path) -> None:
+def test_against_option_runs_another_commit_with_the_current_harnesses(tmp_path: Path) -> None:
     assert run_scenario(tmp_path, "--set", "peers=2", "--seeds", "1", "--against", "HEAD") == 0
     ours, theirs = Rows(tmp_path / "mine.jsonl").latest()
     assert ours["all_s"] == theirs["all_s"] > 0
@@ -217,7 +221,7 @@ def test_harnesses_import_moved_modules_from_a_released_package(tmp_path: Path) 
 
 
 @pytest.mark.long
-def test_commits_with_equal_packages_share_runs_and_keep_their_names(
+def test_commits_with_identical_packages_share_results_under_their_own_names(
     runner: FakeRunner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def equal_code(commit: str | None = None, own: None = None) -> rows.Code:
@@ -287,7 +291,7 @@ def test_unusable_dask_cluster_fails_with_the_remedy(
 
 
 @pytest.mark.long
-def test_dask_cluster_without_a_checkout_produces_the_same_traces(tmp_path: Path) -> None:
+def test_runs_on_dask_workers_without_a_checkout_match_local_runs(tmp_path: Path) -> None:
     pytest.importorskip("distributed")
     options = ["--seeds", "1", "--set", "peers=2,3"]
     assert run_scenario(tmp_path / "here", *options) == 0

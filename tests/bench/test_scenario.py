@@ -46,7 +46,7 @@ def test_each_case_is_combined_with_each_sweep_value(path: Path) -> None:
     assert tables(found[0], "at") == [{"s": 1, "do": "split"}, {"s": 2, "do": "heal"}]
 
 
-def test_small_overrides_merge_tables_and_replace_sweeps(path: Path) -> None:
+def test_small_option_merges_setting_tables_and_replaces_sweeps(path: Path) -> None:
     scenario = load(str(path), small=True)
     first = scenario.combinations()[0]
     assert scenario.seeds == 1 and len(scenario.combinations()) == 2

@@ -29,7 +29,7 @@ def test_table_has_a_line_for_each_setting_with_median_and_range(
     ]
 
 
-def test_rows_are_grouped_by_each_varying_setting_other_than_x() -> None:
+def test_rows_are_grouped_by_each_varying_setting_not_on_the_x_axis() -> None:
     assert view_of(ROWS, {"x": "peers", "y": ["all_s"]}).by == ["link.loss"]
     assert view_of(ROWS, {"x": "link.loss", "y": ["all_s"]}).by == ["peers"]
     lossless = [run for run in ROWS if not run["link.loss"]]
@@ -52,14 +52,16 @@ def test_two_commits_are_compared_seed_by_seed(capsys: pytest.CaptureFixture[str
     ]
 
 
-def test_each_other_commit_has_its_own_ratio(capsys: pytest.CaptureFixture[str]) -> None:
+def test_table_shows_a_separate_ratio_for_each_compared_commit(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     values = {"new": 3.0, "old": 6.0, "oldest": 125.0, "absent": None}
     rows = [row(commit=commit, peers=8, all_s=value) for commit, value in values.items()]
     print_table(view_of(rows, {"y": ["all_s"]}), rows)
     assert cells(capsys, 5)[0] == ["new", "3", "x0.50", "x0.024", "x-", "1"]
 
 
-def test_seeds_in_which_the_other_commit_measured_zero_count_in_the_ratio(
+def test_median_ratio_includes_seeds_in_which_the_baseline_commit_measured_zero(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     pairs = [(0.0, 0.0), (2.0, 0.0), (3.0, 2.0)]  # ratios of 1, infinity and 1.5
@@ -72,7 +74,7 @@ def test_seeds_in_which_the_other_commit_measured_zero_count_in_the_ratio(
     assert cells(capsys, 3)[0] == ["new", "2", "(0-3)", "x1.50", "3"]
 
 
-def test_view_without_y_shows_custom_measures_before_the_main_ones() -> None:
+def test_default_view_shows_custom_measures_before_built_in_ones() -> None:
     measures = {"orders": 9, "trace": "ab", "hops": [2], "all_s": [0.1], "depth": 3}
     rows = [row(peers=peers, final_s=None, **measures) for peers in (8, 16)]
     view = view_of(rows, {})
@@ -81,18 +83,20 @@ def test_view_without_y_shows_custom_measures_before_the_main_ones() -> None:
     assert view_of(rows, {"table": ["orders"]}).y == [["orders"]]
 
 
-def test_view_without_y_draws_lists_against_the_setting_that_varies() -> None:
+def test_default_view_plots_list_valued_measures_against_the_varying_setting() -> None:
     rows = [row(link__loss=loss, all_s=[0.1, 0.2]) for loss in (0.0, 0.2)]
     assert view_of(rows, {}).x == "link.loss"
     assert view_of(rows[:1], {}).x == "", "a distribution"
 
 
-def test_view_without_y_shows_the_first_measures_of_a_non_simulated_harness() -> None:
+def test_default_view_of_a_non_simulated_harness_shows_its_first_numeric_measures() -> None:
     view = view_of([row(world="disk", submitters=1, durable_per_s=9.0, file_system="ext4")], {})
     assert (view.x, view.y, view.table) == ("commit", [["durable_per_s"]], ["durable_per_s"])
 
 
-def test_absent_measure_has_a_dash_and_no_panel(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unavailable_measure_is_printed_as_a_dash_and_not_plotted(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     rows = [row(peers=8, all_s=0.5, peer_memory_bytes=None)]
     view = view_of(rows, {"x": "peers", "y": ["peer_memory_bytes", "all_s"]})
     print_table(view, rows)

@@ -105,14 +105,16 @@ def test_traffic_categories_cover_each_entry_and_sum_to_the_total() -> None:
 
 
 @pytest.mark.parametrize(("witnesses", "expected"), [(0, 4), (1, 1)])
-def test_members_are_all_witnesses_unless_fewer_are_named(witnesses: int, expected: int) -> None:
+def test_all_members_are_witnesses_unless_a_smaller_witness_count_is_set(
+    witnesses: int, expected: int
+) -> None:
     changes = {"peers": 4, "members": True, "witnesses": witnesses, "warm_s": 0.0}
     cluster, _ = simulated.make_cluster(scenario.defaults("simulated") | changes, 1)
     assert set(cluster.genesis.members) == {peer.peer_id for peer in cluster.peers}
     assert len(cluster.genesis.witnesses) == expected
 
 
-def test_votes_and_seals_count_as_consensus_and_not_as_anti_entropy() -> None:
+def test_votes_and_seals_count_as_consensus_traffic_and_not_as_anti_entropy() -> None:
     load = {"orders_per_s": 10.0, "seconds": 2.0}
     plain, sealed = (measured(peers=4, members=members, load=load) for members in (False, True))
     assert plain["consensus_bytes"] == 0
@@ -161,12 +163,12 @@ def test_without_witnesses_each_receiver_verifies_one_signature_per_order() -> N
     assert Vote.is_good is is_good
 
 
-def test_waiting_author_submits_one_batch_per_disk_write() -> None:
+def test_author_that_waits_for_receipts_submits_one_batch_per_disk_write() -> None:
     load = {"orders_per_s": 1_000.0, "batch": 5, "waits": True, "seconds": 1.0}
     assert measured(peers=1, disk_ms=[250, 250], load=load)["orders"] == 4 * 5
 
 
-def test_poisson_load_has_its_rate_even_in_a_short_run() -> None:
+def test_poisson_load_reaches_the_requested_rate_even_in_a_short_run() -> None:
     load = {"orders_per_s": 20.0, "poisson": True, "seconds": 3.0}
     assert measured(peers=1, load=load)["orders"] == 1 + 3 * 20  # one at the very start
 
@@ -201,7 +203,7 @@ def test_invalid_settings_are_rejected_with_a_remedy(changes: dict[str, Any], me
         measured(**{"peers": 2, "warm_s": 0.1, **changes})
 
 
-def test_time_to_stabilize_counts_until_the_last_change() -> None:
+def test_time_to_stabilize_ends_at_the_last_change_of_the_time_series() -> None:
     curves = {"second": [0.0, 0.1, 0.2, 0.3, 0.4], "roots": [1, 3, 1, 2, 1]}
     assert time_to_stabilize_s(curves, "roots", 1, since_s=0.1) == 0.3
     assert time_to_stabilize_s(curves, "roots", 2, since_s=0.1) is None

@@ -121,7 +121,9 @@ class Checker:
                 )
 
     def _check_receipts(self, intent: Intent, command: Logged) -> None:
-        """Check that the store that signed a call keeps returning its receipt, across listings."""
+        """Check that lookups and retries of a command keep yielding its receipt, even after market
+        changes. Authors that have lost their store are exempt.
+        """
         rule, signed_s = "a call keeps its receipt", self._tap.signed_s[command.entry.id]
         if self._tap.wiped_s(intent.author, after_s=0) < inf:
             return
@@ -172,7 +174,9 @@ class Checker:
             require(is_true, "a final result never changes", f"{result}, but its fills are {fills}")
 
     def _may_be_lost(self, author: gb.PeerId, attempt: Attempt) -> bool:
-        """Return whether the author's key was closed, or the entry's only copy was lost."""
+        """Return whether a submitted entry may be missing from the final logs: its author's log was
+        closed, or its only copy was lost.
+        """
         if author in self.reference.ended:
             return True
         holders = self._tap.holders(attempt.receipt.entry_id, before_s=inf, at_s=inf)
@@ -180,7 +184,9 @@ class Checker:
         return was_wiped and not any(holders[peer.peer_id] for peer in self._peers)
 
     def _must_know(self, command: Logged, time_s: float) -> bool:
-        """Return whether the author must have the command at this time, if its log is confirmed."""
+        """Return whether a command's author must have it at ``time_s``, provided that the author
+        has passed the double-sign check.
+        """
         signed_s = self._tap.signed_s[command.entry.id]
         return signed_s < time_s and not self._may_have_lost_entry(command, time_s)
 
@@ -192,8 +198,8 @@ class Checker:
         return wiped_s <= time_s and not all(holders.values())
 
     def _check_cancels(self) -> None:
-        """Check that no order rests once every entry signed before ``cancel_orders`` returned is
-        final.
+        """Check that ``cancel_orders`` leaves none of the caller's orders resting, as of the seal
+        that finalizes the last entry signed before the call returned.
         """
         for call in self._history.cancels:
             if call.author in self.reference.ended:

@@ -111,7 +111,7 @@ def _compare(
 def _lineages(
     keys: Iterable[gb.PeerId], predecessors: Mapping[gb.PeerId, gb.PeerId]
 ) -> list[list[gb.PeerId]]:
-    """Return the keys of each member, newest first."""
+    """Return each member's current key and the keys that it replaced, newest first."""
     lineages = [[key] for key in keys if key not in predecessors.values()]
     for lineage in lineages:
         while lineage[-1] in predecessors:
@@ -120,7 +120,9 @@ def _lineages(
 
 
 def _endowment(market: gb.Market, lineage: list[gb.PeerId]) -> gb.Funds:
-    """Return a member's endowment: the row of its newest key that has one, or else the default."""
+    """Return a member's endowment: the funds that the market lists for the newest possible key in
+    ``lineage``, or else the market's default funds.
+    """
     rows = [market.funds[key] for key in (*lineage, None) if key in market.funds]
     return rows[0] if rows else gb.Funds()
 

@@ -55,12 +55,12 @@ class Intent:
     denied_s: list[float] = field(default_factory=list)
     """The times at which ``receipts`` reported the command as not submitted."""
     looked_up: list[gb.Receipt] = field(default_factory=list)
-    """The receipts that ``receipts`` returned."""
+    """The results of looking up this command's client id with ``Peer.receipts``."""
 
 
 @dataclass
 class CancelAll:
-    """A call of ``cancel_orders`` that returned."""
+    """A completed call of ``cancel_orders``."""
 
     author: gb.PeerId
     market: str | None
@@ -86,7 +86,9 @@ class Delivery:
 
 @dataclass
 class Page:
-    """A result of ``ledger``, and the peer's range of seal numbers during the call."""
+    """A result of ``Peer.ledger``, and the range of seal numbers that were the peer's latest during
+    the call.
+    """
 
     market: str
     query: dict
@@ -125,7 +127,7 @@ class Sample:
     positions: dict[str, Position]
     caught_up: bool
     known_orders: set[gb.OrderId]
-    """The own orders that ``orders`` listed, open or closed."""
+    """The ids of the peer's own orders, open or closed, as ``Peer.orders`` returned them."""
     accounts: dict[str, dict[gb.PeerId, Account]]
 
 
@@ -145,17 +147,17 @@ class History:
     samples: list[Sample] = field(default_factory=list)
     pages: list[Page] = field(default_factory=list)
     outcomes: set[gb.OrderStatus] = field(default_factory=set)
-    """Each status in which a peer showed an own order as closed and final."""
+    """Every final status that a peer has reported for one of its own closed orders."""
     prunings: list[str] = field(default_factory=list)
     """The errors that reported a cursor as too old."""
     running: dict[gb.PeerId, gb.Peer] = field(default_factory=dict)
-    """The latest peer of each key that runs programs."""
+    """By key, the most recently started peer that runs test programs."""
 
     def record_outcomes(self, orders: Iterable[gb.OrderStatus]) -> None:
         self.outcomes.update(order for order in orders if order.final and order.state != "open")
 
     def elapsed_s(self) -> float:
-        """Return the time since the first call."""
+        """Return the seconds since this method was first called."""
         if self.started_s is None:
             self.started_s = trio.current_time()
         return trio.current_time() - self.started_s

@@ -15,7 +15,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Placement, Replacement
 
 BACKFILL_S = 60.0
-"""The time within which a converged peer must recover the outcomes of its orders."""
+"""The time within which a converged peer must recover the outcomes of its orders by backfill."""
 
 RETAINED_ORDERS = 1_000
 
@@ -113,8 +113,9 @@ class LedgerChecker:
                 self._history.outcomes.add(order)
 
     def _replaced_under_terms(self, author: gb.PeerId) -> set[gb.OrderId]:
-        """Return the orders whose outcome the ledger may not determine: those that have traded, and
-        have a replacement that may have been rejected for funds or hours.
+        """Return the author's orders whose outcome may not be derivable from the ledger: they have
+        traded, and a request to replace them may have been rejected for lack of funds or outside
+        trading hours.
         """
         reference = self._reference
         symbols = {market.symbol for market in reference.revisions if market.has_terms}
@@ -137,8 +138,8 @@ class LedgerChecker:
 
 
 def _is_outcome_of(shown: gb.OrderStatus, expected: gb.OrderStatus) -> bool:
-    """Return whether a closed order's status is consistent with the replay, which removes an
-    expired order only at the next command.
+    """Return whether the status that a peer shows for a closed order is consistent with the
+    reference replay. The replay may still list an expired order as open, until the next command.
     """
     outcomes = [(expected.state, expected.reason)] if expected.state != "open" else []
     if expected.expires is not None:

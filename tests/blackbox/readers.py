@@ -22,7 +22,7 @@ NOTICE_S = 4.0
 
 
 async def subscribers(peer: gb.Peer, history: History, index: int) -> None:
-    """Run a subscriber for each market, from the event that announces it."""
+    """Start a subscriber for each market as soon as a peer event announces that market."""
     symbols: set[str] = set()
 
     def follow(genesis: gb.Genesis) -> None:
@@ -64,8 +64,10 @@ class Subscriber:
                         await self._read(None)
 
     async def _read(self, since: int | None) -> None:
-        """Record updates from ``since``. Without a cursor, the first gap starts at the market's
-        first trade, so the trades already delivered are removed from it.
+        """Subscribe from the cursor ``since``, and record the updates.
+
+        Without a cursor, the first reported gap starts at the market's first trade, so the trades
+        that were already delivered are excluded from that gap.
         """
         known = 0 if since is not None else sum(delivery.count for delivery in self._deliveries)
         async with self._peer.subscribe(self._market, final=True, since=since, buffer=8) as updates:

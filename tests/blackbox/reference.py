@@ -47,7 +47,7 @@ class AfterSeal(NamedTuple):
     books: dict[str, list[tuple]]
     time_ms: int
     predecessors: dict[gb.PeerId, gb.PeerId]
-    """The key that each replacement key has replaced."""
+    """For each replacement key, the old key that it replaced."""
     available: dict[str, dict[gb.PeerId, Amounts]]
     """Available funds by market and key. Only filled in for sampled seals."""
 
@@ -137,7 +137,9 @@ class Reference:
         before: datetime | None = None,
         since: int = 0,
     ) -> tuple[list[gb.Trade], int]:
-        """Return the expected result of ``ledger`` at a seal: the trades, and ``next``."""
+        """Return the trades and the ``next`` cursor that ``Peer.ledger`` should return as of
+        ``seal``.
+        """
         state = self.seals[: seal + 1][-1]  # a later seal can only let orders expire
         trades = self.trades(market, until=state.command_counts[market])
         start, read = start or 0, len(self.trades(market, until=since))
@@ -162,7 +164,7 @@ class Reference:
         return [fill for fill in fills if fill.order_id.author == author]
 
     def position(self, market: str, author: gb.PeerId, until: int | None = None) -> Position:
-        """Return the sum of the author's fills."""
+        """Return the author's position in a market, computed from its fills up to ``until``."""
         fills = self.fills(market, author, until=until)
         buys = [fill for fill in fills if fill.side == "buy"]
         sells = [fill for fill in fills if fill.side == "sell"]

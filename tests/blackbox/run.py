@@ -63,8 +63,9 @@ SETTINGS = settings(
 
 
 class Case(NamedTuple):
-    """The complete input of a run. With several peers, the last one places the schedule's
-    orders."""
+    """The complete input of a black-box run. If there are several peers, the last one places the
+    orders in the fault schedule.
+    """
 
     schedule: testing.Schedule
     seed: int = 0
@@ -72,7 +73,7 @@ class Case(NamedTuple):
     is_open: bool = False
     store: str = "memory"
     has_tight_window: bool = False
-    """Whether backpressure sets in with the first unsealed entry."""
+    """Whether the backpressure limit is so low that one unsealed entry makes ``submit`` wait."""
     markets: tuple[gb.Market, ...] = MARKETS
     lowerings_s: tuple[float, ...] = ()
     """The times at which the witnesses try to lower all funds."""

@@ -34,8 +34,8 @@ class Tap:
         return min([start_s for start_s in starts_s[1:] if start_s >= after_s], default=inf)
 
     def holders(self, entry_id: bytes, *, before_s: float, at_s: float) -> dict[gb.PeerId, bool]:
-        """Return, per peer, whether the store it used at ``at_s`` had the entry before
-        ``before_s``.
+        """Return, for each peer, whether the entry was written to its store before ``before_s``.
+        Only the store that the peer was using at ``at_s`` counts.
         """
         return {
             store.owner: store.written_s.get(entry_id, inf) < before_s

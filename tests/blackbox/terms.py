@@ -17,7 +17,9 @@ from gossipbook.sim.schedule import Step
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 ENDOWMENTS = (gb.Funds(6, 600), gb.Funds(3, 300), gb.Funds(12, 1_500), gb.Funds(9, 0))
-"""Orders have a quantity of 1 to 5 at a price near 100, so a few exhaust any of these."""
+"""The initial funds to draw from. A few orders exhaust any of them, since orders have a quantity of
+1 to 5 and a price near 100.
+"""
 
 CHANGES = ("raise", "raise", "halt", "halt", "reopen", "close soon", "next round")
 
@@ -29,7 +31,7 @@ def at(seconds: float) -> datetime:
 
 @st.composite
 def with_terms(draw, market: gb.Market, *, peers: int, is_open: bool) -> gb.Market:
-    """Draw default funds, funds per key, or both, and sometimes hours."""
+    """Draw a market's terms: default funds, funds per key, or both, and sometimes trading hours."""
     amounts = st.sampled_from(ENDOWMENTS)
     named = range(peers) if is_open else sorted(draw(st.sets(st.integers(0, peers - 1))))
     funds = {testing.peer_key(index): draw(amounts) for index in named}
@@ -67,8 +69,8 @@ def with_changes(draw, steps: Sequence[Step], markets: Sequence[gb.Market]) -> t
 def _listings(
     kind: str, market: gb.Market, time_s: float, *, factor: int
 ) -> list[testing.MarketListing]:
-    """Return the listings for one kind of change. A raise exceeds all earlier funds, so it causes
-    no overdraft and is never refused.
+    """Return the listings that make one kind of change to a market's terms. An increase of funds
+    exceeds all earlier amounts, so it causes no overdraft and is never refused.
     """
 
     def listing(clear: Iterable[str] = (), **terms) -> testing.MarketListing:

@@ -132,7 +132,7 @@ class Trader:
                 return
 
     async def _ask_for_receipts(self) -> None:
-        """Look up the latest call, and an earlier one."""
+        """Look up the receipts of the latest command and of a random one, by client id."""
         if intents := self._intents_with_id():
             for intent in (intents[-1], random.choice(intents)):
                 with suppress(*NOT_PLACED):
@@ -226,7 +226,7 @@ class Trader:
 
 
 def _price(market: gb.Market) -> Decimal:
-    """Draw a price. After a revision, it is often not representable in the earlier units."""
+    """Draw a price. After the tick size is refined, it is often not a multiple of the old tick."""
     return random.randint(99, 101) + random.choice((-1, 0, 1)) * market.tick_size
 
 

@@ -31,12 +31,16 @@ HEALTHY_WITHIN_S = 60.0
 POLL_S = 0.25
 SWEEP_S = 3.0
 SWEEP_LIMIT = 500
-"""Orders and trades to read per sweep: more than occur between two, even after a stall."""
+"""The number of orders and trades that each poll of a peer reads. It exceeds the number that occur
+between two polls, even after a stall.
+"""
 LEDGER_PAGE = 10_000
 
 
 class Club:
-    """The machines, their traders, and the history that these observed. See ``open_club``."""
+    """The machines of an end-to-end test, their traders, and the history that the traders observed.
+    See ``open_club``.
+    """
 
     def __init__(
         self,
@@ -76,7 +80,9 @@ class Club:
         return {machine.name: machine.peer.process.pid for machine in self.running}
 
     async def start(self, machine: Machine, *options: str) -> None:
-        """Start a peer that joins all others, always with the same command, like a service."""
+        """Start a machine's peer with all others as bootstrap addresses. The command is the same on
+        every start, as under a service manager.
+        """
         others = [other.proxy.address for other in self.machines if other is not machine]
         await machine.start("--join", *others, *options)
 
@@ -135,7 +141,7 @@ class Club:
         return True
 
     async def watch(self) -> None:
-        """Sweep all running peers in turn, until cancelled."""
+        """Poll all running peers in turn for their orders and trades, until cancelled."""
         while True:
             for machine in self.running:
                 with suppress(ProcessFailed, gb.UsageError):

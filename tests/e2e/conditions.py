@@ -27,12 +27,16 @@ class Condition:
     """The condition of a link in one direction."""
 
     delay_s: tuple[float, float] = (0.0, 0.0)
-    """Minimum and maximum. Each chunk draws its own delay, but chunks are never reordered."""
+    """The minimum and maximum delay. Each chunk of data gets a random delay in this range, but
+    chunks are never reordered.
+    """
     bytes_per_s: float = inf
     held: bool = False
-    """Buffer all data without forwarding it. New connections are accepted, but go no further."""
+    """Whether all data is buffered instead of forwarded. New connections are accepted, but not
+    passed on to the peer.
+    """
     blackholed: bool = False
-    """Discard all data, and the end of the stream."""
+    """Whether all data is discarded, including the end-of-stream signal."""
     lasts_s: tuple[float, float] | None = None
     """Minimum and maximum time after which a connection made under this condition is reset."""
 
@@ -71,6 +75,6 @@ class ConditionTable:
         self._changes.unpark_all()
 
     async def until_open(self, sender: str, receiver: str) -> None:
-        """Wait until this direction is not held."""
+        """Wait until data from ``sender`` to ``receiver`` is no longer held back."""
         while self.between(sender, receiver).held:
             await self._changes.park()

@@ -141,7 +141,7 @@ async def _run_advised(machine: Machine, command: str, *more: str) -> str:
 
 
 async def disk_full(club: Club, random: Random) -> None:
-    """Move a store to a small tmpfs, and fill that. Only restarts the peer if mounting fails."""
+    """Move a store to a small tmpfs, and fill it up. If mounting fails, only restart the peer."""
     machine = random.choice(club.machines)
     await machine.stop()
     kept = machine.disk.rename(machine.home / "large")
@@ -183,7 +183,9 @@ async def _fill(club: Club, machine: Machine) -> None:
 
 
 async def clock_wrong(club: Club, random: Random) -> None:
-    """Step a clock by seconds or minutes. Beyond a minute, expect the advice to set it."""
+    """Shift a machine's clock by seconds or minutes. If it is off by more than a minute, expect the
+    peer to advise correcting it.
+    """
     machine = random.choice(club.machines)
     ahead_s = random.choice([-1, 1]) * random.choice([3.0, 40.0, 90.0, 600.0])
     machine.set_clock(ahead_s)
@@ -254,9 +256,10 @@ async def _wait_and_heal(club: Club, random: Random) -> None:
 
 
 async def approve(club: Club, line: str, about: Machine | None = None) -> None:
-    """Approve a change at one witness, then run the suggested command at others until it is done.
+    """Approve a change at one witness, then run the command that it suggests at other witnesses
+    until the change takes effect.
 
-    The machine ``about``, which the change concerns, does not approve.
+    ``about`` is the machine that the change concerns; it does not approve.
     """
     first, *others = [machine for machine in club.machines if machine is not about]
     text = await ask_as_text(first, line)

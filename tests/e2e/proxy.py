@@ -31,13 +31,15 @@ CHUNKS_IN_FLIGHT = 64
 """The chunks that one direction buffers before the sender blocks, as on a full TCP window."""
 BACKLOG = 128
 SYN_ANSWERED_S = 0.1
-"""A loopback connection that takes longer than this was not admitted to the backlog."""
+"""The timeout after which a loopback connection attempt counts as dropped by a full listen backlog.
+"""
 
 UNKNOWN_DIALLER = "?"
 """The name of a dialler that cannot be identified."""
 
 Chunk = tuple[float, bytes]
-"""The time to forward it, on trio's clock, and the data, which is empty at the end of the stream.
+"""A piece of a stream: the time at which to forward it, on trio's clock, and its data. Empty data
+marks the end of the stream.
 """
 
 
@@ -158,7 +160,9 @@ class FaultProxy:
         self._may_accept.set()
 
     def _close_fillers(self) -> None:
-        """Close the fillers. They stay in the backlog, where `_accept` recognizes their ports."""
+        """Close the dummy connections that fill the listen backlog. They stay in the backlog, where
+        `_accept` recognizes them by their ports.
+        """
         for filler in self._fillers.values():
             filler.close()
 

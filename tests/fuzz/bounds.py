@@ -28,7 +28,9 @@ def max_timer_firings(delta_us: int) -> int:
 
 
 def max_blocks_served(delta_us: int) -> int:
-    """Return how many blocks a link may get in this time: 400 at once, and 400 a second."""
+    """Return how many ledger blocks may be sent over one link in ``delta_us``: a burst of 400, plus
+    400 a second.
+    """
     return 400 + MAX_READS_PER_LINK + 400 * delta_us // 1_000_000
 
 
@@ -73,7 +75,9 @@ def check_links(protocol: GossipProtocol) -> None:
 
 
 def check_addresses(protocol: GossipProtocol, bootstrap: int) -> None:
-    """Check that the address book is consistent, and that it, bans and saved peers are bounded."""
+    """Check that the address book is consistent, and that the numbers of addresses, bans and saved
+    peers are bounded.
+    """
     book, limit = protocol.address_book, protocol.config.address_book_limit
     at_most("addresses", len(book), limit + bootstrap + len(protocol._peering.links))
     at_most("bans", len(book._banned_until_us), limit)
@@ -101,8 +105,9 @@ def check_verifying(protocol: GossipProtocol) -> None:
 
 
 def check_fetches(protocol: GossipProtocol) -> None:
-    """Check that entry requests are bounded per author and link, use open links, and are
-    scheduled."""
+    """Check that requests for entries are bounded per author and per link, use only open links, and
+    are covered by a timer.
+    """
     config, fetcher = protocol.config, protocol._fetching._requests
     loads = dict.fromkeys(fetcher._link_load, 0)
     for ranges in fetcher.in_flight.values():
@@ -187,7 +192,9 @@ def check_timers(protocol: GossipProtocol) -> None:
 
 
 def check_own(protocol: GossipProtocol) -> None:
-    """Check that an own entry in flight has a write token, and that queued submits have a timer."""
+    """Check that an entry of the peer's own log that is in flight has a pending store write, and
+    that queued submissions have a timer.
+    """
     own = protocol.own
     assert (own.in_flight is not None) == (protocol._write_queue.own_token is not None)
     if own.queued_count and own.in_flight is None and not protocol._peering.has_left:

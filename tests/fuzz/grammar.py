@@ -112,7 +112,9 @@ class Grammar:
     # ---------------------------------------------------------------- signed parts
 
     def seeking(self) -> Seeking:
-        """Draw a ``Seeking`` announcement signed by the attacker, sometimes under another's id."""
+        """Draw a ``Seeking`` message, in which a witness announces its address and relays. The
+        attacker signs it, sometimes under another peer's id.
+        """
         time_ms = self.random.choice([self.side.replica.sealed.time_ms, NOW_MS, HIGHEST])
         relays = self._some(lambda: (self._author(), self._address()), most=MAX_RELAYS)
         seeking = Seeking(self.keypair.peer_id, time_ms, bytes(64), self._address(), relays)
@@ -121,7 +123,7 @@ class Grammar:
         return seeking if self.random.below(4) else seeking._replace(witness=self._author())
 
     def run(self) -> bytes:
-        """Draw a run of entries, usually from one of the pool's logs, and sometimes forged."""
+        """Draw an encoded run of entries, usually from a presigned log, and sometimes forged."""
         author = self.random.choice(self._pool.authors)
         how = self.random.below(256)
         entries = self._pool.entries_of(author, how & 3)
@@ -195,14 +197,14 @@ class Grammar:
         return seal
 
     def block(self) -> Block:
-        """Draw a stored or invented block, with correct, empty or wrong data."""
+        """Draw a ledger block, stored or invented, with correct, empty or wrong data."""
         sides = self.side.harness.sides.values()
         known = self._one_of([block for side in sides for block in side.store.blocks.values()])
         id, _, data = known or (self._bytes(32), 0, self._bytes(9))
         return Block(id, self.random.choice([data, b"", data[1:]]))
 
     def vote(self, seal: Seal | None = None) -> Vote:
-        """Draw a vote signed by the attacker, sometimes under another's id."""
+        """Draw a vote signed by the attacker, sometimes under another peer's id."""
         random, seal = self.random, seal or self.seal()
         kind = random.below(3)
         value = NO_SEAL if kind == SKIP else seal.id
@@ -211,7 +213,7 @@ class Grammar:
         return vote if random.below(4) else vote._replace(witness=self._author())
 
     def state_vote(self, certificate: Vouched | None = None) -> Vote:
-        """Draw a checkpoint vote signed by the attacker, sometimes under another's id."""
+        """Draw a checkpoint vote signed by the attacker, sometimes under another peer's id."""
         certificate, network_id = (
             certificate or self._certificate(),
             self.side.replica.genesis.network_id,
@@ -224,7 +226,7 @@ class Grammar:
         return vote if self.random.below(4) else vote._replace(witness=self._author())
 
     def sum_vote(self) -> SumVote:
-        """Draw a vote on true or false trade totals, sometimes under another's id."""
+        """Draw a vote on correct or incorrect trade totals, sometimes under another peer's id."""
         replica = self.side.replica
         number = self.random.choice(replica.checkpoints).number
         sums = replica.past.sums_at(number)
@@ -310,8 +312,8 @@ class Grammar:
         return self._author(), random.choice([0, 1, 5, 1 << 61]), 1 + random.below(5_000)
 
     def _cuts(self) -> tuple[Cut, ...]:
-        """Draw the receiver's recent cuts, some omitted or with a wrong book root, and invented
-        ones.
+        """Draw a list of cuts (log prefixes): the receiver's recent ones, some omitted or with a
+        wrong Merkle root, plus invented ones.
         """
         cuts = []
         for cut in self.side.replica.cuts.recent(local_ms=self.side.protocol.local_ms, count=4):

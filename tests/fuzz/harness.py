@@ -57,14 +57,14 @@ RECENT_MESSAGES = 8
 """The number of recent messages that an attacker can reply to."""
 
 CAPABILITY_SHIFT = 44
-"""A ping announces the ledger with this bit of its token (docs/reference/wire.md)."""
+"""The bit of a ping's ``token`` field that announces ledger support (docs/reference/wire.md)."""
 
 MAX_PIPE_FRAMES = 64
 """A full pipe drops further frames, as a slow link does."""
 
 
 class Pipe:
-    """A connection between the two sides, which holds frames until a script delivers them."""
+    """A connection between the two honest peers. It holds frames until a script delivers them."""
 
     def __init__(self) -> None:
         self.inbound: dict[str, deque[bytes | None]] = {"A": deque(), "B": deque()}
@@ -78,21 +78,21 @@ class Pipe:
 
 @dataclass(slots=True)
 class RemoteEnd:
-    """The remote end of a side's link: the other side, over a pipe, or an attacker."""
+    """The remote end of an honest peer's link: either the other honest peer or an attacker."""
 
     peer_id: PeerId
     pipe: Pipe | None = None
     received: deque[Message] = field(default_factory=lambda: deque(maxlen=RECENT_MESSAGES))
     has_announced_ledger: bool = False
     asked_blocks: list[bytes] = field(default_factory=list)
-    """The ids of the blocks that it has requested and not yet received."""
+    """The ids of the ledger blocks that the remote peer has requested and not yet received."""
     served_us: list[int] = field(default_factory=list)
-    """The time at which each block was sent to it."""
+    """The time at which each ledger block was sent to the remote peer."""
 
 
 @dataclass(eq=False)
 class Harness:
-    """The virtual clock and the two sides."""
+    """The two honest peers under test (the sides), and their virtual clock."""
 
     genesis: Genesis
     config: GossipConfig
@@ -102,14 +102,14 @@ class Harness:
 
     @property
     def correct_peers(self) -> list[Side]:
-        """The sides, for the simulator's checkers."""
+        """The two honest peers, under the name that the simulator's checkers expect."""
         return list(self.sides.values())
 
     def other(self, side: Side) -> Side:
         return self.sides["B" if side.name == "A" else "A"]
 
     def connect(self, dialler: Side, target: Side) -> None:
-        """Link the two sides, as after a successful handshake."""
+        """Link the two honest peers, as after a successful handshake."""
         dialler.dialling.pop(target.address, None)
         pipe = Pipe()
         for side in (dialler, target):
@@ -123,7 +123,9 @@ class Harness:
                 side.give(interface.LinkUp(link, other.keypair.peer_id, other.address, dialled))
 
     def deliver(self, pipe: Pipe, side: Side, at: int = 0, *, keep: bool = False) -> None:
-        """Deliver the frame at index ``at`` to a side. A close never overtakes earlier frames."""
+        """Deliver the pipe's frame at index ``at`` to ``side``. The closing of the connection is
+        never delivered before earlier frames.
+        """
         queue = pipe.inbound[side.name]
         link = pipe.links[side.name]
         frame = queue[at]
@@ -162,7 +164,7 @@ class Harness:
 
 @dataclass(eq=False)
 class Side(PeerView):
-    """One honest peer, its store and its user."""
+    """One honest peer, with its store and the simulated application that uses it."""
 
     harness: Harness
     name: str
@@ -181,7 +183,7 @@ class Side(PeerView):
     verifying: list[interface.Verify] = field(default_factory=list)
     ledger_calls: list[interface.ReadBlock | interface.WriteBlocks] = field(default_factory=list)
     loads: set[bytes] = field(default_factory=set)
-    """The blocks that its user waits for."""
+    """The ids of the ledger blocks that the application is waiting for."""
     dialling: dict[Address, PeerId | None] = field(default_factory=dict)
     submits: dict[int, tuple[Instruction, ...]] = field(default_factory=dict)
     firings: int = 0
@@ -193,7 +195,7 @@ class Side(PeerView):
     own_length: int = 0
     """The persisted length of the own log, including entries recovered from other peers."""
     corrupted: set[int] = field(default_factory=set)
-    """The seqs in ``on_disk`` that were since lost to corruption."""
+    """The seqs in ``on_disk`` whose entries were later lost to corruption."""
     _links_given: int = 0
     _submits_given: int = 0
 
@@ -333,8 +335,9 @@ class Side(PeerView):
         self.give(interface.Received(link, frame))
 
     def lose(self, link: LinkId, *, offence: bool = False) -> None:
-        """Close a link: the connection broke or, with ``offence``, the transport found a
-        violation."""
+        """Close a link, either as a broken connection or, with ``offence``, as a protocol violation
+        that the transport detected.
+        """
         remote = self.links.pop(link)
         if remote.pipe is not None:
             remote.pipe.put(self.harness.other(self).name, None)
@@ -346,7 +349,7 @@ class Side(PeerView):
         self.give(interface.Submit(self._submits_given, instructions))
 
     def withdraw(self, token: int) -> None:
-        """Withdraw a submit if it is still queued, as the driver does."""
+        """Withdraw a submission if it is still queued, as the driver does."""
         if self.protocol.own.is_queued(token):
             del self.submits[token]
             self.give(interface.Withdraw(token))
@@ -401,7 +404,7 @@ class Side(PeerView):
             self.give(interface.BlockRead(call.id, None if block is None else block.data))
 
     def load(self, reference: Reference) -> None:
-        """Request a block. As in the driver, readers of the same block share one request."""
+        """Request a ledger block. As in the driver, readers of the same block share one request."""
         if reference.id not in self.loads:
             self.loads.add(reference.id)
             self.give(interface.LoadBlock(reference))

@@ -50,7 +50,7 @@ def _traded() -> bytes:
 
 
 TRADED = _traded()
-"""The part of a checkpoint for ``FUNDED``, with a resting order and holdings."""
+"""The checkpoint section of the market ``FUNDED``, containing a resting order and holdings."""
 
 
 def rows(data: bytes) -> None:
@@ -91,8 +91,9 @@ def _check_references(references: Roots) -> None:
 
 
 def extension(data: bytes) -> None:
-    """Check that an extension (given without its marker) is canonical, and usable in a
-    checkpoint."""
+    """Check that a checkpoint extension is encoded canonically, and is usable in a checkpoint.
+    ``data`` omits the leading ``MARKER``.
+    """
     try:
         found = Extension.decode(MARKER + data)
     except EncodingError:
@@ -154,7 +155,9 @@ def holdings(data: bytes) -> None:
 
 
 def missed(data: bytes) -> None:
-    """Check that orders closed during an absence get a final status, and can be stored again."""
+    """Check that a decoded ``MissedOrders`` record (orders that closed while the peer was offline)
+    can be encoded again, and gives each order a final status.
+    """
     try:
         found = MissedOrders.decode(data, OWNER)
     except EncodingError:

@@ -50,7 +50,7 @@ class Pool:
 
 @cache
 def pool_of(genesis: Genesis, numbers: tuple[int, ...]) -> Pool:
-    """Return the pool, which is signed once per process."""
+    """Return the presigned logs of the authors with these ``numbers``, signed once per process."""
     return Pool(genesis, numbers)
 
 

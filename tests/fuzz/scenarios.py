@@ -14,7 +14,7 @@ from fuzz.script import ATTACKERS, LEDGER_SEEDS, STEPS, Kind, Pace
 from gossipbook.randomness import SeededRandom
 
 MAIN, LATE, AHEAD, EARLY = range(4)
-"""The branches of each author's log in the pool."""
+"""The indexes of the branches of each author's presigned log."""
 
 RANDOM_SCRIPTS = 150
 
@@ -68,7 +68,7 @@ def offences() -> Iterator[bytes]:
 
 
 def unequal_histories() -> Iterator[bytes]:
-    """Yield scripts in which the linked sides receive conflicting logs, and then one restarts."""
+    """Yield scripts in which two linked peers receive conflicting logs, and one then restarts."""
     linked = Kind.LINKED | Kind.ATTACKER
     for more in (Kind(0), Kind.STOLEN_KEY, Kind.MEMBERS_ONLY, Kind.TIGHT, Kind.WATCHED):
         for first, second in ((MAIN, LATE), (LATE, MAIN), (MAIN, AHEAD), (EARLY, MAIN)):
@@ -88,7 +88,7 @@ def unequal_histories() -> Iterator[bytes]:
 
 
 def histories_that_meet() -> Iterator[bytes]:
-    """Yield scripts in which the sides receive conflicting logs before they connect, and must
+    """Yield scripts in which the two peers receive conflicting logs before they connect, and must
     search for the fork.
     """
     for more in (Kind(0), Kind.TIGHT, Kind.WATCHED):
@@ -172,9 +172,10 @@ def proofs_about_non_members() -> bytes:
 
 
 def submit_behind_a_fork() -> bytes:
-    """Return a script that proves a fork of the own key while a submit is queued behind a write.
+    """Return a script in which a peer receives a fork proof against its own key while a submission
+    is queued behind a write.
 
-    The submit must still get a reply.
+    The submission must still get a reply.
     """
     stolen_key = Kind.ATTACKER | Kind.ALONE | Kind.STOLEN_KEY
     return opening(stolen_key, Pace.VERIFIES) + b"".join(
@@ -189,9 +190,10 @@ def submit_behind_a_fork() -> bytes:
 
 
 def void_by_our_own_entry() -> bytes:
-    """Return a script in which a completed own write forks with entries signed by a key thief.
+    """Return a script in which a peer finishes writing an entry that conflicts with entries that an
+    attacker signed with the peer's stolen key.
 
-    The thief's entries are voided, and the books must then be updated.
+    The attacker's entries become void, and the books must then be updated.
     """
     stolen_key = Kind.ATTACKER | Kind.ALONE | Kind.STOLEN_KEY
     return opening(stolen_key, Pace.VERIFIES) + b"".join(
@@ -206,10 +208,10 @@ def void_by_our_own_entry() -> bytes:
 
 
 def recheck_behind_a_write() -> bytes:
-    """Return a script in which a new address triggers the double-sign check while a submit is
+    """Return a script in which a new address triggers the double-sign check while a submission is
     queued behind a write.
 
-    The submit must still be handled after that write fails.
+    The submission must still be handled after that write fails.
     """
     return opening(Kind.LINKED, Pace.VERIFIES | Pace.DELIVERS) + b"".join(
         [
@@ -241,7 +243,9 @@ def openings() -> Iterator[bytes]:
 
 
 def opening(kind: Kind, pace: int = Pace.ALL) -> bytes:
-    """Return a script's header, including the first attacker's link if ``kind`` has one."""
+    """Return a script's first bytes: its configuration and, if ``kind`` includes an attacker, the
+    parameters of that attacker's link.
+    """
     return bytes([kind, pace]) + (bytes([0, 2]) if Kind.ATTACKER in kind else b"")
 
 

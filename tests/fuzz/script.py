@@ -40,7 +40,7 @@ A_KEY, B_KEY = Keypair.from_seed(b"\x01" * 32), Keypair.from_seed(b"\x02" * 32)
 ATTACKERS = (11, 12, 13, 14, 15)
 ATTACKER_KEYS = {number: Keypair.from_seed(bytes([number]) * 32) for number in ATTACKERS}
 STOLEN = 1
-"""The number of A's key, which the attackers also have under ``Kind.STOLEN_KEY``."""
+"""The number of honest peer A's key. With ``Kind.STOLEN_KEY``, the attackers also have this key."""
 
 MEMBERS_ONLY = Genesis(
     "members",
@@ -89,8 +89,8 @@ class Kind(IntFlag):
 
 
 class Pace(IntFlag):
-    """The low bits of the second byte (the peers' RNG seed): the I/O that completes after each
-    step.
+    """The kinds of I/O that complete automatically after each step. They are set by the low bits of
+    a script's second byte, which also seeds the peers' RNG.
     """
 
     WRITES = 1
@@ -184,7 +184,7 @@ class Script:
             self.link_attacker()
 
     def _make_ledger(self, *, stay_linked: bool) -> None:
-        """Trade until the first blocks are only in the ledger."""
+        """Trade until the oldest trades are pruned from the logs and remain only in the ledger."""
         self.harness.connect(self.side, self.harness.other(self.side))
         for _ in range(3):
             self.side.submit((Placement(0, 0, 100, 1, 0), Placement(0, 1, 100, 1, 0)))
@@ -194,7 +194,7 @@ class Script:
                 self.side.lose(link)
 
     def step(self) -> None:
-        """Take the step that the next bytes choose."""
+        """Run one step, chosen by the next bytes of the fuzzer's input."""
         choice = self.draws.below(256)
         self.side = self.harness.sides["AAAB"[choice >> 6]]
         getattr(self, STEPS[(choice & 63) % len(STEPS)])()
@@ -217,7 +217,7 @@ class Script:
         self.harness.advance(self.draws.choice(DELAYS_US))
 
     def deliver(self) -> None:
-        """Deliver some of the frames in flight to the current side."""
+        """Deliver some of the frames in flight to the currently selected honest peer."""
         for _ in range(1 + self.draws.below(8)):
             for pipe in self._pipes():
                 if pipe.inbound[self.side.name]:
@@ -319,8 +319,9 @@ class Script:
         return bytes(corrupted)
 
     def _replies(self, request: Message) -> Sequence[Message]:
-        """Return an attacker's replies to a request, based on the other side's state or the
-        pool."""
+        """Return an attacker's replies to a request, built from the other honest peer's state or
+        from the presigned entries.
+        """
         replica = self.harness.other(self.side).protocol.replica
         match request:
             case messages.Ping(token):
@@ -395,7 +396,7 @@ class Script:
             self.side.verify(self.draws.below(len(self.side.verifying)))
 
     def use(self) -> None:
-        """Perform a minor user action, or change the side's clock."""
+        """Perform a random local action, such as a graceful restart, a query or a clock change."""
         match self.draws.below(6):
             case 0:
                 self.side.leave_and_return()
@@ -414,7 +415,7 @@ class Script:
                 self.side.book("AAA")
 
     def _use_ledger(self) -> None:
-        """Lose the ledger, read it, or flood the side with block requests from an attacker."""
+        """Erase the peer's ledger, read it, or flood the peer with an attacker's block requests."""
         match self.draws.below(3):
             case 0:
                 self.side.lose_ledger()

@@ -60,7 +60,7 @@ ORDERS = (
     Replacement(1, 0, 1, 99, 0, 2),
     Replacement(1, 0, 1, 0, 0, 0, 1 << 41),
 )
-"""One command of each form that the pool's logs lack."""
+"""One command of each form that does not occur in the presigned logs."""
 
 ADDRESSES = (
     b"203.0.113.5:7000",
@@ -234,7 +234,9 @@ def _checkpoints() -> Iterator[bytes]:
 
 
 def _missed() -> Iterator[bytes]:
-    """Yield missed orders of each type, with a cancellation and a replacement."""
+    """Yield encoded ``MissedOrders`` records for each order type, with a cancellation and a
+    replacement.
+    """
     changes = [b"9 7 0 0 0 0 0 0 0", b"9 8 0 5 1 101 4 0 0"]
     for order_type in range(4):
         orders = [b"0 0 0 100 5 %d 0 7 2 0" % order_type, b"5 1 1 99 3 %d 9 8 0 1" % order_type]
@@ -251,7 +253,7 @@ def _local_metadata() -> Iterator[bytes]:
 
 
 def _salvaged() -> Iterator[bytes]:
-    """Yield rows in SQLite's record format, with a time of 0, 1 and 2 bytes."""
+    """Yield ledger rows in SQLite's record format, with timestamps of 0, 1 and 2 bytes."""
     for time_type, time in ((8, b""), (1, b"\7"), (2, b"\1\0")):
         yield bytes([4, 76, time_type, 12 + 2 * 4]) + block_id(b"data") + time + b"data"
     yield bytes([6, 76, 1, 0x81, 0x80, 0]) + bytes(33)  # a row that overflows its page

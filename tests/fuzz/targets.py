@@ -74,7 +74,9 @@ AUTHOR = PeerId(NETWORK)  # any 32 bytes
 ANOTHER_NETWORK = Genesis("another", GENESIS.markets)
 
 MEMORY_PER_BYTE = 80
-"""An empty array takes 1 byte on the wire, but 56 in memory plus 8 for the reference to it."""
+"""The memory that decoding may use per input byte. An empty array takes 1 byte on the wire, but 56
+in memory plus 8 for the reference to it.
+"""
 
 MEMORY_BASE_BYTES = 4_096
 
@@ -414,7 +416,7 @@ TARGETS: dict[str, Target] = {
     "salvage": Target(ledger_targets.salvage, 512, 10),
     "protocol": Target(protocol, 512, 50),
 }
-"""The targets by name. Their shares add up to 1,000."""
+"""The fuzz targets by name. Their shares of the inputs, in thousandths, add up to 1,000."""
 
 
 # -------------------------------------------------------------------- helpers

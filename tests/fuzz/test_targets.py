@@ -48,7 +48,7 @@ def test_seeds_pass_and_fit_size_limit(name: str) -> None:
 
 
 @pytest.mark.long
-def test_every_opening_passes() -> None:
+def test_seed_scripts_that_repeat_one_kind_of_step_pass() -> None:
     for data in openings():
         TARGETS["protocol"].run(data)
 

@@ -16,13 +16,17 @@ from gossipbook.sim.strategies import ScheduleRun, fault_schedules
 
 GENESIS = USUAL.changed(checkpoint_every=64)
 PUBLIC = st.sampled_from([(0,), (4,), (0, 4), (2, 3)])
-"""The dialable peers, out of five of which the first four are witnesses."""
+"""A strategy for the indexes of the publicly reachable peers. There are five peers, and the first
+four are witnesses.
+"""
 KEEPING_VOTES = [kind for kind in testing.FAULT_KINDS if kind not in ("lost_store", "membership")]
-"""Four witnesses tolerate a Byzantine witness or a lost store, but not both."""
+"""The fault kinds to combine with a Byzantine witness. Lost stores are excluded, because four
+witnesses tolerate a Byzantine witness or a lost store, but not both.
+"""
 
 
 def play_drawn(play, schedules, *, count, draws=0):
-    """Run schedules with public peers, and return counts of their faults and tunnels."""
+    """Run fault schedules in which most peers are behind NAT, and count the faults and tunnels."""
     counts = Counter()
 
     @seed(draws)

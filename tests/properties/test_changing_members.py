@@ -45,7 +45,7 @@ def test_peers_converge_under_membership_changes_and_byzantine_witnesses(first: 
     )
 
 
-def test_last_joiner_of_a_scenario_gets_the_address_of_a_member() -> None:
+def test_last_peer_to_join_a_scenario_bootstraps_from_a_current_member() -> None:
     # Regression: with this seed, all addresses known to the joiner were of departed non-members.
     assert play_changing_scenario(5_708_833_984_773)["joined"]
 
@@ -164,7 +164,7 @@ def test_witness_removed_while_offline_still_signs_the_removal_checkpoint() -> N
     assert cluster.peers[0].running.checkpoints.unsigned_count == 0
 
 
-def test_witness_that_lost_its_votes_does_not_treat_its_old_admission_as_new() -> None:
+def test_witness_with_lost_store_does_not_resume_voting_on_replaying_its_admission() -> None:
     # Regression: it synced from a peer that had not seen the admission yet, and then voted twice.
     cluster = Cluster(OPEN, peers=6, seed=1, keypairs=KEYS)
     cluster.run_for(0.5)
@@ -245,8 +245,8 @@ def new_cluster(genesis: gb.Genesis, seed: int = 1) -> Cluster:
 
 
 def replace_all(cluster: Cluster, leaving: list[int], *, loss: float = 0) -> list[int]:
-    """Replace each leaving peer with a new one in turn, while all trade and others crash. Return
-    the final members.
+    """Replace the ``leaving`` peers with new ones, one at a time, while all peers trade and some
+    crash. Return the final members.
     """
     present = [0, 1, 2, 3]
     for old in leaving:

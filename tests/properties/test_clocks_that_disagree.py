@@ -15,8 +15,8 @@ ACCURATE_MS = 50
 """The maximum offset of an accurate clock."""
 
 MAX_SHIFT_MS = 1_100 + 2 * ACCURATE_MS
-"""How far other clocks can shift an accurate one: pings cannot distinguish smaller steps from
-network delay. Repeated steps do not accumulate beyond this.
+"""The most that skewed peers can shift an accurate peer's corrected clock, even with repeated
+jumps. Pings cannot distinguish a smaller jump from network delay.
 """
 
 HOURS = 3_600.0
@@ -166,7 +166,7 @@ def test_clock_sample_of_a_lost_link_is_discarded() -> None:
     assert clock.correction_us == 0
 
 
-def test_links_lost_during_suspend_do_not_hold_back_the_clock() -> None:
+def test_clock_samples_from_before_a_system_suspend_do_not_set_the_clock_back() -> None:
     cluster = cluster_of(4)
     cluster.run_for(3)
     cluster.partition([0])

@@ -137,8 +137,8 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "there is no backfill": ("sync.backfill.Backfill.after_step", do_nothing, 2),
     "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 8),
 }
-"""For each mutation: the patch target, its replacement, and a seed that detects it. If a protocol
-change makes that seed pass, the following seeds are tried.
+"""For each injected bug: the patch target, its replacement, and a seed that detects the bug. If a
+protocol change makes that seed miss it, the following seeds are tried.
 """
 
 

@@ -73,7 +73,7 @@ def test_memory_corruption_is_detected_after_the_clock_steps_back() -> None:
     assert statuses == ["claimed", "healed"]
 
 
-def test_only_correct_peer_heals_by_comparing_with_equivocators() -> None:
+def test_sole_correct_peer_repairs_its_memory_after_comparing_roots_with_equivocators() -> None:
     # With no second correct peer, the final checks ran before any roots were compared.
     steps = (
         *(Submit(0, (TEA,)) for _ in range(10)),
@@ -148,7 +148,7 @@ def test_corrupt_order_cancelled_before_detection_leaves_books_and_trades_correc
     check_run(run)
 
 
-def test_held_entries_are_applied_once_a_byzantine_clock_sample_ages_out() -> None:
+def test_future_dated_entries_are_applied_once_a_byzantine_clock_sample_expires() -> None:
     # The only correct peer joins late, and an adversary pulls its clock back by 15 s. The others'
     # new entries are held back until later pings have corrected the clock.
     run = played(
@@ -176,7 +176,7 @@ def test_held_entries_are_applied_once_a_byzantine_clock_sample_ages_out() -> No
     assert correct.replica.delivery.held_count == 0 and correct.commands("MARKET-0")
 
 
-def test_held_entry_becomes_final_on_an_idle_network() -> None:
+def test_future_dated_entry_becomes_final_on_an_idle_network() -> None:
     # Witnesses checked for sealable entries only on arrival, not when a held entry became due.
     cluster = gb.sim.Cluster(GENESIS, peers=5, witnesses=4, seed=1)
     cluster.run_for(1.0)

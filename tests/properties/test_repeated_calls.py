@@ -1,4 +1,4 @@
-"""Idempotent submits: clients that retry every unanswered call place each order exactly once."""
+"""Idempotency: clients that retry every unanswered request place each order exactly once."""
 
 from __future__ import annotations
 
@@ -22,14 +22,16 @@ PROGRAMS = 3
 
 @dataclass(eq=False)
 class Call:
-    """A call in a client's journal, which is retried until it is answered."""
+    """A ``submit`` request in a client's journal, which is retried until it is answered."""
 
     client_id: int
     commands: list[gb.Command]
     pending: PendingSubmit | None = None
     receipts: list[gb.Receipt] | None = None
     too_old: bool = False
-    """Whether the outcome is unknown because the id was pruned; a client would check its orders."""
+    """Whether the outcome is unknown because the client id was pruned. A real client would then
+    check its orders.
+    """
 
     @property
     def is_open(self) -> bool:
@@ -75,11 +77,11 @@ class Scenario:
     # ---------------------------------------------------------------- steps
 
     def place(self, program: Program) -> None:
-        """Send a new call."""
+        """Submit a request with a new client id."""
         self._send(program, self._new_call(program))
 
     def _new_call(self, program: Program) -> Call:
-        """Create a call that places orders, or cancels the latest acknowledged order."""
+        """Create a request that places orders, or cancels the latest acknowledged order."""
         random = self.random
         client_id = 1 + 3 * len(program.calls)
         known = [receipt for call in program.calls for receipt in call.receipts or ()]
@@ -99,12 +101,12 @@ class Scenario:
         return program.calls[-1]
 
     def repeat(self, program: Program) -> None:
-        """Retry a recent call, whose first attempt may be in flight or long since answered."""
+        """Retry a recent request, whose first attempt may be in flight or already answered."""
         if program.calls:
             self._send(program, self.random.choice(program.calls[-8:]))
 
     def duplicate(self, program: Program) -> None:
-        """Submit the same call twice while another is being written."""
+        """Submit the same request twice while an earlier request is being written to disk."""
         self.place(program)
         if self.cluster.peers[program.index].alive:
             calls = program.calls[-1:] + [self._new_call(program)] * 2

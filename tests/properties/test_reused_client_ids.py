@@ -1,4 +1,6 @@
-"""Client ids across pruning: every retry is accepted, and a provably different call is refused."""
+"""Reuse of client ids after pruning: every retry is accepted, and a request that provably differs
+from the original is refused.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ class Call:
 
 
 class Scenario:
-    """A bot that submits with ids, and a witness that trades with it."""
+    """A bot that submits orders with client ids, and a witness that trades with it."""
 
     def __init__(self, seed: int) -> None:
         self.random = SeededRandom(seed)
@@ -80,7 +82,9 @@ class Scenario:
             self.restart()
 
     def sign_again(self) -> None:
-        """Submit in a network that ends before the entry is sealed."""
+        """Submit while partitioned, and change the market's units before the entry is sealed, so
+        that the bot must sign its commands again.
+        """
         self.cluster.run_until_converged()
         self.cluster.partition({BOT})
         self.call()
@@ -148,7 +152,9 @@ class Scenario:
                 self.cluster.submit(BOT, commands, call.client_id)
 
     def provably_different(self, command: gb.Command, receipt: gb.Receipt) -> Iterator[gb.Command]:
-        """Yield commands that docs/concepts.md promises to refuse in the place of this one."""
+        """Yield commands that must be refused if they reuse the client id of ``command``, according
+        to docs/concepts.md.
+        """
         log, seq = self.bot.replica.logs[self.bot.peer_id], receipt.command_id.seq
         is_pruned = seq < log.first
         if isinstance(command, gb.CancelOrder | gb.ReplaceOrder):

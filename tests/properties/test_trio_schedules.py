@@ -143,7 +143,7 @@ def check_against_reference(harness: TrioHarness) -> None:
     held = {entry.id for entry in entries}
     for receipt in valid_receipts(
         harness.receipts,
-        ends=forked_log_lengths(first),
+        max_lengths=forked_log_lengths(first),
         disk_lost=disk_lost,
         disks=[peer.on_disk for peer in harness.peers],
     ):

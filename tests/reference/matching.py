@@ -201,7 +201,9 @@ class NaiveMarket:
         )
 
     def change_terms(self, market: Market, seal_ms: int = 0) -> None:
-        """Adopt the funds and hours of ``market``, which must be in the resting orders' units."""
+        """Adopt the funds and hours of ``market``, whose tick and lot sizes must be those of the
+        resting orders.
+        """
         moves_close = market.closes != self.market.closes
         self.market = market
         if market.funds is None:
@@ -211,7 +213,9 @@ class NaiveMarket:
             self._open(order)
 
     def inherit(self, old: bytes, new: bytes) -> None:
-        """Transfer the funds of key ``old``, whose orders are cancelled, to its replacement."""
+        """Transfer the funds of key ``old`` to its replacement ``new``. The orders of ``old`` must
+        already be cancelled.
+        """
         if self.market.funds is None:
             return
         is_fresh = not (

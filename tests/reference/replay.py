@@ -109,7 +109,7 @@ def naive_replay(
         steps_left -= 1 + sum(max(1, len(_commands(entry, listings))) for _, entry in covered)
         witnesses, heir_count = members.witnesses, len(members.heirs)
         closed = (
-            equivocators | members.after_seal(covered, ended | equivocators, listings.estates())
+            equivocators | members.after_seal(covered, ended | equivocators, listings.funded_keys())
         ) - ended
         ended |= closed
         for author in sorted(closed):
@@ -138,7 +138,7 @@ def _change_markets(
     *,
     is_checkpoint_due: bool,
 ) -> bool:
-    """Make the changes that follow a seal, and return whether they force a checkpoint."""
+    """Apply the approved market changes after a seal. Return whether they force a checkpoint."""
     is_upgrade = isinstance(seal, UpgradeSeal)
     assert not (is_upgrade and listings.is_upgraded), f"seal {seal.number} is a second upgrade"
     listings.is_upgraded |= is_upgrade
@@ -192,11 +192,12 @@ class NaiveMembers:
         return count // 2 + 1 if self.is_majority else count - (count - 1) // 3
 
     def after_seal(
-        self, covered: list[Dated], closed: set[bytes], estates: Collection[bytes] = ()
+        self, covered: list[Dated], closed: set[bytes], funded_keys: Collection[bytes] = ()
     ) -> set[bytes]:
-        """Apply the approvals among a seal's entries, and return the removed keys. ``estates`` are
-        keys with individual funds, which an open network can replace even after their logs have
-        closed.
+        """Apply the membership approvals among a seal's entries, and return the removed keys.
+
+        ``funded_keys`` have individual funds, so an open network can replace them even after their
+        logs have closed.
         """
         deciders, removed = set(self.witnesses), set()
         count, quorum = len(deciders), self.quorum
@@ -219,7 +220,7 @@ class NaiveMembers:
                 self.witnesses = self.witnesses - {key} or self.witnesses
             elif kind == 2 and key in self.witnesses:
                 self.witnesses = self.witnesses - {key} | {new}
-            if kind == 2 and (key not in closed or key in estates or not self.is_open):
+            if kind == 2 and (key not in closed or key in funded_keys or not self.is_open):
                 self.heirs.setdefault(key, new)
             removed |= {key} if kind else set()
         return removed
@@ -250,8 +251,8 @@ def _apply(listings: NaiveListings, dated: list[Dated], *, not_before_ms: int = 
 def _cancel_all(listings: NaiveListings, author: bytes, time_ms: int) -> None:
     """Cancel the resting orders of an author whose log has closed, oldest first.
 
-    These cancels get ids that no entry has: seqs counting down from the last, with 256 commands
-    each.
+    These cancels get synthetic command ids: seqs count down from the largest possible one, with 256
+    commands each.
     """
     for index, market in enumerate(listings.markets.values()):
         keys = sorted(order.key for order in market.resting if order.key[0] == author)

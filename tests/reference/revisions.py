@@ -24,7 +24,9 @@ POLICIES = "allow", "cancel-resting", "cancel-incoming", "cancel-both"
 
 
 def factors(old: Market, new: Market) -> tuple[int, int] | None:
-    """Return how many new ticks and lots make one of the old; None unless both are whole."""
+    """Return the old tick and lot sizes as multiples of the new ones, or None unless both multiples
+    are integers.
+    """
     ticks = Fraction(old.tick_size) / Fraction(new.tick_size)
     lots = Fraction(old.lot_size) / Fraction(new.lot_size)
     return (int(ticks), int(lots)) if ticks.denominator == lots.denominator == 1 else None
@@ -36,11 +38,13 @@ class RevisedMarket(NaiveMarket):
     def __init__(self, market: Market) -> None:
         super().__init__(market)
         self.ledger_first = 0
-        """The number of trades before the last checkpoint that precedes the upgrade seal."""
+        """The number of the ledger's first trade, which is the trade count at the last checkpoint
+        before the upgrade seal.
+        """
         self.final_count = 0
         """The number of sealed trades."""
         self.older_unit_count = 0
-        """The number of commands that were signed for an earlier revision."""
+        """The number of commands that were signed for an earlier revision of the market."""
         self._pruned: dict[Key, OrderStatus] = {}
 
     def all_trades(self) -> list[Trade]:
@@ -54,7 +58,9 @@ class RevisedMarket(NaiveMarket):
         super().prune()
 
     def fits(self, market: Market) -> bool:
-        """Return whether every resting order can be expressed in these units."""
+        """Return whether every resting order can be expressed in the tick and lot sizes of
+        ``market``.
+        """
         ticks, lots = factors(self.market, market)
         return all(
             max(order.price * ticks, order.remaining * lots) <= LARGEST for order in self.resting
@@ -117,7 +123,9 @@ def _read_market(symbol, tick, lot, policy, opens_ms=0, closes_ms=0, rows=b"") -
 
 
 def _changeable(market: Market) -> dict[object, object]:
-    """Return the terms that an approval may have inherited from its base, with funds by key."""
+    """Return the terms that an approval may copy unchanged from the revision that it is based on:
+    the self-trade policy, the trading hours, and each key's funds.
+    """
     return {
         "policy": market.self_trade,
         "opens": market.opens,
@@ -142,7 +150,7 @@ class NaiveListings:
         self.is_upgraded = False
 
     def count(self, entries: Iterable[Entry], witnesses: Collection[bytes]) -> bool:
-        """Count the approvals in a seal, and return whether it has any."""
+        """Record the listing approvals among a seal's entries, and return whether there are any."""
         self.approvals = [approval for approval in self.approvals if approval.witness in witnesses]
         found = False
         for entry in entries:
@@ -180,8 +188,8 @@ class NaiveListings:
         undoes = any(old.get(term) == new.get(term) != now.get(term) for term in {*old, *now})
         return market != present and factors(present, market) is not None and not undoes
 
-    def estates(self) -> set[bytes]:
-        """Return the keys with individual funds, given or inherited, that were not replaced."""
+    def funded_keys(self) -> set[bytes]:
+        """Return the unreplaced keys that have individual funds, listed or inherited."""
         return {
             key
             for naive in self.markets.values()
@@ -211,7 +219,9 @@ class NaiveListings:
         return len(self.revisions) > count
 
     def on_checkpoint(self) -> None:
-        """Before the upgrade, a checkpoint carries neither approvals nor trades."""
+        """Prune the closed orders. Before the upgrade, also drop pending approvals and restart the
+        ledger, since checkpoints then contain neither.
+        """
         for market in self.markets.values():
             market.prune()
             if not self.is_upgraded:

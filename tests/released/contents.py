@@ -53,7 +53,9 @@ def _market(peer: Any, symbol: str) -> dict[str, Any]:
 
 
 def holdings(peer: Any) -> dict[str, Any]:
-    """Return markets, books, positions and own open orders: no ids or roots of the network."""
+    """Return the peer's markets, books, positions and own open orders, without the ids and Merkle
+    roots that depend on the network's identity.
+    """
     members = sorted(peer.membership.members)
     markets = [
         {
@@ -107,7 +109,9 @@ def plain(value: Any) -> Any:
 
 
 def differences(expected: Any, found: Any, where: str = "") -> list[str]:
-    """Return one line per difference. Objects may have new keys, but lists no new items."""
+    """Return one line per difference between two JSON values. Additional object keys in ``found``
+    are allowed, but additional list items are not.
+    """
     if isinstance(expected, dict) and isinstance(found, dict):
         lost = [f"{where}.{key} is gone" for key in expected if key not in found]
         return lost + [

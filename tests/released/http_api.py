@@ -31,7 +31,9 @@ TOKEN = "secret"
 
 Message = dict[str, Any]
 Described = dict[str, dict[str, Any]]
-"""By request or message: its ``keys``, and for a request its ``status`` and name of ``error``."""
+"""For each request or stream message: its JSON ``keys`` and, for a request, its HTTP ``status`` and
+``error`` name.
+"""
 
 
 def http_api() -> Described:
@@ -229,7 +231,7 @@ async def _health(peer: gb.Peer, case: str, described: Described) -> None:
 
 @asynccontextmanager
 async def _event_stream(client: Client, name: str) -> AsyncIterator[list[Message]]:
-    """Collect the server-sent events during the block, and describe them under ``name``."""
+    """Collect server-sent events during the ``with`` block, and describe them under ``name``."""
     messages = list[Message]()
 
     async def read() -> None:

@@ -166,7 +166,7 @@ def _run(*arguments: object, exit_code: int = 0) -> Any:
 
 
 async def _converse(genesis: gb.Genesis, conversation: str, store: Path) -> list[dict[str, Any]]:
-    """Run a conversation at the prompts of two linked peers, and return every answer."""
+    """Type a list of commands at the prompts of two linked peers, and return every answer."""
     network = gb.MemoryNetwork()
     to_alice, to_bob = network.transport("alice"), network.transport("bob")
     async with (
@@ -212,7 +212,7 @@ async def _ask() -> dict[str, list[Any]]:
 
 
 async def _rare_news() -> list[dict[str, Any]]:
-    """Return the news for events that the conversations do not cause."""
+    """Return the prompt's notifications for events that the scripted commands do not cause."""
     async with gb.open_peer(GENESIS, ALICE) as peer:
         await peer.place([gb.LimitOrder("ONE", side, price=5, quantity=1) for side in SIDES])
         unknown = await peer.submit(gb.CancelOrder(gb.OrderId("ONE", peer.peer_id, 99, 0)))

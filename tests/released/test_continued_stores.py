@@ -26,7 +26,9 @@ ENDINGS = sorted(HERE.glob("*/ends-at-listing"))
 
 @virtual_time
 @pytest.mark.parametrize("packed", CONTINUED_STORES, ids=named)
-async def test_store_opens_with_the_first_network_file(packed: Path, tmp_path: Path) -> None:
+async def test_continued_store_opens_with_the_original_network_file(
+    packed: Path, tmp_path: Path
+) -> None:
     released = load_store(packed, tmp_path)
     first = gb.Genesis.load(packed.parent / released.recorded["first_network_file"])
     expected = released.recorded["peer"]
@@ -35,10 +37,12 @@ async def test_store_opens_with_the_first_network_file(packed: Path, tmp_path: P
 
 
 @pytest.mark.parametrize("packed", CONTINUED_STORES, ids=named)
-def test_tools_find_the_same_book_and_at_least_the_same_trades(
+def test_audit_and_replay_find_the_recorded_book_and_all_recorded_trades(
     packed: Path, tmp_path: Path
 ) -> None:
-    """0339918 reads only the tail of such a store, so its counts are lower bounds."""
+    """Release 0339918 reads only the latest entries of a continued store, so it may have recorded
+    fewer trades than this version finds.
+    """
     released = load_store(packed, tmp_path)
     recorded, before = released.recorded, released.store.read_bytes()
     for earlier in packed.parent.glob(f"{packed.stem}.until-*.gz"):
@@ -57,7 +61,9 @@ def test_tools_find_the_same_book_and_at_least_the_same_trades(
 
 
 @pytest.mark.parametrize("packed", ARCHIVES, ids=named)
-def test_until_file_keeps_the_history_of_the_first_network(packed: Path, tmp_path: Path) -> None:
+def test_archive_file_keeps_the_history_from_before_the_continuation(
+    packed: Path, tmp_path: Path
+) -> None:
     archive = unpack(packed, tmp_path)
     recorded = json.loads(packed.with_suffix(".json").read_text())
     for tool in ("audit", "members"):

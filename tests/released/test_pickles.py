@@ -51,7 +51,7 @@ def test_aggregates_resume_in_the_middle_of_a_stream(folder: Path) -> None:
     assert differences(expected, found) == []
 
 
-def test_resumed_aggregates_agree_with_the_pickled_results(folder: Path) -> None:
+def test_resumed_aggregates_agree_with_the_pickled_book_and_position(folder: Path) -> None:
     """The peer computed its book and position without aggregates, at the end of the same stream."""
     (saved, _), (results, _) = load(folder, "aggregates"), load(folder, "results")
     for aggregate, updates in saved.values():

@@ -68,7 +68,7 @@ def test_metrics_keep_their_names_types_and_labels(path: Path) -> None:
             assert not missing, f"{name} no longer has {label} = {missing}"
 
 
-def test_surface_includes_every_name_in_the_reference() -> None:
+def test_api_snapshot_includes_every_name_in_the_reference() -> None:
     """A name that ``surface.py`` omits would be unprotected after the next release."""
     documented = set[str]()
     for page in REFERENCE.glob("*.md"):
@@ -81,7 +81,7 @@ def test_surface_includes_every_name_in_the_reference() -> None:
     assert documented and documented - current_surface().keys() == set()
 
 
-def test_conversations_use_every_prompt_command() -> None:
+def test_json_snapshot_covers_every_prompt_command() -> None:
     """The JSON of a command that ``printed.py`` omits would be unprotected in the next release."""
     commands = {name for name in current_surface() if name.startswith("> ")}
     assert commands - current_printed().keys() == {"> quit"}
@@ -150,7 +150,7 @@ def test_compatible_addition_is_allowed(old: dict[str, Any], change: dict[str, A
     assert broken({"it": old}, {"it": old | change, "more": PAIR}) == []
 
 
-def test_extended_protocol_is_reported() -> None:
+def test_extending_a_protocol_class_is_reported_as_a_breaking_change() -> None:
     old, method = {"Store": STORE, "Store.open": OPEN}, {"is": "function", "takes": []}
     assert broken(old, old | {"Store.close": method}), "users' stores have no such method"
     longer = OPEN | {"takes": [*OPEN["takes"], "size=0"]}

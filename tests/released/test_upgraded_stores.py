@@ -29,8 +29,12 @@ QUANTITY = Decimal("0.0003")
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
-async def test_club_upgrades_its_stores(release: Path, tmp_path: Path) -> None:
-    """The only witness, an archive, and a member whose store class has no ledger."""
+async def test_network_with_released_stores_activates_the_upgrade(
+    release: Path, tmp_path: Path
+) -> None:
+    """The stores are those of the only witness, of an archive node, and of a member whose custom
+    store class has no ledger.
+    """
     stores = [load_store(release / name, tmp_path) for name in CLUB_STORES]
     network, held = gb.MemoryNetwork(seed=1), None
     for at_s in (READ_AT_S, READ_AT_S + 600):

@@ -83,7 +83,9 @@ LONG = datetime(2100, 1, 1, tzinfo=UTC)
 
 
 class Desk:
-    """Peers of one network, linked to the first, and the ids of all orders that they placed."""
+    """A group of peers that are linked to the first one, and the ids of all orders that they
+    placed.
+    """
 
     def __init__(self, genesis: gb.Genesis, folder: Path, stack: AsyncExitStack) -> None:
         self.genesis = genesis

@@ -138,7 +138,9 @@ def write_store(folder: Path, store: Path, desk: Desk, *, first: gb.Genesis) -> 
 
 
 def write_ending_store(folder: Path, store: Path, owner: str) -> None:
-    """Write a store that ends at the listing, and what its owner holds after opening it."""
+    """Write a store whose last seal lists a market, and the state that its peer reports after
+    opening it.
+    """
 
     async def read() -> dict[str, Any]:
         copy, clock = shutil.copy(store, f"{store}.copy"), clock_from(READ_AT_S)

@@ -69,7 +69,7 @@ def write_pickles(folder: Path, scratch: Path) -> None:
 
 
 def write_pickle(path: Path, values: dict[str, Any]) -> dict[str, Any]:
-    """Write the values, and return them as they are loaded again."""
+    """Pickle the values to ``path``, and return them unpickled again."""
     data = pickle.dumps(values)
     write_packed(path, data)
     return pickle.loads(data)
@@ -97,7 +97,9 @@ def definitions() -> dict[str, Any]:
 
 
 async def record(scratch: Path) -> Recording:
-    """Trade in every way, with a fork, a busted trade and enough checkpoints to prune history."""
+    """Record a session with every order outcome, a fork, a busted trade, and enough checkpoints to
+    prune history.
+    """
     async with AsyncExitStack() as stack:
         desk = Desk(GENESIS, scratch, stack)
         alice = await desk.open("alice", store=scratch / "alice.db")
@@ -121,7 +123,9 @@ async def record(scratch: Path) -> Recording:
 
 
 async def results_of(peer: gb.Peer) -> dict[str, Any]:
-    """Return a result of each method and property that returns more than built-in types."""
+    """Return a sample result of each ``Peer`` method and property whose result is not made only of
+    built-in types.
+    """
     placed = await peer.place(limit("buy", "64100", "5", expires=LONG))
     await peer.approve(gb.Admit(IDS["dave"], witness=False))
     await peer.approve(gb.ListMarket(gb.Market("SOL-USD")))

@@ -1,5 +1,6 @@
-"""Corrupt memory reaches no stored checkpoint, and is healed although the next engine reuses the
-book."""
+"""Memory corruption never reaches a stored checkpoint, and is repaired even though the matching
+engine's book is reused after a checkpoint.
+"""
 
 from datetime import UTC, datetime
 
@@ -15,7 +16,9 @@ FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 
 
 def cluster_with_asks(peers: int) -> gb.sim.Cluster:
-    """Return a cluster with 71 asks, whose best queue is too long to be scrubbed to its end."""
+    """Return a cluster with 71 asks. The best price level has more orders than the periodic memory
+    scrub inspects.
+    """
     cluster = gb.sim.Cluster(GENESIS, peers=peers, witnesses=peers, seed=1)
     cluster.run_for(0.5)
     asks = [
@@ -69,7 +72,7 @@ def test_lone_witness_heals_a_corrupt_structure_at_the_checkpoint(name: str) -> 
 
 
 @pytest.mark.parametrize("is_encoded_first", [False, True])
-def test_encoding_ahead_heals_a_level_or_leaves_it_to_the_next_checkpoint(
+def test_corrupt_price_level_is_repaired_during_advance_encoding_or_at_next_checkpoint(
     is_encoded_first: bool,
 ) -> None:
     def run(corruption: Corruption) -> tuple[list[int], list[Checkpoint]]:
@@ -93,7 +96,7 @@ def test_encoding_ahead_heals_a_level_or_leaves_it_to_the_next_checkpoint(
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", [*ENCODED, *INHERITED])
-def test_witness_heals_a_corrupt_order_or_tree_and_stores_the_certified_checkpoint(
+def test_witness_repairs_corrupt_order_or_merkle_tree_and_stores_certified_checkpoint(
     name: str,
 ) -> None:
     cluster = corrupted_cluster(4, (ENCODED | INHERITED)[name])

@@ -13,7 +13,7 @@ from gossipbook.sim.checkers import check_all
 MARKETS = ("ONE", "TWO")
 
 
-def rest_far_away(cluster: gb.sim.Cluster) -> None:
+def place_distant_orders(cluster: gb.sim.Cluster) -> None:
     """Place orders far from the traded price of 100, so that corruption in them persists."""
     for step in range(12):
         for market in MARKETS:
@@ -53,7 +53,7 @@ def second_of_cut(cluster: gb.sim.Cluster, number: int) -> int:
 @pytest.mark.parametrize("seed", repeated(range(3)))
 def test_corrupt_book_is_detected_located_healed_and_reported_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
-    rest_far_away(cluster)
+    place_distant_orders(cluster)
     flow(cluster, 2)
     second = second_of(cluster)
     description = cluster.corrupt(2, "TWO")
@@ -85,7 +85,7 @@ def test_corrupt_book_is_detected_located_healed_and_reported_under_load(seed: i
 @pytest.mark.parametrize("seed", repeated(range(3)))
 def test_corrupt_trade_history_is_detected_and_healed_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
-    rest_far_away(cluster)
+    place_distant_orders(cluster)
     flow(cluster, 2)
     second = second_of(cluster)
     assert cluster.corrupt(1, "ONE", "trades")
@@ -114,7 +114,7 @@ def test_healthy_cluster_on_a_lossy_network_reports_no_divergence() -> None:
 
 
 @pytest.mark.long
-def test_false_root_costs_one_audit_and_is_attributed_to_its_sender() -> None:
+def test_false_merkle_root_causes_one_audit_and_is_attributed_to_its_sender() -> None:
     cluster = cluster_of(4)
     trade(cluster, 100, at=[0, 1, 2, 3])
     adversary = Claimer(cluster, 3, frontiers=False)
@@ -133,9 +133,9 @@ def test_false_root_costs_one_audit_and_is_attributed_to_its_sender() -> None:
 
 
 @pytest.mark.long
-def test_false_roots_do_not_prevent_healing_a_real_divergence() -> None:
+def test_false_merkle_roots_do_not_prevent_repairing_a_real_divergence() -> None:
     cluster = cluster_of(5, settled_s=1.2)
-    rest_far_away(cluster)
+    place_distant_orders(cluster)
     Claimer(cluster, 4).begin()
     flow(cluster, 3)
     assert cluster.corrupt(2, "ONE")

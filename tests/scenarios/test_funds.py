@@ -90,14 +90,14 @@ def test_default_funds_apply_only_to_current_and_former_members():
     assert (available(cluster, HEIR), available(cluster, SELLER)) == ((5, 500), (3, 700))
 
 
-def test_market_without_funds_has_none_available():
+def test_market_without_funds_reports_no_available_funds():
     assert network(gb.Market("X")).peers[0].available("X") is None
 
 
 # ---------------------------------------------------------------- changes of terms
 
 
-def test_listed_funds_are_totals_and_omitted_members_keep_theirs():
+def test_listing_sets_total_endowments_and_leaves_omitted_members_unchanged():
     cluster, _ = traded()
     relist(cluster, funds={IDS[BUYER]: gb.Funds(5, 900)})
     assert (available(cluster, SELLER), available(cluster, BUYER)) == ((2, 700), (7, 700))
@@ -106,7 +106,7 @@ def test_listed_funds_are_totals_and_omitted_members_keep_theirs():
     finish(cluster)
 
 
-def test_finer_units_keep_funds_holdings_and_hours():
+def test_refining_tick_and_lot_sizes_preserves_funds_holdings_and_hours():
     cluster, _ = traded()
     closes = after(cluster, 60)
     relist(cluster, closes=closes)
@@ -119,7 +119,7 @@ def test_finer_units_keep_funds_holdings_and_hours():
     finish(cluster)
 
 
-def test_change_of_terms_keeps_omitted_sizes_and_policy():
+def test_change_of_terms_keeps_tick_lot_and_self_trade_policy_if_omitted():
     cluster = network(gb.Market("X", "0.01", "0.1", "cancel-both"))
     relist(cluster, closes=gb.HALTED)
     assert cluster.genesis.market("X") == gb.Market(
@@ -138,7 +138,7 @@ def test_change_that_would_overdraw_a_member_is_refused(funds, needed):
     assert (available(cluster, SELLER), available(cluster, BUYER)) == ((0, 400), (5, 0))
 
 
-def test_change_stays_pending_if_an_order_comes_between_approval_and_seal():
+def test_funds_change_stays_pending_if_an_order_before_its_seal_would_overdraw():
     cluster = network(FUNDED)
     order = cluster.submit(0, gb.LimitOrder("X", "sell", price=100, quantity=5))
     cluster.approve(0, gb.ListMarket(gb.Market("X", funds=gb.Funds(1, 500))))
@@ -153,7 +153,7 @@ def test_change_stays_pending_if_an_order_comes_between_approval_and_seal():
     finish(cluster)
 
 
-def test_funds_added_later_ignore_earlier_trades_and_must_cover_open_orders():
+def test_funds_added_to_a_running_market_ignore_past_trades_but_must_cover_open_orders():
     cluster = network(gb.Market("X"))
     place(cluster, SELLER, "sell", 80)
     place(cluster, BUYER, "buy", 50)
@@ -185,7 +185,7 @@ def test_halt_expires_orders_and_reopening_does_not_revive_them():
     finish(cluster)
 
 
-def test_close_finalizes_order_expiry_and_then_sealing_stops():
+def test_market_close_expires_orders_with_finality_and_then_causes_no_more_seals():
     cluster, offer = traded()
     closes = after(cluster, 3)
     relist(cluster, closes=closes)
@@ -214,7 +214,9 @@ def test_open_network_cannot_list_default_funds():
 @pytest.mark.parametrize(
     ("market", "members"), [(FUNDED, IDS[:5]), (BY_KEY, IDS[:5]), (BY_KEY, None)]
 )
-def test_replacement_key_inherits_and_gets_no_second_endowment(market, members, has_forked):
+def test_replacement_key_inherits_the_funds_and_gets_no_second_endowment(
+    market, members, has_forked
+):
     cluster, _ = traded(market, members=members)
     if has_forked:
         cluster.equivocate(SELLER)
@@ -234,7 +236,7 @@ def test_replacement_key_inherits_and_gets_no_second_endowment(market, members, 
     finish(cluster)
 
 
-def test_endowment_passes_along_a_chain_of_keys_and_can_be_raised_for_the_last():
+def test_endowment_survives_repeated_key_replacement_and_can_then_be_raised():
     cluster, _ = traded(
         gb.Market("X", funds={IDS[SELLER]: gb.Funds(5, 500), None: gb.Funds(5, 500)})
     )

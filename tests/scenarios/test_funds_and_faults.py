@@ -159,7 +159,7 @@ def test_late_approval_of_a_halt_does_not_count_after_the_reopening():
     assert not cluster.peers[0].listings
 
 
-def test_stall_across_the_close_rolls_back_tentative_trades_and_frees_the_funds():
+def test_consensus_stall_past_closing_time_rolls_back_tentative_trades_and_frees_funds():
     cluster = network(4, 4)
     cluster.run_for(1)
     relist(cluster, closes=after(cluster, 3))
@@ -211,7 +211,7 @@ def test_corrupt_balance_is_healed_once_it_changes_an_outcome_or_a_checkpoint(sy
 # ---------------------------------------------------------------- other kinds of networks
 
 
-def test_without_witnesses_funds_spent_on_both_sides_of_a_partition_buy_once():
+def test_without_witnesses_order_funded_by_a_busted_trade_is_rejected_after_partition():
     cluster = network(witnesses=0)
     cluster.run_for(1)
     cluster.submit(SELLER, order("sell", 5))
@@ -245,7 +245,7 @@ def test_terms_approved_before_the_upgrade_take_effect_with_it():
 
 
 @pytest.mark.long
-def test_listing_with_the_most_funded_keys_survives_restarts_and_state_sync():
+def test_listing_with_the_maximum_number_of_funded_keys_survives_restart_and_state_sync():
     cluster = network(4, 4, checkpoint_every=8)
     cluster.run_for(1)
     funds = {peer_key(index): gb.Funds(index, 1_000) for index in range(MAX_FUNDED_KEYS)}

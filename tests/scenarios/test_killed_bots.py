@@ -50,7 +50,7 @@ TEA = gb.Genesis(
 )
 LENGTH_MS = WINDOW // timedelta(milliseconds=1)
 QUIET = gb.GossipConfig(ping_us=10_000_000, compare_us=5_000_000)
-"""Less idle gossip, so that hours of virtual time pass faster."""
+"""Gossip settings with less idle traffic, so that hours of virtual time pass faster."""
 
 Program: TypeAlias = Callable[[gb.Peer, sqlite3.Connection, trio.Event], Awaitable[None]]
 
@@ -90,7 +90,7 @@ class Bot:
     longest_absence_s: float
     peer: gb.Peer | None = None
     is_safe: bool = False
-    """Whether the bot is no longer killed."""
+    """Whether the test has stopped killing this bot."""
     closing: trio.Event = field(default_factory=trio.Event)
     done: trio.Event = field(default_factory=trio.Event)
     absences: list[tuple[int, int]] = field(default_factory=list)
@@ -142,8 +142,8 @@ class Bot:
 async def run_market(
     folder: Path, random: Random, *, minutes: int, pause_s: float
 ) -> tuple[list[gb.Peer], dict[str, Bot]]:
-    """Trade for ``minutes``, about every ``pause_s``, and shut down gracefully. Return the peers,
-    which are closed but readable, and the bots.
+    """Trade about every ``pause_s`` seconds for ``minutes``, then shut down gracefully. Return the
+    peers, which are closed but readable, and the bots.
     """
     network = gb.MemoryNetwork(seed=random.getrandbits(32), link=gb.Link(latency=(0.005, 0.03)))
     programs: dict[str, Program] = {

@@ -31,7 +31,7 @@ def test_peers_converge_after_losing_any_single_message(loser: int) -> None:
         check_all(cluster)
 
 
-def test_last_order_before_idle_period_arrives_although_its_push_is_lost() -> None:
+def test_last_order_before_idle_period_arrives_although_its_gossip_message_is_lost() -> None:
     for seed in range(10):
         cluster = cluster_of(2, seed=seed, settled_s=1)
         trade(cluster, 6, at=[0, 1])
@@ -55,7 +55,7 @@ def test_peers_converge_with_half_of_messages_lost_plus_duplication_and_reorderi
 
 
 @pytest.mark.long
-def test_peers_converge_over_a_link_too_slow_for_pushes() -> None:
+def test_peers_converge_over_a_link_too_slow_for_push_gossip() -> None:
     cluster = cluster_of(3, seed=1, link=gb.sim.Link(bandwidth=20_000))
     for _ in range(60):
         cluster.submit(0, [limit()] * 50)

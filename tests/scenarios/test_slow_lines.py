@@ -93,7 +93,7 @@ def longest_delay(cluster, sender, kinds):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("line", "queue_s"), [(SLOW, 1.6), (FAR_AND_SLOW, 3)])
-def test_newcomer_at_256_kbit_needs_little_more_than_the_checkpoint(line, queue_s):
+def test_state_sync_at_256_kbit_adds_little_overhead_to_the_checkpoint_download(line, queue_s):
     cluster = with_book(16_384, every=8_192)
     size_bytes, pong_delay = checkpoint_bytes(cluster), longest_delay(cluster, 0, {"Pong"})
     newcomer = join(cluster, line)
@@ -107,7 +107,7 @@ def test_newcomer_at_256_kbit_needs_little_more_than_the_checkpoint(line, queue_
 
 
 @pytest.mark.long
-def test_sudden_modem_queue_of_four_seconds_costs_no_link_and_no_duplicate():
+def test_sudden_four_second_queueing_delay_causes_no_disconnect_or_duplicate_download():
     cluster = with_book(4_096)
     newcomer = join(cluster, SLOW)
     cluster.run_for(4)
@@ -118,7 +118,7 @@ def test_sudden_modem_queue_of_four_seconds_costs_no_link_and_no_duplicate():
     assert not events_of(cluster, newcomer.index, gb.PeerDown)
 
 
-def test_chunks_survive_a_lost_link():
+def test_downloaded_checkpoint_chunks_are_kept_after_a_disconnect():
     cluster = with_book(2_048)
     newcomer = join(cluster, SLOW)
     cluster.run_for(5)
@@ -133,7 +133,7 @@ def test_chunks_survive_a_lost_link():
     assert newcomer.sync_progress is None
 
 
-def test_lost_and_reordered_chunks_are_requested_again():
+def test_lost_and_reordered_checkpoint_chunks_are_requested_again():
     cluster = with_book(2_048)
     newcomer = join(cluster, gb.Link(latency=(0.02, 0.05), loss=0.2, reordering=0.2))
     catch_up(cluster, newcomer, 30)
@@ -142,7 +142,9 @@ def test_lost_and_reordered_chunks_are_requested_again():
 
 @pytest.mark.long
 def test_slow_servers_do_not_limit_download_speed():
-    """Two of three servers delay each chunk by 3.5 s, just below the timeout: 25 s at that pace."""
+    """Two of three servers delay each chunk by 3.5 s, just below the timeout. At their pace, the
+    download would take 25 s.
+    """
     cluster = with_book(2_048, peers=3)
     delayed = []
 
@@ -166,7 +168,7 @@ def test_slow_servers_do_not_limit_download_speed():
 
 @pytest.mark.long
 @pytest.mark.parametrize("peers", [1, 3])
-def test_newcomer_finishes_while_others_trade_across_checkpoints(peers):
+def test_state_sync_completes_while_other_peers_trade_and_create_checkpoints(peers):
     cluster = with_book(1_024, peers=peers, witnesses=1, every=128)
     server, goals, ticks = cluster.peers[0], set(), iter(range(10_000))
     first = server.running.checkpoints.number
@@ -190,7 +192,7 @@ def test_newcomer_finishes_while_others_trade_across_checkpoints(peers):
     assert newcomer.root == server.root
 
 
-def test_server_prunes_beyond_32_pinned_intervals():
+def test_checkpoint_download_delays_pruning_by_at_most_32_checkpoints():
     genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=16)
     cluster = Cluster(genesis, peers=2, witnesses=1, link=FAST)
     cluster.run_for(1)
@@ -234,7 +236,7 @@ def test_entries_arrive_at_line_speed_without_duplicates(line):
 
 
 @pytest.mark.long
-def test_seals_are_pipelined():
+def test_seal_requests_are_pipelined():
     """One request per round trip would take 15 round trips, or 33 s, for these 240 seals."""
     cluster = with_history(240, [limit()])
     sent = []
@@ -247,7 +249,7 @@ def test_seals_are_pipelined():
 
 
 @pytest.mark.long
-def test_needed_witness_with_a_slow_uplink_votes_while_it_serves():
+def test_witness_with_a_slow_uplink_keeps_voting_while_serving_state_sync():
     cluster = with_book(4_096, peers=2, witnesses=2)
     cluster.set_link(lambda sender, _: SLOW if sender < 2 else FAST)
     newcomer, waits = cluster.peers[cluster.join()], []
@@ -275,7 +277,7 @@ def test_burst_of_orders_does_not_starve_pings():
 
 
 @pytest.mark.long
-def test_backfill_on_a_far_slow_line_fetches_each_block_once():
+def test_backfill_on_a_slow_high_latency_link_fetches_each_block_once():
     genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=256)
     cluster = Cluster(genesis, peers=1, witnesses=1, link=FAST)
     cluster.run_for(1)
@@ -292,7 +294,7 @@ def test_backfill_on_a_far_slow_line_fetches_each_block_once():
 
 
 @pytest.mark.parametrize("kind", [Chunk, News])
-def test_newcomer_is_not_caught_up_while_its_only_link_withholds(kind):
+def test_new_peer_is_not_caught_up_while_its_only_neighbour_withholds_data(kind):
     cluster = with_book(1_024, every=256)
     cluster.peers[0].place(limit())
     withhold(cluster, 0, lambda message: isinstance(message, kind))
@@ -304,7 +306,7 @@ def test_newcomer_is_not_caught_up_while_its_only_link_withholds(kind):
     assert newcomer.root == cluster.peers[0].root
 
 
-def test_empty_neighbour_does_not_end_the_wait_for_a_checkpoint():
+def test_peer_awaiting_a_checkpoint_is_not_caught_up_by_linking_to_an_empty_peer():
     cluster = with_book(1_024, every=256)
     withhold(cluster, 0, lambda message: isinstance(message, Chunk))
     newcomers = [cluster.peers[cluster.join()] for _ in range(2)]
@@ -313,7 +315,7 @@ def test_empty_neighbour_does_not_end_the_wait_for_a_checkpoint():
 
 
 @pytest.mark.long
-def test_peer_at_a_long_round_trip_stays_caught_up_and_signs():
+def test_peer_with_a_long_round_trip_time_stays_caught_up_and_can_sign():
     cluster = with_history(1, [limit()], witnesses=2)
     newcomer = join(cluster, FAR_AND_SLOW)
     cluster.run_for(3.5)  # the handshake
@@ -326,7 +328,7 @@ def test_peer_at_a_long_round_trip_stays_caught_up_and_signs():
     assert newcomer.statistics().gossip.fetch_timeouts == 0
 
 
-def test_progress_is_in_health_and_in_the_log(caplog):
+def test_state_sync_progress_appears_in_the_health_report_and_the_log(caplog):
     trio.run(check_progress, caplog, clock=trio.testing.MockClock(autojump_threshold=0))
 
 

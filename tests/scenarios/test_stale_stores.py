@@ -211,7 +211,9 @@ async def test_peer_with_corrupt_own_log_signs_nothing_without_peers(
 
 
 async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path) -> None:
-    """Bob was partitioned, and returns only a prefix that is shorter than the recorded length."""
+    """Bob was partitioned, so he can return only a prefix of the peer's own log, shorter than the
+    length that its store records.
+    """
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice", rounds=2)
         await peers.converge()
@@ -239,8 +241,10 @@ async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path
         assert peers.proofs() == []
 
 
-async def test_unrelated_corruption_does_not_prevent_signing_alone(tmp_path: Path) -> None:
-    """Our own log and the record of its length are both intact."""
+async def test_corruption_outside_own_log_does_not_prevent_signing_without_peers(
+    tmp_path: Path,
+) -> None:
+    """The corruption affects neither the peer's own log nor the record of its length."""
     async with stored_peers(tmp_path, "alice") as peers:
         await peers.trade("alice", rounds=3)
         store = await peers.close("alice")
@@ -275,7 +279,7 @@ async def test_peer_restored_from_old_backup_recovers_its_log_before_signing(
         assert peers.proofs() == []
 
 
-async def test_peer_restored_from_backup_waits_for_stored_peers_without_bootstrap(
+async def test_restored_peer_without_bootstrap_address_waits_for_known_peers_before_signing(
     tmp_path: Path,
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob") as peers:
@@ -344,8 +348,8 @@ async def test_peer_with_deleted_store_and_late_discovery_recovers_its_log_befor
         assert peers.proofs() == []
 
 
-async def test_join_makes_a_peer_confirm_its_head_before_signing(tmp_path: Path) -> None:
-    """This includes a peer that started as the first of its network."""
+async def test_calling_join_triggers_the_double_sign_check(tmp_path: Path) -> None:
+    """The check applies even to a peer that was started without a bootstrap address."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=4)
         await peers.converge()
@@ -409,7 +413,7 @@ async def test_running_two_copies_of_one_store_yields_a_fork_proof(tmp_path: Pat
 
 
 async def test_signing_alone_from_an_old_backup_raises_identity_forked(tmp_path: Path) -> None:
-    """Its new entry is still being written to a slow disk when its earlier entries arrive."""
+    """The peer is still writing its new entry to a slow disk when its earlier entries arrive."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=3)
         await peers.converge()

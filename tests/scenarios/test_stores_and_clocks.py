@@ -36,7 +36,7 @@ def test_log_resumes_without_gap_or_fork_after_power_loss(seed: int) -> None:
 
 
 @pytest.mark.parametrize("store", ["stale", "lost"])
-def test_peer_with_stale_or_lost_store_confirms_its_head_before_signing(store: str) -> None:
+def test_peer_with_stale_or_lost_store_confirms_its_log_head_before_signing(store: str) -> None:
     cluster = cluster_of(4)
     trade(cluster, 40, at=[0, 1, 2, 3])
     cluster.run_until_converged(5)
@@ -104,7 +104,7 @@ def test_peer_restarted_in_a_partition_signs_nothing_until_a_peer_replies() -> N
     check_all(cluster)
 
 
-def test_false_head_claim_cannot_keep_a_restarted_peer_from_signing() -> None:
+def test_false_log_head_claim_cannot_keep_a_restarted_peer_from_signing() -> None:
     cluster = cluster_of(4)
     trade(cluster, 16, at=[0, 1, 2, 3])
     gb.sim.adversaries.HeadLiar(cluster, 3).begin()
@@ -116,7 +116,7 @@ def test_false_head_claim_cannot_keep_a_restarted_peer_from_signing() -> None:
     check_all(cluster)
 
 
-def test_fork_is_detected_after_an_empty_peer_confirms_a_lost_store() -> None:
+def test_fork_is_detected_after_an_empty_peer_wrongly_confirms_a_lost_log_as_empty() -> None:
     cluster = cluster_of(4)
     trade(cluster, 16, at=[0, 1, 2, 3])
     cluster.run_until_converged(5)
@@ -139,7 +139,7 @@ def test_fork_is_detected_after_an_empty_peer_confirms_a_lost_store() -> None:
     check_all(cluster)
 
 
-def test_full_disk_refuses_submits_without_consuming_a_seq() -> None:
+def test_full_disk_refuses_submissions_without_using_up_a_sequence_number() -> None:
     cluster = cluster_of(3)
     first = cluster.submit(1, limit())
     cluster.set_store_failing(1, True)
@@ -174,7 +174,7 @@ def test_entries_not_persisted_on_a_full_disk_are_refetched_after_restart() -> N
 # ------------------------------------------------------------------ clocks
 
 
-def test_clock_offset_within_the_bound_is_corrected() -> None:
+def test_clock_offset_within_the_skew_limit_is_corrected() -> None:
     cluster = cluster_of(5)
     cluster.set_clock_offset(1, 20)
     cluster.set_clock_offset(2, -20)
@@ -209,7 +209,7 @@ def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
     check_all(cluster)
 
 
-def test_peer_with_clock_minutes_behind_holds_back_entries_until_it_is_set() -> None:
+def test_peer_with_clock_minutes_behind_holds_back_entries_until_the_clock_is_fixed() -> None:
     cluster = cluster_of(4)
     cluster.set_clock_offset(1, -300)
     cluster.run_for(15)
@@ -231,7 +231,7 @@ def test_peer_with_clock_minutes_behind_holds_back_entries_until_it_is_set() -> 
 @pytest.mark.parametrize(
     ("peers", "offset_s", "is_refused"), [(3, -61, True), (3, -59, False), (2, -61, False)]
 )
-def test_peer_signs_nothing_once_its_clock_lags_the_majority_beyond_the_bound(
+def test_peer_signs_nothing_once_its_clock_lags_the_majority_beyond_the_skew_limit(
     peers: int, offset_s: int, is_refused: bool
 ) -> None:
     """With only two clocks, neither is a majority."""
@@ -244,7 +244,7 @@ def test_peer_signs_nothing_once_its_clock_lags_the_majority_beyond_the_bound(
     assert cluster.peers[1].can_submit != is_refused
 
 
-def test_entries_dated_ahead_are_held_back_until_their_time() -> None:
+def test_future_dated_entries_are_held_back_until_their_timestamp() -> None:
     cluster = cluster_of(3)
     cluster.partition({2})
     cluster.run_for(10)  # the links time out, and their clock samples are discarded

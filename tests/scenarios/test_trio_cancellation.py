@@ -84,7 +84,9 @@ def prices_in(store: gb.MemoryStore) -> list[int]:
 
 
 def situation_of(peer: gb.Peer) -> str:
-    """Return the stage of the latest submit: not started, waiting, being written, or answered."""
+    """Return the stage of the latest ``submit`` call: not started, waiting, being written, or
+    answered.
+    """
     own, pending = peer.running.own, list(peer._driver._submits)
     if not pending:
         return "answered" if OURS in prices_at(peer) else "outside"
@@ -94,7 +96,9 @@ def situation_of(peer: gb.Peer) -> str:
 
 
 async def check_submit(harness: Harness, attempt: Attempt[gb.Receipt], others: int) -> None:
-    """Assert that the order is in all logs if it has a receipt, else in none, without leaks."""
+    """Assert that the order is in both peers' logs if ``submit`` returned a receipt, and otherwise
+    in neither. Also assert that no submission is left pending.
+    """
     alice, bob = harness.alice, harness.bob
     await until(lambda: alice.statistics().queued_submits == 0, "the other submits have completed")
     if not harness.store.failing:
@@ -115,8 +119,9 @@ async def check_submit(harness: Harness, attempt: Attempt[gb.Receipt], others: i
 async def cancel_submit_at_every_step(
     prepare: Callable[[Harness], Awaitable[None]], *, others: int, linked: bool = True
 ) -> dict[object, set[str]]:
-    """Cancel a submit at every step, and return the outcomes by stage. A queued submit may still be
-    picked up by another task before the cancellation is delivered.
+    """Cancel ``submit`` after each possible scheduler step, and return the outcomes by stage.
+
+    Another task may still pick up a queued submission before the cancellation is delivered.
     """
     outcomes: dict[object, set[str]] = {}
     for step_count in itertools.count():
@@ -145,7 +150,7 @@ async def nothing(_: Harness) -> None:
     pass
 
 
-async def test_cancelled_submit_is_in_no_log_and_completed_submit_in_every_log() -> None:
+async def test_cancelled_submission_is_in_no_log_and_completed_submission_is_in_every_log() -> None:
     outcomes = await cancel_submit_at_every_step(nothing, others=1)
     assert outcomes["outside"] == {"cancelled"}
     assert outcomes["in flight"] == {"submitted"}
@@ -164,7 +169,7 @@ async def test_submit_queued_behind_another_can_be_cancelled() -> None:
     )
 
 
-async def test_submit_waiting_for_head_confirmation_can_be_cancelled() -> None:
+async def test_submit_waiting_for_the_double_sign_check_can_be_cancelled() -> None:
     outcomes = await cancel_submit_at_every_step(nothing, others=0, linked=False)
     assert outcomes["outside"] == {"cancelled"}
     assert "cancelled" in outcomes["unconfirmed"]
@@ -172,7 +177,7 @@ async def test_submit_waiting_for_head_confirmation_can_be_cancelled() -> None:
 
 
 async def test_submit_whose_write_fails_leaves_no_trace() -> None:
-    """Whether the submit is cancelled or raises, its order exists nowhere."""
+    """Whether ``submit`` is cancelled or raises, its order exists nowhere."""
 
     async def break_the_disk(harness: Harness) -> None:
         harness.store.failing = True
@@ -184,7 +189,7 @@ async def test_submit_whose_write_fails_leaves_no_trace() -> None:
 
 
 async def cancel_one_of_many(step_count: int) -> Attempt[list[gb.Receipt]]:
-    """Queue four submits behind a fifth, then queue a batch and cancel it."""
+    """Queue four submissions behind a fifth, then queue a batch and cancel it."""
     answered: list[gb.Receipt] = []
     async with new_harness() as harness:
         alice, bob = harness.alice, harness.bob
@@ -217,7 +222,7 @@ async def cancel_one_of_many(step_count: int) -> Attempt[list[gb.Receipt]]:
 
 
 async def test_cancelling_one_queued_submit_does_not_affect_the_others() -> None:
-    """The submits would share an entry, which is written without the cancelled one."""
+    """The submissions would share an entry, which is written without the cancelled one."""
     situations = set()
     for step_count in itertools.count():
         attempt = await cancel_one_of_many(step_count)
@@ -255,8 +260,10 @@ async def test_cancelled_submit_raises_write_undecided() -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0.0, 0.5, 0.999, 1.0, 1.001, 1.5, 1.999, 2.0, 2.5])
-async def test_submit_timeout_on_a_slow_disk_matches_the_outcome(timeout_s: float) -> None:
-    """Each write takes a second; ours is the second one."""
+async def test_order_is_placed_on_a_slow_disk_exactly_if_submit_does_not_time_out(
+    timeout_s: float,
+) -> None:
+    """Each write takes a second, and the order under test is in the second write."""
     async with new_harness() as harness:
         harness.store.write_s = 1
         harness.nursery.start_soon(harness.alice.submit, limit(price=OTHERS))
@@ -450,7 +457,7 @@ async def test_peer_cancelled_by_a_real_timeout_releases_its_store(
 # ------------------------------------------------------------------ waiting
 
 
-async def test_waiting_for_equal_peers_changes_nothing_when_cancelled() -> None:
+async def test_cancelling_wait_until_equal_has_no_side_effects() -> None:
     async with new_harness() as harness:
         peers = [harness.alice, harness.bob]
         with trio.fail_after(10):

@@ -22,7 +22,9 @@ ROME, OSLO = gb.Market("ROME", tick_size="0.05"), gb.Market("OSLO", tick_size="0
 MARKETS = [ROME, OSLO]
 WINDOW = timedelta(seconds=30)
 CANDLE_RETENTION = timedelta(hours=1)
-"""Older candles no longer change, because no order is in flight for this long."""
+"""How long the recorder keeps candles in memory. Older ones no longer change, because no order is
+in flight for this long.
+"""
 
 # ---------------------------------------------------------------- the market maker
 
@@ -151,7 +153,9 @@ async def follow(
     since: int | None,
     write: Callable[[Any], None],
 ) -> None:
-    """Write each change, and save the aggregate in the same transaction."""
+    """Follow an aggregate of a market: pass each change to ``write``, and save the aggregate in the
+    same database transaction.
+    """
     async with peer.subscribe(market, aggregate=aggregate, final=True, since=since) as changes:
         async for changed in changes:
             with database:

@@ -11,14 +11,14 @@ FINER_TEA = gb.Market("TEA", tick_size="0.001", lot_size="0.5")
 CO_OP = gb.Genesis("co-op", [TEA, gb.Market("JAM")], checkpoint_every=64)
 
 FILLER = [gb.MarketOrder("JAM", "buy", quantity=1)] * CO_OP.checkpoint_every
-"""Orders that never trade, and cause a checkpoint."""
+"""Enough orders to trigger a checkpoint. They never trade."""
 
 CHECKPOINTS = 4
 """After this many checkpoints, earlier history is pruned and an offline peer needs state sync."""
 
 
 def co_op() -> gb.sim.Cluster:
-    """Return a watched cluster of a witness and a member."""
+    """Return a simulated cluster of one witness and one member, with ``peer.updates`` enabled."""
     cluster = gb.sim.Cluster(CO_OP, peers=2, witnesses=1, watched=True)
     cluster.run_for(1)
     return cluster
@@ -39,5 +39,5 @@ async def pass_live_checkpoints(witness: gb.Peer) -> None:
 
 
 def announce_no_capabilities(peer: PeerView) -> None:
-    """Make the peer's next pings look like those of 0.3."""
+    """Make the peer's next pings announce no capabilities, like those of release 0.3."""
     peer.running._peering.announce(Capability.LEDGER, False, at_once=False)

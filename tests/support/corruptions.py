@@ -64,13 +64,15 @@ DETECTED: dict[str, Corruption] = {
     "lost rank": lambda engine: _asks(engine).ranks.pop(),
     "unsorted ranks": lambda engine: _asks(engine).ranks.reverse(),
 }
-"""Corruptions that make the book inconsistent: the handover fails, and the engine is replayed."""
+"""Corruptions that make the book inconsistent. The next checkpoint detects them, and the engine is
+rebuilt by replay.
+"""
 
 REPLACED: dict[str, Corruption] = {
     "states": lambda engine: engine._states.pop(_last(engine).key),
     "expiries": lambda engine: engine._expiries.clear(),
 }
-"""Corruptions of lookup tables, which the next engine rebuilds."""
+"""Corruptions of lookup tables, which are rebuilt at the next checkpoint."""
 
 ENCODED: dict[str, Corruption] = {
     "remaining": lambda engine: _best(engine).resize(_last(engine), -1),
@@ -80,7 +82,11 @@ ENCODED: dict[str, Corruption] = {
     "time": lambda engine: _add(_last(engine), "signed_ms"),
     "key": _repeat_key,
 }
-"""Corruptions of checkpointed fields: the checkpoint's root differs from the witnesses' root."""
+"""Corruptions of fields that a checkpoint encodes, so that its Merkle root differs from the one
+that the witnesses certify.
+"""
 
 INHERITED: dict[str, Corruption] = {"leaf": _flip_leaf, "branch": _flip_branch}
-"""Corruptions that the next engine inherits. They affect no checkpoint, only the next digest."""
+"""Corruptions that survive a checkpoint without changing its contents. They affect only the
+engine's next digest.
+"""

@@ -1,5 +1,5 @@
-"""Checks the continuation invariant: at any moment, enough last words can continue the network
-without losing a seal that any peer has reported as final.
+"""Checks the continuation invariant: at any moment, the last words (signed final vote states) of
+enough witnesses can continue the network without losing a seal that any peer reported as final.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ class ReportedSeals:
 
 
 def _intersects_every_quorum(group: list[SimulatedPeer], deciders: list[Membership]) -> bool:
-    """Return whether the group intersects every quorum of each membership."""
+    """Return whether the group shares a witness with every quorum of each witness set."""
     keys = {peer.peer_id for peer in group}
     return all(
         len(keys & set(membership.witnesses)) >= last_words_needed(membership)

@@ -18,16 +18,18 @@ class RollingUpgrade(Cluster):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.outdated: set[int] = set()
         self.withholds_sums = False
-        """Whether votes on positions are dropped, so that peers lack them after state sync. Among
-        the witnesses this affects only peer 0: if a quorum lacked them, positions would restart at
-        0.
+        """Whether votes on trade totals are dropped, so that peers lack positions after state sync.
+        Among the witnesses, only peer 0 is affected: if a quorum lacked the totals, positions would
+        restart at 0.
         """
         self.has_lost_positions = False
         """Whether, before activation, too few witnesses had the positions to certify them."""
         self.failing_ledgers: set[int] = set()
         """The peers whose writes to the ledger fail, while those to the store succeed."""
         self.unledgered: dict[int, int] = {}
-        """By peer, the length of its log when it last skipped trades that precede the ledger."""
+        """For each peer, the length of its own log when it last skipped trades from before the
+        ledger's start.
+        """
         self.tally: Counter[str] = Counter()
         super().__init__(*args, **kwargs)
 

@@ -37,7 +37,9 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 
 STEPS = 8, 20
 BACKFILL_S = 60
-"""Enough for three retries, in case the peers that are asked first also lack a block."""
+"""The time allowed for backfill. It covers three retries, in case the peers that are asked first
+also lack a block.
+"""
 
 
 def play_ledger_scenario(seed: int) -> Counter[str]:
@@ -196,7 +198,9 @@ class LedgerScenario(ChangingScenario):
     # ---------------------------------------------------------------- listings
 
     def _any_listing(self) -> gb.Market:
-        """Return a new symbol or a revision. It may conflict with another that is pending."""
+        """Return a random listing: a new market, or a revision of an existing one. It may conflict
+        with a pending listing.
+        """
         random, genesis = self.random, self.cluster.genesis
         if random.below(3) == 0:
             return gb.Market(f"NEW{random.below(3)}", random.choice(["1", "1", "0.5"]))

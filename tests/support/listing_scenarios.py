@@ -93,7 +93,9 @@ class ListingScenario:
         return gb.Market("ONE", market.tick_size / 2, market.lot_size / 2)
 
     def _approve(self) -> bool:
-        """Let each running witness approve the wanted market once. Return whether it is listed."""
+        """Have each running witness approve the pending listing once. Return whether it took
+        effect.
+        """
         if self.wanted in self.cluster.genesis.markets:
             self.tally["listed"] += 1
             self.wanted = None

@@ -129,7 +129,7 @@ _BOB.write(sell(99), hlc=at(6_000))
 
 
 def upgraded() -> Replica:
-    """Return a replica that has applied all three seals."""
+    """Return a replica that has applied three example seals, including the upgrade seal."""
     replica, later_ms = Replica(SEALED), START_MS + 8_000
     replica.add([*_ALICE.entries, *_BOB.entries], local_ms=later_ms)
 

@@ -29,7 +29,9 @@ class TlsClient(Client):
 
 
 def documented_configuration(port: int, peer_port: int) -> str:
-    """Return the block from the docs, with only its addresses and its folder of keys changed."""
+    """Return the nginx configuration from the docs, with only its addresses and the folder of its
+    TLS keys changed.
+    """
     (block,) = re.findall(
         r"```nginx\n(.*?)```", (ROOT / "docs/operations/serving.md").read_text(), re.DOTALL
     )

@@ -9,7 +9,9 @@ import pytest
 
 
 def repeated(draws: Sequence[Any], *, first: int = 1) -> list[Any]:
-    """Return the draws for ``parametrize``, with all but the ``first`` few marked as long."""
+    """Return ``draws`` as parameters for ``parametrize``. All but the first ``first`` of them are
+    marked as long tests.
+    """
     later = [draw if isinstance(draw, tuple) else (draw,) for draw in draws[first:]]
     return [*draws[:first], *[pytest.param(*draw, marks=pytest.mark.long) for draw in later]]
 

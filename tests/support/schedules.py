@@ -36,11 +36,11 @@ REQUIRED_EFFECTS = (
     "forks proven",
     "submits refused",
 )
-"""The effects that must occur in every hundred schedules."""
+"""The fault effects that must occur at least once in every hundred schedules."""
 
 MIN_CORRUPTED = 15
-"""With this many corrupted peers, some are still corrupt when roots are compared. With fewer,
-rollbacks may repair them all.
+"""With at least this many corrupted peers, a divergence must be detected. With fewer, rollbacks may
+repair them all before Merkle roots are compared.
 """
 
 
@@ -183,7 +183,7 @@ def _check_against_reference(run: ScheduleRun, peer: SimulatedPeer, due_ms: int)
 def _common_suffixes(
     first: SimulatedPeer, other: SimulatedPeer, symbol: str, left: list[Any], right: list[Any]
 ) -> tuple[list[Any], list[Any]]:
-    """Return the suffixes of the two lists that neither peer has pruned."""
+    """Trim two peers' result lists, ``left`` and ``right``, to the part that neither has pruned."""
     if not any(peer.replica.market(symbol).pruned_count for peer in (first, other)):
         return left, right
     return _newest(left, right[-len(left) :]), _newest(right, left[-len(right) :])
@@ -244,7 +244,7 @@ def required_receipts(run: ScheduleRun, peer: SimulatedPeer) -> list[Receipt]:
     }
     valid = valid_receipts(
         run.cluster.receipts,
-        ends=forked_log_lengths(peer),
+        max_lengths=forked_log_lengths(peer),
         disk_lost={peer.peer_id for peer in run.cluster.peers if peer.rolled_back},
         disks=[peer.store.all_entries for peer in run.cluster.correct_peers],
     )
@@ -256,9 +256,10 @@ def required_receipts(run: ScheduleRun, peer: SimulatedPeer) -> list[Receipt]:
 
 
 def _blocked_by_lost_dependencies(peer: SimulatedPeer) -> Container[EntryId]:
-    """Return the entries that are held back because no correct peer has one of their causal
-    dependencies: its author and all its recipients have lost their stores or are Byzantine. If the
-    dependency were on any disk, its own receipt would be required.
+    """Return the entries that are held back because one of their causal dependencies is lost.
+
+    A dependency is lost if its author and all its recipients have lost their stores or are
+    Byzantine. If it were still on any disk, the check of its own receipt would fail instead.
     """
     replica = peer.replica
     first = {
@@ -289,17 +290,17 @@ def forked_log_lengths(peer: PeerView) -> dict[PeerId, int]:
     """Return the maximum log length of each equivocating author: the fork point, or the sealed
     length if a seal has closed the log.
     """
-    ends: dict[PeerId, int] = {}
+    max_lengths: dict[PeerId, int] = {}
     for proof in peer.proofs():
         log = peer.replica.logs[proof.author]
-        ends[proof.author] = log.length if log.is_closed else proof.seq
-    return ends
+        max_lengths[proof.author] = log.length if log.is_closed else proof.seq
+    return max_lengths
 
 
 def valid_receipts(
     receipts: Sequence[Receipt],
     *,
-    ends: Mapping[PeerId, int],
+    max_lengths: Mapping[PeerId, int],
     disk_lost: Container[PeerId],
     disks: Iterable[Iterable[Entry]],
 ) -> list[Receipt]:
@@ -307,13 +308,13 @@ def valid_receipts(
 
     A receipt only guarantees that the order is on its author's disk. For authors in ``disk_lost``,
     which have lost stored entries, only orders on one of the ``disks`` are required; the others are
-    unrecoverable. Entries beyond a log's length in ``ends`` are void.
+    unrecoverable. ``max_lengths`` limits the logs of equivocating authors: later entries are void.
     """
     on_disk = {entry.id for disk in disks for entry in disk}
     return [
         receipt
         for receipt in receipts
-        if receipt.command_id.seq < ends.get(receipt.command_id.author, MAX_SEQ)
+        if receipt.command_id.seq < max_lengths.get(receipt.command_id.author, MAX_SEQ)
         and (receipt.command_id.author not in disk_lost or receipt.entry_id in on_disk)
     ]
 

@@ -24,7 +24,9 @@ SOLE = gb.Genesis(
     witnesses=[WITNESS.peer_id],
     checkpoint_every=2 * TRADES_PER_BLOCK,
 )
-"""A network with one witness, in which each batch of ``trade`` ends with a checkpoint."""
+"""A network with one witness, in which each batch of trades made by ``trade`` ends with a
+checkpoint.
+"""
 
 
 def next_batch(peer: gb.Peer, count: int = TRADES_PER_BLOCK) -> list[gb.LimitOrder]:
@@ -38,7 +40,7 @@ def next_batch(peer: gb.Peer, count: int = TRADES_PER_BLOCK) -> list[gb.LimitOrd
 
 
 def trade_count(peer: gb.Peer) -> int:
-    """Return n, from the witness's position of 1 + 2 + ... + n."""
+    """Return the number of trades n, derived from the witness's total bought: 1 + 2 + ... + n."""
     return isqrt(2 * int(peer.position("TEA", WITNESS.peer_id).bought))
 
 

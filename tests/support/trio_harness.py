@@ -49,7 +49,7 @@ class TrioPeer:
 
 
 class TrioHarness:
-    """Trio peers, with the methods of a cluster that a transcript calls."""
+    """A group of trio peers with the ``Cluster`` methods that a simulator transcript calls."""
 
     def __init__(
         self, cluster: Cluster, link: gb.Link, nursery: trio.Nursery, *, seed: int
@@ -59,7 +59,7 @@ class TrioHarness:
         self.network = gb.MemoryNetwork(seed=seed, link=link)
         self.peers = [TrioPeer(peer.keypair) for peer in cluster.peers]
         self.delayed = 0
-        """The number of submits that were signed later than in the simulator."""
+        """The number of submissions that were signed later than in the simulator."""
         self.refused = 0
         self.receipts: list[gb.Receipt] = []
         self._tasks = PeerTasks(nursery)
@@ -70,7 +70,7 @@ class TrioHarness:
 
     async def play(self, transcript: str) -> None:
         """Start the peers, each bootstrapping from the earlier ones, and replay the calls at their
-        times. Submits that the cluster refused are indented in the transcript, and are skipped.
+        times. Submissions that the cluster refused (indented in the transcript) are skipped.
         """
         for _ in range(len(self.peers) - transcript.count("cluster.join()")):
             await self.join()

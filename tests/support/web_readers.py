@@ -1,4 +1,4 @@
-"""A reference client of the web stream, which follows the four documented rules.
+"""A reference client of the web stream, which follows the four rules in docs/guides/web.md.
 
 ``WebReaders`` runs one for each peer and market of a cluster. At every check, the client's prices,
 trades, candles and open orders must equal the peer's.
@@ -91,7 +91,7 @@ class WebReaders(AtEachPeer):
             compare(peer, market, reader, self._pruned_trades(peer, market))
 
     def _pruned_trades(self, peer: SimulatedPeer, market: str) -> list[Trade] | None:
-        """Return the trades before the peer's history, or None if some were never seen."""
+        """Return the trades that the peer has pruned, or None if some were never observed."""
         final, trades = self._final.setdefault(market, {}), peer.trades(market, final=True)
         count = peer.replica.market(market).final_trade_count - len(trades)
         final.update(enumerate(trades, count))

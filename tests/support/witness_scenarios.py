@@ -295,7 +295,9 @@ class ChangingScenario(WitnessScenario):
         return self.cluster.peers[index].store.votes_from < NEVER
 
     def _may_lose(self, index: int) -> bool:
-        """Return whether the peer may lose its store, both before and after the pending change."""
+        """Return whether the peer can lose its store without exceeding the fault threshold, both
+        before and after the pending membership change.
+        """
         membership, self.faulty = self._membership, self.faulty | {index}
         changed = membership if self.change is None else membership.changed(self.change)
         may_lose = super()._may_lose(index) and all(map(self._is_safe, (membership, changed)))
@@ -308,7 +310,9 @@ class ChangingScenario(WitnessScenario):
     # ---------------------------------------------------------------- final checks
 
     def end(self) -> None:
-        """Complete the pending change, add a new peer, and compare all with the reference model."""
+        """Complete the pending membership change, add a new peer, and compare all peers with the
+        reference model.
+        """
         self._end_faults()
         self._make_change()
         self.change = gb.Admit(self._join(), False)

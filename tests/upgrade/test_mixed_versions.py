@@ -49,7 +49,7 @@ def check_final_trades(network: MixedNetwork, name: str) -> None:
 
 
 @pytest.mark.usefixtures("short_quiet_period")
-async def test_rolling_upgrade_activates_after_the_last_outdated_peer(
+async def test_rolling_upgrade_activates_once_the_last_outdated_peer_is_upgraded(
     old: ModuleType, tmp_path: Path
 ) -> None:
     async with mixed_network(old, tmp_path, loss=0.2) as network:
@@ -181,7 +181,9 @@ async def test_outdated_peers_finalize_no_wrong_trades_and_catch_up_after_upgrad
         assert len(await network["frank"].ledger("JAM")) == 1
 
 
-async def test_new_network_waits_for_its_outdated_peer(old: ModuleType, tmp_path: Path) -> None:
+async def test_new_network_does_not_activate_the_upgrade_while_a_peer_is_outdated(
+    old: ModuleType, tmp_path: Path
+) -> None:
     async with mixed_network(old, tmp_path) as network:
         await network.start(old, "erin")
         await network.start(gb, *WITNESSES)
@@ -197,7 +199,7 @@ async def test_new_network_waits_for_its_outdated_peer(old: ModuleType, tmp_path
         assert await network.check_settlement() == 1
 
 
-async def test_outdated_newcomer_of_a_new_network_finalizes_nothing(
+async def test_outdated_peer_that_joins_a_new_network_finalizes_nothing(
     old: ModuleType, tmp_path: Path
 ) -> None:
     async with mixed_network(old, tmp_path, witnesses=1) as network:

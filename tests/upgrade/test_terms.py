@@ -11,7 +11,7 @@ ALICE = gb.Keypair.from_seed(b"\1" * 32).peer_id
 FUNDED = gb.Market("X", funds=gb.Funds(5, 500), closes=gb.HALTED)
 
 
-def test_release_asks_for_a_newer_version_if_the_genesis_has_terms(
+def test_old_release_asks_for_a_newer_version_if_the_genesis_has_market_terms(
     old: ModuleType, tmp_path: Path
 ) -> None:
     gb.Genesis("club", [FUNDED], [ALICE]).save(tmp_path / "file")
@@ -19,7 +19,7 @@ def test_release_asks_for_a_newer_version_if_the_genesis_has_terms(
         old.Genesis.load(tmp_path / "file")
 
 
-def test_release_reads_a_file_whose_terms_were_listed_later(
+def test_old_release_reads_a_network_file_whose_terms_were_added_after_the_genesis(
     old: ModuleType, tmp_path: Path
 ) -> None:
     genesis = gb.Genesis("club", [gb.Market("X")], [ALICE])
@@ -27,7 +27,9 @@ def test_release_reads_a_file_whose_terms_were_listed_later(
     assert old.Genesis.load(tmp_path / "file").network_id == genesis.network_id
 
 
-def test_market_without_terms_has_the_releases_bytes_repr_and_hash(old: ModuleType) -> None:
+def test_market_without_terms_has_the_same_bytes_repr_and_hash_as_in_the_old_release(
+    old: ModuleType,
+) -> None:
     for arguments in (["X"], ["X", "0.010", 5, "cancel-both"]):
         released, current = old.Market(*arguments), gb.Market(*arguments)
         assert (released.fields(), repr(released), hash(released)) == (
