@@ -62,7 +62,7 @@ async def desk(
 async def linked(
     *keys: gb.Keypair, genesis: gb.Genesis = GENESIS, network: gb.MemoryNetwork | None = None
 ) -> AsyncIterator[Any]:
-    """Open linked desks for these members, each with its name as its address."""
+    """Open a peer and a prompt session for each member, and link the peers to each other."""
     network = network or gb.MemoryNetwork(link=FAST_LINK)
     async with AsyncExitStack() as stack:
         desks: list[Desk] = []

@@ -76,16 +76,17 @@ async def deal(
 
 
 async def pass_checkpoints(witness: gb.Peer, count: int = 4) -> None:
-    """Cause ``count`` checkpoints. The default is enough to prune all earlier history."""
+    """Place orders until ``count`` checkpoints are made. The default prunes all earlier history."""
     for _ in range(count):
         await witness.place(FILLER)
     await trio.sleep(1)
 
 
 def write_store(store: Path, **options: Any) -> list[gb.Trade]:
-    """Write alice's store, and return the trades as she saw them when they became final.
+    """Write alice's store, and return her trades as they were reported on becoming final.
 
-    Each of the first four TEA trades is a block of its own; the fifth follows the last checkpoint.
+    Each of the first four trades in market TEA is a ledger block of its own; the fifth follows the
+    last checkpoint.
     """
     seen: list[gb.Trade] = []
 
@@ -123,7 +124,7 @@ def contents(folder: Path) -> dict[str, bytes]:
 
 
 def change_block(store: Path, first: int, statement: str) -> None:
-    """Run a statement on the row of the TEA block that begins with this trade."""
+    """Run an SQL statement on the ledger block of market TEA that begins with trade ``first``."""
     with closing(sqlite3.connect(f"{store}.ledger")) as connection, connection:
         (found,) = [
             block_id
@@ -135,7 +136,7 @@ def change_block(store: Path, first: int, statement: str) -> None:
 
 
 def write_store_with_anchors(folder: Path) -> Path:
-    """Write carol's store. She has trade 0, and missed its parent block, which alice dropped."""
+    """Write a store that has the ledger block of trade 0, but lacks that block's parent."""
 
     async def main() -> None:
         network, store = gb.MemoryNetwork(), folder / "me.db"

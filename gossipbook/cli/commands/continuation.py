@@ -34,12 +34,18 @@ def print_last_word(store: str, key: str) -> None:
 @click.command("continue")
 @click.argument("store", type=STORE)
 @click.argument("terms", required=False, type=click.Path(dir_okay=False), metavar="[TERMS]")
-@click.option("--word", "words", multiple=True, metavar="LINE", help="A line from last-word.")
+@click.option(
+    "--word",
+    "words",
+    multiple=True,
+    metavar="LINE",
+    help="A line printed by `gossipbook last-word`.",
+)
 @click.option("--output", type=click.Path(dir_okay=False), help="The network file to write.")
 @click.option(
     "--accept-loss",
     is_flag=True,
-    help="Continue with too few last words; final trades may be lost.",
+    help="Continue with too few --word lines; final trades may be lost.",
 )
 def continue_with(
     store: str, terms: str | None, words: tuple[str, ...], output: str | None, accept_loss: bool
@@ -75,7 +81,7 @@ def continue_with(
 
 
 def keep_omitted_terms(new: gb.Genesis, store: str) -> tuple[gb.Genesis, list[str]]:
-    """Fill in the funds and hours that ``new`` omits from the store's network, as a listing does.
+    """Copy the funds and trading hours that ``new`` omits from the network in ``store``.
 
     Returns the completed network and a description of each change. Raises UsageError and
     StoreError.

@@ -89,7 +89,7 @@ def scenario_options(
             "--peers",
             type=click.IntRange(MIN_PEERS, most_peers),
             default=8,
-            help="Peers at the start; one more joins.",
+            help="Number of peers at the start; one more joins later.",
         ),
         click.option("--json", "as_json", is_flag=True, help="Print the result as JSON."),
         click.option("--open", "opens", is_flag=True, help=opens),
@@ -114,7 +114,7 @@ def make_cluster(
     track_arrivals: bool = False,
     **link: float,
 ) -> tuple[gb.sim.Cluster, str]:
-    """Return a simulated cluster with these link options, and a line that describes it."""
+    """Return a simulated cluster with these link options, and a sentence that describes it."""
     low_ms, high_ms = latency
     quality = gb.sim.Link((low_ms / 1000, high_ms / 1000), **link)
     witnesses = min(peers, WITNESSES)
@@ -159,8 +159,9 @@ def simulate(
 ) -> None:
     """Simulate trading through a partition, a late join, a crash and a fork (equivocation).
 
-    Exits with 0 only if all correct peers end with the same books, trades and roots, and these
-    equal a naive replay of the merged log. The same arguments give the same output.
+    Exits with 0 only if all correct peers end with the same books, trades and Merkle roots, and a
+    sequential replay of the merged log gives the same result. The same arguments give the same
+    output.
     """
     refuse_conflicting_options(page, opens, peers)
     genesis = gb.Genesis("gossipbook simulate", markets=SIMULATED_MARKETS[:markets])
@@ -197,8 +198,8 @@ def simulate(
 @click.option(
     "--web",
     is_flag=True,
-    help="Instead of the scenario, run a live market until Ctrl-C, with web pages at two peers. "
-    f"--peers then defaults to {LIVE_PEERS}.",
+    help="Instead of the fault scenario, run a live market until Ctrl-C, with web pages at two "
+    f"peers. --peers then defaults to {LIVE_PEERS}.",
 )
 @click.option(
     "--web-port",
@@ -242,8 +243,8 @@ def demo(
 
     The peers run in this process on a lossy simulated network or, with --processes, in one process
     each, over TLS on this machine. A terminal shows a live screen. Exits with 0 only if all correct
-    peers end with the same books, trades and roots, and these equal a naive replay of the merged
-    log; exits with 130 after Ctrl-C.
+    peers end with the same books, trades and Merkle roots, and a sequential replay of the merged
+    log gives the same result. Exits with 130 after Ctrl-C.
 
     With --page, the run is recorded as an HTML file instead. With --web, you trade with the peers
     yourself.
@@ -299,7 +300,7 @@ def trade_live(
     latency: tuple[float, float],
     **link: float,
 ) -> NoReturn:
-    """Run a live market until a signal arrives."""
+    """Run `demo --web`, a market in which the user trades with bots, until a signal arrives."""
     peers = peers if is_given("peers") else LIVE_PEERS
     refuse_scenario_options(peers)
     low_ms, high_ms = latency
@@ -327,7 +328,7 @@ def record_page(
     as_json: bool,
     **link: Any,
 ) -> int:
-    """Simulate the scenario at full speed, and write its page. Return the exit status."""
+    """Simulate the fault scenario, write it as an HTML page, and return the exit status."""
     genesis = gb.Genesis("gossipbook demo", markets=MARKETS[:markets])
     cluster, introduction = make_cluster(genesis, peers, seed, track_arrivals=True, **link)
     pause_ms = page_pause_ms(orders)
@@ -347,7 +348,7 @@ def record_page(
 
 
 def exit_after_signal(*signals: int) -> NoReturn:
-    """Re-raise the signal with its default action; without one (Ctrl-C), exit with 130."""
+    """Re-raise the given signal with its default action, or exit with 130 if none is given."""
     for number in signals:
         signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
@@ -363,7 +364,7 @@ def run_in_real_time(
     seed: int,
     keep: Path | None,
 ) -> dict[str, Any]:
-    """Run the scenario in real time, and return its result."""
+    """Run the fault scenario in real time, and return its result as JSON fields."""
     with running as harness, screen:
         screen.scenario = scenario = Scenario(
             harness,
@@ -391,7 +392,7 @@ def run_at_full_speed(
     as_json: bool,
     name: Callable[[int], str] = "peer {}".format,
 ) -> tuple[Scenario, dict[str, Any]]:
-    """Simulate the scenario at full speed, and return it with its result."""
+    """Simulate the fault scenario at full speed, and return the scenario and its result."""
     with progress_bar() as bar:
         task = bar.add_task("simulate", total=orders)
         scenario = Scenario(
@@ -407,9 +408,9 @@ def run_at_full_speed(
 
 
 def page_pause_ms(orders: int) -> tuple[int, int]:
-    """Return the range of pauses between orders for which the scenario takes ``PAGE_S``.
+    """Return the range of pauses between orders that makes the scenario last ``PAGE_S`` seconds.
 
-    The pauses are never shorter than ``PAUSE_MS``, so very many orders take longer.
+    The pauses are never shorter than ``PAUSE_MS``, so a run with very many orders lasts longer.
     """
     mean_ms = 1_000 * PAGE_S / orders
     return max(PAUSE_MS[0], round(mean_ms / 4)), max(PAUSE_MS[1], round(mean_ms * 7 / 4))
@@ -419,7 +420,7 @@ def refuse_simulator_options() -> None:
     """Raise click's UsageError for an option that does not apply to `--processes`."""
     for option in ("peers", "latency", "loss", "duplication", "reordering", "page"):
         if is_given(option):
-            why = f"--{option} is for the network inside one process; processes talk over TLS"
+            why = f"--{option} is for the simulated network; --processes uses real TLS connections"
             if option == "peers":
                 why = "give --peers or --processes, not both: each is a number of peers"
             if option == "page":
@@ -447,14 +448,14 @@ def install_signal_handlers() -> None:
 
 
 def interrupt_on_signal(number: int, _: object) -> None:
-    """Convert a termination signal into KeyboardInterrupt, so that the same cleanup runs."""
+    """Convert a termination signal into KeyboardInterrupt, so that it cleans up like Ctrl-C."""
     for other in TERMINATION_SIGNALS:  # a second signal must not interrupt the cleanup
         signal.signal(other, signal.SIG_IGN)
     raise KeyboardInterrupt(number)
 
 
 def _format_measurement(value: Any) -> str:
-    """Format a value; of a list with one value per peer, format the range."""
+    """Format a measured value. A list with one value per peer is shown as its range."""
     if not isinstance(value, list):
         return str(value)
     least, most = min(value), max(value)
@@ -468,7 +469,7 @@ def conclude_demo(result: dict[str, Any], as_json: bool) -> int:
 
 
 def conclude(command: str, result: dict[str, Any], as_json: bool) -> int:
-    """Print the result, as tables or as one line of JSON. Returns the exit status."""
+    """Print a scenario's result, as tables or as one line of JSON, and return the exit status."""
     if as_json:
         click.echo(json.dumps(result))
     else:

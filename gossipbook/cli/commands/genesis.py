@@ -68,7 +68,7 @@ def save(network: gb.Genesis, path: Path, *, replace: bool) -> str:
         raise gb.UsageError(f"{path} exists and is not overwritten: {error}") from None
     if old == network and old.names == network.names:
         return f"{path} holds this network already; nothing was changed"
-    what = f"which is a different network, {old.network_id.hex()}"
+    what = f"which defines a different network, {old.network_id.hex()}"
     if old == network:
         what = "with different member names"
     if not replace:
@@ -86,7 +86,9 @@ def show_network(network: gb.Genesis) -> None:
     click.echo(f"start    {start if network.start_ms else 'no limit'}")
     click.echo(f"trading  {'open to everyone' if network.members is None else 'members only'}")
     final = (
-        f"{len(network.witnesses)} witnesses, by {network.quorum}" if network.witnesses else "never"
+        f"once {network.quorum} of {len(network.witnesses)} witnesses agree"
+        if network.witnesses
+        else "never"
     )
     click.echo(f"final    {final}")
     pruning = f"checkpointed about every {network.checkpoint_every:,} commands, then pruned"

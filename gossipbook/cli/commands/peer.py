@@ -36,7 +36,7 @@ from gossipbook.services import systemd
 from gossipbook.transport.address import parse
 
 NOT_ADMITTED = (
-    "this peer is not a member in its latest state; witnesses must type `admit {0}`, or "
+    "this peer is not a member, according to its replica; witnesses must type `admit {0}`, or "
     "`replace-key OLD {0}` if its key replaces a lost one"
 )
 UNCONFIRMED = "orders wait until another peer has confirmed the length of this key's log"
@@ -49,9 +49,13 @@ log = logging.getLogger("gossipbook.peer")
 @click.command()
 @click.option("--network", "network_file", required=True, metavar="FILE", help="The network file.")
 @click.option("--key", required=True, metavar="FILE", help="This peer's key (gossipbook keygen).")
-@click.option("--store", required=True, metavar="FILE", help="Its database; created if missing.")
+@click.option("--store", required=True, metavar="FILE", help="The database; created if missing.")
 @click.option("--listen", metavar="HOST:PORT", help="Accept connections at this address.")
-@click.option("--advertise", metavar="HOST:PORT", help="The public address, if not --listen's.")
+@click.option(
+    "--advertise",
+    metavar="HOST:PORT",
+    help="The address for others to dial. Default: that of --listen.",
+)
 @click.option("--join", multiple=True, metavar="HOST:PORT...", help="Bootstrap peers to dial.")
 @click.argument("more_to_join", nargs=-1, metavar="")
 @click.option("--lan", is_flag=True, help="Discover and announce peers on the local network.")
@@ -61,7 +65,7 @@ log = logging.getLogger("gossipbook.peer")
     default=gb.GossipConfig().crowd_limit,
     show_default=True,
     metavar="N",
-    help="With this many links, refuse all but witnesses.",
+    help="Once this many peers are linked, accept only witnesses.",
 )
 @click.option("--no-relay", is_flag=True, help="Do not relay tunnels between other witnesses.")
 @click.option("--alone", is_flag=True, help="Skip the double-sign check; for a new network only.")
@@ -95,7 +99,7 @@ log = logging.getLogger("gossipbook.peer")
     "web_hosts",
     multiple=True,
     metavar="NAME",
-    help="Also accept requests for this public or container name. Repeatable.",
+    help="Also accept HTTP requests for this host name. Repeatable.",
 )
 @click.option(
     "--web-origin",
@@ -104,7 +108,7 @@ log = logging.getLogger("gossipbook.peer")
     metavar="URL",
     help="Let a front end at this origin use the API. Repeatable.",
 )
-@click.option("--web-private", is_flag=True, help="Require the token for reads, too.")
+@click.option("--web-private", is_flag=True, help="Require the API token for read requests, too.")
 @click.option("--log-level", type=LEVEL, help="Default: info, or warning at a terminal.")
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True
@@ -241,10 +245,11 @@ async def run_peer(
     after the first stay ignored; use it only if the process exits afterwards.
 
     The garbage collector is disabled while the store loads, and later skips the loaded objects.
-    This shortens startup and pauses (python -m bench.storage --only restart, collector).
+    This shortens both the startup and later collection pauses, as measured by the restart and
+    collector benchmarks of bench.storage.
     """
     ended_by = 0
-    sys.setswitchinterval(0.0005)  # shortens a submit's wait for the GIL
+    sys.setswitchinterval(0.0005)  # shortens the wait of `submit` for the GIL
     with receive_signals(ignore_repeats=ignore_repeats) as signals:
         async with AsyncExitStack() as stack:
             gc.disable()
@@ -279,7 +284,7 @@ async def run_peer(
 
 @asynccontextmanager
 async def member_names(peer: gb.Peer, store: str) -> AsyncIterator[None]:
-    """Load the names in ``STORE.names`` for the prompt, notifications and the log."""
+    """Load the member names from ``STORE.names``, for the prompt, notifications and log output."""
     load_names(peer, store)
     logs.name_peers(peer.names)
     yield
@@ -298,7 +303,7 @@ async def log_admission(peer: gb.Peer) -> None:
     if not peer.replica.may_write(peer.peer_id):
         while not peer.replica.may_write(peer.peer_id):
             await trio.sleep(POLL_S)
-        log.info("this peer was admitted: it may write now")
+        log.info("this peer was admitted: it may trade now")
 
 
 # The services below import their extras when called, so a missing one fails before the peer opens.
@@ -329,9 +334,9 @@ def page_at(
 ) -> Service:
     """Return a service that serves the web page and HTTP API at HOST:PORT.
 
-    The token is persisted in ``STORE.token``, so URLs survive a restart. Without ``with_token``,
-    the startup message omits the token and is safe to log. The other options are those of
-    ``web.serve``.
+    The API's access token is persisted in ``STORE.token``, so URLs survive a restart. Without
+    ``with_token``, the startup message omits the token and is safe to log. The other options are
+    those of ``web.serve``.
     """
     from gossipbook.services.web import load_token, serve
 

@@ -1,4 +1,4 @@
-"""`gossipbook replay`: replays a tape, matching cases, a LOBSTER file or a table of orders."""
+"""`gossipbook replay`: replays an exported log, matching test cases, LOBSTER or CSV orders."""
 
 from typing import TextIO
 
@@ -35,7 +35,7 @@ def replay(
     the results with those recorded in FILES.
 
     For a tape (`gossipbook record`), every signature is verified, every command is matched, and the
-    resulting root is compared with the recorded one.
+    resulting Merkle root is compared with the recorded one.
 
     A LOBSTER file identifies only the resting order of each execution. The incoming order is
     synthesized as an ioc order of that size and price, which must trade with that resting order.

@@ -103,9 +103,9 @@ def members(store: str, as_json: bool) -> None:
 def record(store: str, output: str | None) -> None:
     """Export a STORE as a tape: the genesis, and every entry in merge order.
 
-    `gossipbook replay TAPE` reproduces the same trades and root on any machine. Warns if the tape
-    does not start at the genesis, and exits with 1 if it lacks entries that the store has archived.
-    Archived history before a gap is written to a separate tape, OUTPUT.until-SEAL.
+    `gossipbook replay TAPE` reproduces the same trades and Merkle root on any machine. Warns if
+    the tape does not start at the genesis, and exits with 1 if it lacks entries that the store has
+    archived. Archived history before a gap is written to a separate tape, OUTPUT.until-SEAL.
     """
     output = output or f"{store}.tape"
     _require_new(output)
@@ -148,5 +148,5 @@ def _record(peer: StoredPeer, output: str) -> None:
     os.replace(unfinished, output)
     click.echo(f"{output}: {len(entries):,} entries, {os.path.getsize(output):,} bytes")
     if held:
-        click.echo(f"{len(held):,} entries are dated in the future, and were left out")
+        click.echo(f"entries left out because they are dated in the future: {len(held):,}")
     click.echo(f"book root  {peer.root.hex()}")

@@ -44,12 +44,15 @@ def _time(context: object, param: object, text: str | None) -> datetime | None:
 @click.argument("store", type=click.Path(exists=True, dir_okay=False))
 @click.option("--market", metavar="SYMBOL", help="Only this market.")
 @click.option("--member", metavar="NAME", help="Only trades of this member: a name, or a key.")
-@click.option("--after", metavar="TIME", callback=_time, help="From this time on.")
-@click.option("--before", metavar="TIME", callback=_time, help="Up to, not including, this time.")
+@click.option("--after", metavar="TIME", callback=_time, help="Only trades at or after this time.")
+@click.option("--before", metavar="TIME", callback=_time, help="Only trades before this time.")
 @click.option(
-    "--start", metavar="NUMBER", type=click.IntRange(0), help="With --market: from this trade on."
+    "--start",
+    metavar="NUMBER",
+    type=click.IntRange(0),
+    help="With --market: the number of the first trade to export.",
 )
-@click.option("--net", is_flag=True, help="Each member's net quantity and cash per market.")
+@click.option("--net", is_flag=True, help="Export each member's net quantity and cash per market.")
 @click.option("--json", "as_json", is_flag=True, help="One JSON object per line, instead of CSV.")
 @click.option("--network", metavar="FILE", help="A network file with the members' names.")
 def trades(
@@ -66,10 +69,12 @@ def trades(
     """Export the final trades in a STORE's ledger to stdout, as CSV.
 
     The peer may be running or stopped. A TIME is written as 2026-01-31 or 2026-01-31T12:00, and is
-    in UTC unless it has an offset. Exits with 1, naming the gap, if the range lacks trades.
+    in UTC unless it has an offset. If trades in the requested range are missing from the store, the
+    command names them and exits with 1.
 
     A trade is dated when it was signed, and may become final much later. To export consecutive
-    periods without missing a trade, use --start, which prints its next value on stderr.
+    periods without missing a trade, use --start; the value for the next export is then printed on
+    stderr.
     """
     if after is not None and before is not None and after > before:
         raise gb.UsageError(f"--after {after} is later than --before {before}; swap them")
@@ -92,7 +97,7 @@ def trades(
 
 @contextmanager
 def _reporting_failures() -> Iterator[None]:
-    """Flush stdout after the block, and exit with 1 if the export is incomplete."""
+    """Flush stdout when the ``with`` block ends, and exit with 1 if the export is incomplete."""
     try:
         try:
             yield
@@ -116,10 +121,16 @@ def _rows(
     *,
     net: bool,
 ) -> Iterator[TradeRow | NetRow]:
-    """Print the warnings on stderr, then yield the rows of each market. Raises HistoryForgotten."""
+    """Yield the export rows of each market, after printing any warnings on stderr.
+
+    Raises HistoryForgotten if requested trades are missing.
+    """
     by_market = {snapshot.symbol: source.trades(snapshot, query) for snapshot in snapshots}
     if source.is_behind:
-        click.echo("warning: the peer has not caught up; later trades may be final", err=True)
+        click.echo(
+            "warning: the peer has not caught up; the export may lack the newest final trades",
+            err=True,
+        )
     for symbol, origin, first, *_ in snapshots:
         if first and query.after is None and query.start is None:
             click.echo(describe_beginning(symbol, first, time_at(origin.time_ms)), err=True)
@@ -140,7 +151,7 @@ def _write_csv(columns: Sequence[str], rows: Iterator[TradeRow | NetRow]) -> Non
 
 @lru_cache(maxsize=1)
 def _as_text(symbol: str) -> str:
-    """Prefix text that a spreadsheet would evaluate as a formula with an apostrophe."""
+    """Escape a symbol with an apostrophe if a spreadsheet would evaluate it as a formula."""
     return _FORMULA_START.sub(r"\1'", symbol)
 
 
@@ -170,7 +181,7 @@ def _end_of(snapshot: Snapshot) -> int:
 def _find_member(
     text: str, names: Mapping[gb.PeerId, str], authors: Sequence[gb.PeerId]
 ) -> gb.PeerId:
-    """Return the key with this name, or the one key that begins with these 8 or more digits."""
+    """Return the key of the member that ``text`` identifies by name or by 8 or more hex digits."""
     typed = text.lower()
     found = [key for key, name in names.items() if name == text]
     found = found or [key for key, name in names.items() if name.lower() == typed]

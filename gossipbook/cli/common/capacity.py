@@ -9,7 +9,7 @@ import gossipbook as gb
 from gossipbook.transport.admission import MAX_UNAUTHENTICATED
 
 OTHER_DESCRIPTORS = 192
-"""Descriptors for the store, services and their clients, dials, and witnesses above the limit."""
+"""File descriptors for the store, services, their clients, dials, and extra witness links."""
 
 log = logging.getLogger("gossipbook.peer")
 

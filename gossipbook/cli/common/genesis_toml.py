@@ -119,7 +119,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
 
 
 def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
-    """Parse a witness that is not a member's name as a peer id, or suggest a similar name."""
+    """Parse a `witnesses` item as a peer id. Raises UsageError if it resembles a member's name."""
     near = get_close_matches(witness.lower(), [name.lower() for name in named], n=1)
     for name in named:
         if near and name.lower() == near[0]:

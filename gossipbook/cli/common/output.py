@@ -56,7 +56,7 @@ class Names:
         self._peer = peer
 
     def own_orders(self) -> dict[str, gb.OrderId]:
-        """Return all known own orders by name, oldest first."""
+        """Return this peer's known orders by display name, oldest first."""
         peer, markets = self._peer, self._peer.genesis.markets
         log = peer.replica.logs.get(peer.peer_id)
         # Their entries may be pruned.
@@ -70,7 +70,7 @@ class Names:
         return {self.order(order_id): order_id for order_id in by_age}
 
     def own_order(self, name: str) -> gb.OrderId | None:
-        """Look up an own order by name, without scanning the log. Returns None if it is unknown."""
+        """Return our order with a display name such as #3, or None. Does not scan the log."""
         numbers = re.fullmatch(r"#([1-9][0-9]{0,17})(?:\.([1-9][0-9]{0,2}))?", name)
         if numbers is None:
             return None
@@ -94,7 +94,7 @@ class Names:
         return self._peer.names.get(peer_id, peer_id.hex())
 
     def order(self, order_id: gb.OrderId) -> str:
-        """Name an order: #3 for the third entry of our log, #3.2 for its second command."""
+        """Return an order's display name: #3 for our third log entry, #3.2 for its 2nd command."""
         own = order_id.author == self._peer.peer_id
         return ("#" if own else f"{self.peer(order_id.author)}/") + number_of(order_id)
 

@@ -15,7 +15,7 @@ from gossipbook.services.json_fields import exact
 
 
 class TradeRow(NamedTuple):
-    """A final trade. A name is None if the key has none."""
+    """A final trade, as a row of the export. `buyer` or `seller` is None for an unnamed member."""
 
     id: str
     time: str
@@ -30,7 +30,7 @@ class TradeRow(NamedTuple):
 
 
 class NetRow(NamedTuple):
-    """One member's balance in one market: bought minus sold, and received minus paid."""
+    """A member's net quantity (bought - sold) and net cash (received - paid) in one market."""
 
     market: str
     member: str | None
@@ -40,7 +40,7 @@ class NetRow(NamedTuple):
 
 
 def trade_row(trade: gb.Trade, names: Mapping[gb.PeerId, str]) -> TradeRow:
-    """Return the record of a trade."""
+    """Convert a trade to a row of the settlement export."""
     buyer, seller = buyer_and_seller(trade)
     return TradeRow(
         trade.id,
@@ -62,7 +62,7 @@ def net_rows(
     names: Mapping[gb.PeerId, str],
     member: gb.PeerId | None = None,
 ) -> Iterator[NetRow]:
-    """Yield the balances from one market's trades, by name; with ``member``, only that one's."""
+    """Yield the net balance of each member in one market, sorted by name, or only of ``member``."""
     balances: dict[gb.PeerId, tuple[Decimal, Decimal]] = {}
     for trade in trades:
         (buyer, seller), value = buyer_and_seller(trade), multiply(trade.price, trade.quantity)
@@ -77,13 +77,13 @@ def net_rows(
 
 
 def buyer_and_seller(trade: gb.Trade) -> tuple[gb.PeerId, gb.PeerId]:
-    """Return the keys of both sides."""
+    """Return the peer ids of a trade's buyer and seller."""
     taker, maker = trade.taker.author, trade.maker.author
     return (taker, maker) if trade.taker_side == "buy" else (maker, taker)
 
 
 def describe_beginning(symbol: str, first: int, begins: datetime) -> str:
-    """Return the note for a ledger that starts at trade number ``first`` instead of 0."""
+    """Return a message that explains why a ledger starts at trade ``first`` instead of trade 0."""
     return (
         f"the ledger of {symbol} begins at {exact(begins)}, with trade {first}: earlier trades "
         "were made before the network's upgrade from 0.3, and are only in archives"
@@ -91,7 +91,7 @@ def describe_beginning(symbol: str, first: int, begins: datetime) -> str:
 
 
 def time_after(latest_ms: int) -> str:
-    """Return the least value of ``--after`` that excludes this millisecond."""
+    """Return the earliest ``--after`` value that excludes the trades up to ``latest_ms``."""
     return str(exact(time_at(latest_ms + 1)))
 
 

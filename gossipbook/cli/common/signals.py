@@ -16,7 +16,7 @@ HANGUP = getattr(signal, "SIGHUP", None)  # not on Windows
 
 @contextmanager
 def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
-    """Yield an iterator over the SIGINT, SIGTERM and SIGHUP that arrive during the block.
+    """Yield an iterator over the SIGINT, SIGTERM and SIGHUP received inside the ``with`` block.
 
     Afterwards the previous handlers are restored. With ``ignore_repeats``, if any signal has
     arrived, all three are ignored instead for the rest of the process.

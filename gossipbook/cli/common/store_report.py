@@ -34,12 +34,12 @@ def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
 
 
 def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
-    """Describe the history that was not read, and where to find it."""
+    """Describe which earlier history an audit or a tape does not cover, and where to find it."""
     first, lines = peer.replica.checkpoints[0].number, []
     if not peer.replica.has_begun:
         lines.append("Incomplete: the store has not yet received the first state of its network.")
     elif not is_complete(peer):
-        lines.append(f"Incomplete: {subject} begins after seal {first}, not with the network.")
+        lines.append(f"Incomplete: {subject} begins after seal {first}, not at the genesis.")
         if not peer.unread_entries:
             lines.append("The store holds nothing older. `--keep all` keeps history from now on.")
     if peer.unread_entries:
@@ -60,7 +60,7 @@ def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
 def beginning_fields(
     genesis: gb.Genesis, checkpoint: Checkpoint, *, on_trust: bool
 ) -> dict[str, Any] | None:
-    """Return JSON fields for the checkpoint at which a history starts; None for the genesis."""
+    """Return JSON fields for a store's or tape's first checkpoint; None if that is the genesis."""
     if checkpoint.number == 0:
         return None
     markets = [decode_market(part) for part in checkpoint.market_parts if part]
@@ -116,9 +116,9 @@ def show_audit(report: dict[str, Any], ledger_lines: Iterable[str]) -> None:
     click.echo(f"book root      {report['book_root']}")
     show_beginning(report["begins_with"])
     if report["seals"] is not None:
-        click.echo(f"{report['seals']:,} seals; {report['unsealed']:,} entries are not final yet")
+        click.echo(f"seals: {report['seals']:,}; entries not final yet: {report['unsealed']:,}")
     if report["held_back"]:
-        click.echo(f"{report['held_back']} entries are dated in the future and not applied yet")
+        click.echo(f"entries dated in the future and not applied yet: {report['held_back']:,}")
     for line in ledger_lines:
         click.echo(line)
     click.echo()
@@ -131,7 +131,7 @@ def show_beginning(begins_with: dict[str, Any] | None) -> None:
         click.echo(f"begins with    checkpoint {begins_with['checkpoint']}")
         signed = "the witnesses signed it"
         if begins_with["on_trust"]:
-            signed = "nothing here proves who its witnesses are"
+            signed = "this file does not prove that its signers were the witnesses"
         pruned = f"{begins_with['forgotten_commands']:,} earlier commands are pruned"
         click.echo(f"               {signed}; {pruned}")
 

@@ -28,7 +28,7 @@ def describe_terms(market: gb.Market, names: Mapping[gb.PeerId, str]) -> list[Li
 
 
 def describe_markets(network: gb.Genesis) -> list[Line]:
-    """Return the terms of each market that has any, and its state by the local clock."""
+    """Describe each market that has funds or trading hours, and whether it is open right now."""
     lines, now = [], datetime.now(UTC)
     for market in network.markets:
         if market.has_terms:
@@ -40,7 +40,10 @@ def describe_markets(network: gb.Genesis) -> list[Line]:
 def describe_changes(
     before: gb.Genesis, market: gb.Market, names: Mapping[gb.PeerId, str]
 ) -> list[str]:
-    """Describe how a market differs from its listing in ``before``; empty for equal terms."""
+    """Describe how a market differs from its version in ``before``.
+
+    Returns an empty list if its funds and trading hours are unchanged.
+    """
     if not changes_terms(before, market):
         return []
     old = before.market(market.symbol) if before.lists(market.symbol) else gb.Market(market.symbol)
@@ -66,7 +69,7 @@ def changes_terms(before: gb.Genesis, market: gb.Market) -> bool:
 def describe_revisions(
     peer: PeerView, before: gb.Genesis, now: gb.Genesis
 ) -> list[tuple[Line, Fields]]:
-    """Return a notification for each market whose terms have changed."""
+    """Return a notification for each market whose funds or trading hours have changed."""
     news = []
     for market in now.markets:
         if changes := describe_changes(before, market, peer.names):
@@ -79,12 +82,12 @@ def describe_revisions(
 
 
 def state_of(peer: PeerView, market: gb.Market) -> str:
-    """Return a market's state by the network's clock."""
+    """Return a market's state, such as "open" or "halted", by the peer's corrected clock."""
     return market_state(market, time_at(peer._local_ms()))
 
 
 def answer_terms(peer: PeerView, symbol: str) -> Answer:
-    """Return the answer to `terms`."""
+    """Return the output of the prompt command `terms`: a market's state, units, hours and funds."""
     market = peer.genesis.market(symbol)
     state = state_of(peer, market)
     sizes = f"tick {market.tick_size:f}, lot {market.lot_size:f}, self-trade {market.self_trade}"
@@ -94,7 +97,7 @@ def answer_terms(peer: PeerView, symbol: str) -> Answer:
 
 
 def answer_funds(peer: PeerView, keys: Iterable[gb.PeerId], symbol: str | None) -> Answer:
-    """Return the answer to `funds`: what these keys have available, in one market or in all."""
+    """Return the output of the command `funds`: these keys' available funds, by market."""
     names, funded = Names(peer), [market.symbol for market in peer.genesis.markets if market.funds]
     symbols = [listed for listed in funded if symbol in (None, listed)]
     if not symbols:
@@ -150,7 +153,7 @@ def parse_time(text: str) -> datetime:
 
 
 def format_time(time: datetime | None) -> str:
-    """Format an opening or closing time for ``parse_time``, or return "halted", "not set"."""
+    """Format an opening or closing time in ISO 8601, or as "halted" or "not set"."""
     if time is None or time == gb.HALTED:
         return "halted" if time else "not set"
     precision = "milliseconds" if time.microsecond else "seconds"
@@ -164,7 +167,7 @@ def _named_keys(market: gb.Market) -> list[gb.PeerId]:
 def _term_rows(
     market: gb.Market, keys: list[gb.PeerId], names: Mapping[gb.PeerId, str]
 ) -> list[tuple[str, str]]:
-    """Return each term with its value, with a row of funds for each of these keys."""
+    """Return (label, value) rows for a market's trading hours and the funds of these keys."""
     rows = market.funds or {}
     default = _amounts(rows[None]) if None in rows else "nothing" if rows else "no limit"
     terms = [("opens", format_time(market.opens)), ("closes", format_time(market.closes))]

@@ -21,7 +21,7 @@ from gossipbook.cli.demo.page_file import is_given, open_in_browser
 from gossipbook.cli.demo.scenario import join_words
 
 MIN_PEERS = 5
-"""Two peers with pages, and bots on both sides of the partition."""
+"""The minimum number of peers: two with web pages, and bots on both sides of the partition."""
 WITNESSES = 7
 ORDERS_PER_S = 8.0
 CONNECTED_S, PARTITION_S = 25.0, 15.0
@@ -48,7 +48,7 @@ def refuse_scenario_options(peers: int) -> None:
 
 @dataclass(frozen=True)
 class LiveMarket:
-    """The live market. ``show`` receives the elapsed seconds and each line of narration."""
+    """The market of `demo --web`. ``show`` gets the elapsed seconds and each narration line."""
 
     markets: Sequence[gb.Market]
     names: Sequence[str]
@@ -132,7 +132,7 @@ class LiveMarket:
         if self.opens:
             for page in pages:
                 await trio.to_thread.run_sync(open_in_browser, page, abandon_on_cancel=True)
-        narrate(f"from time to time {second} is cut off, and {first} is not; Ctrl-C ends it")
+        narrate(f"from time to time {second} is cut off, and {first} is not; Ctrl-C ends the demo")
         while True:
             await trio.sleep(CONNECTED_S)
             network.partition(peers[1:3])

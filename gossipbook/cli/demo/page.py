@@ -43,7 +43,7 @@ def make_page(
     names: Sequence[str],
     command: str,
 ) -> str:
-    """Return the HTML for a finished scenario. ``command`` is the command line that it cites."""
+    """Return the HTML page of a finished scenario, which shows ``command`` as its command line."""
     chapters = make_chapters(scenario, recorder, result, names)
     fields = recording(recorder, names) | {
         "chapters": [fields_of(chapter) for chapter in chapters],

@@ -39,7 +39,7 @@ def check_page(context: click.Context, _: click.Parameter, path: Path | None) ->
 
 
 def may_be_replaced(path: Path) -> bool:
-    """Return whether the file is empty or an earlier page. Raises OSError if it is read-only."""
+    """Return whether a file is empty or an earlier demo page. Raises OSError if it is read-only."""
     with path.open("r+b") as file:
         text = file.read(4_096).decode(errors="replace")
     return not text or (text.startswith(DOCTYPE) and GENERATOR_TAG in text)

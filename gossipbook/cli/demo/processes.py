@@ -98,7 +98,7 @@ class PeerProcess:
         self.process.communicate()
 
     def logged(self) -> str:
-        """Return what the latest process has logged."""
+        """Return the log output of this peer since its process was last started."""
         return self.log.read_bytes()[self._log_begin :].decode(errors="replace").rstrip()
 
     def _failure(self) -> ProcessFailed:
@@ -121,9 +121,9 @@ class RemotePeer(PeerProcess):
         self.frozen = False
         self.address = ""
         self.status: dict[str, Any] = {}
-        """The latest status; empty while the peer is down."""
+        """The latest reply to the `status` command; empty while the peer is down."""
         self.rollbacks: tuple[set[TradeKey], set[TradeKey]] = set(), set()
-        """Own trades that were rolled back: before finality, and after."""
+        """This peer's rolled-back trades, as two sets: those still tentative, and those final."""
         self._final: set[TradeKey] = set()
         self._ready = False
 
@@ -187,7 +187,7 @@ class RemotePeer(PeerProcess):
         return SimpleNamespace(**self.status)
 
     def read_news(self) -> None:
-        """Record the own trades that were rolled back since the last call."""
+        """Poll the peer's notifications, and record which of its trades were rolled back."""
         for item in self.ask("news")["news"] if self._is_responsive else ():
             if item["kind"] not in ("busted", "final"):
                 continue
@@ -210,10 +210,11 @@ class RemotePeer(PeerProcess):
 
 
 class Processes:
-    """One peer process for each of ``names``; the last joins late. Exiting the block kills them.
+    """A context manager that runs one peer process per name, and kills them all on exit.
 
-    The stores are in ``keep``, or in a temporary folder that is retained only after a failure.
-    ``watch`` is called frequently. Raises UsageError if the folder cannot be used.
+    The last peer joins late. The stores are in ``keep``, or in a temporary folder that is retained
+    only after a failure. ``watch`` is called frequently. Raises UsageError if the folder cannot be
+    used.
     """
 
     narration_of: Mapping[type[Fault], tuple[str, str]] = {
@@ -300,7 +301,7 @@ class Processes:
         )
 
     def settled_roots(self) -> dict[int, bytes]:
-        """Return the current root of each live peer. No order is placed during the queries."""
+        """Return each live peer's book root (Merkle root). No order is placed meanwhile."""
         return {peer.index: peer.root for peer in self.peers if peer.alive}
 
     def run_for(self, seconds: float) -> None:
@@ -317,7 +318,7 @@ class Processes:
             peer.read_news()
 
     def run_until_converged(self, deadline: float) -> None:
-        """Wait until the correct peers hold the fork proof and equal, fully final books.
+        """Wait until all correct peers hold the fork proof and have equal, fully final books.
 
         Raises NotConverged after ``deadline`` seconds.
         """
@@ -333,7 +334,10 @@ class Processes:
         raise gb.NotConverged(f"not converged after {deadline} s:{''.join(lines)}")
 
     def submit(self, index: int, command: gb.Command) -> Any:
-        """Return an object with the ``order_id``. Raises UsageError if the command is refused."""
+        """Submit a command at one peer, and return an object with its ``order_id``.
+
+        Raises UsageError if the command is refused.
+        """
         answer = self.peers[index].ask(as_line(command))
         order = answer["order"] if "order" in answer else answer["orders"][0]
         return SimpleNamespace(order_id=gb.OrderId.parse(order["id"]))
@@ -392,9 +396,10 @@ class Processes:
 
 
 def check_stores(reported_roots: Mapping[PeerProcess, str]) -> None:
-    """Verify the stores of stopped peers, given the last root that each reported.
+    """Verify the stores of stopped peers against the book root (Merkle root) that each reported.
 
-    Raises AssertionError if a store is corrupt, has another root, or fails a simulator check.
+    Raises AssertionError if a store is corrupt, has a different root, or fails one of the
+    simulator's invariant checks.
     """
     opened = []
     for peer, reported in reported_roots.items():
@@ -402,7 +407,7 @@ def check_stores(reported_roots: Mapping[PeerProcess, str]) -> None:
         stored.index = peer.name  # the checkers use this in their messages
         damage, found = stored.loaded.damage, stored.root.hex()
         assert not damage, f"the store of {peer.name} is corrupt: {damage[0]}"
-        assert found == reported, f"{peer.name} left with root {reported}, its store gives {found}"
+        assert found == reported, f"{peer.name} reported root {reported}; its store has {found}"
         opened.append(stored)
     cluster = SimpleNamespace(genesis=opened[0].genesis, correct_peers=opened)
     for check in (check_equal, check_proofs, check_books, check_replay):

@@ -1,4 +1,4 @@
-"""Records frames and messages of a simulated scenario for the demo page.
+"""Records a simulated scenario as animation frames and sampled messages for the demo page.
 
 A recording has a few hundred frames and a few thousand messages, however long the scenario runs.
 Its size depends on the number of peers and markets, not on the number of orders.
@@ -22,10 +22,10 @@ Value = TypeVar("Value", bound=Hashable)
 
 FRAME_S, MAX_FRAMES = 0.1, 400
 FORK_FRAME_S = 0.02
-"""The frame interval until a fork is proven, which takes only a few tenths of a second."""
+"""The shorter frame interval between a fork and its proof, which follows within a second."""
 LEVELS = 5
 TRADES, ROLLED_BACK_TRADES = 5, 2
-"""The rows of a trade list, and how many of them may show recently rolled-back trades."""
+"""The number of rows in the page's trade list, and the maximum that show rolled-back trades."""
 ROLLED_BACK_SHOWN_S = 1.0
 MAX_HOPS, MAX_LOST, MAX_VOTES = 4_000, 600, 1_200
 
@@ -33,7 +33,7 @@ IN_FLIGHT_S = 0.5
 """Orders younger than this are ignored when books are compared, since they may be in flight."""
 UNTIL_FINAL_S = 1.5
 BLIP_S = 0.4
-"""A book that differs for at most this long was only waiting for a retransmission."""
+"""Differences between books that last at most this long are hidden as retransmission delays."""
 
 LETTERS = "ABCDEF"
 UP, BEHIND, CUT_OFF, DOWN, FORKED, HAS_PROOF = (
@@ -45,7 +45,7 @@ UP, BEHIND, CUT_OFF, DOWN, FORKED, HAS_PROOF = (
     "has proof",
 )
 OPEN, FINAL, ROLLED_BACK = range(3)
-"""The states of a trade in a list."""
+"""The states of a trade in the page's trade list: tentative, final or rolled back."""
 
 
 class Track(Generic[Value]):
@@ -103,10 +103,11 @@ class Sample(Generic[Item]):
 
 
 class Recorder:
-    """A passive observer of a cluster, which must be watched and must track arrivals.
+    """A passive observer that records a simulated cluster for the demo page.
 
-    ``orders`` and ``pause_ms`` give an estimate of the scenario's duration. A longer scenario is
-    recorded at a lower frame rate.
+    The cluster must be created with ``watched=True, track_arrivals=True``. ``orders`` and
+    ``pause_ms`` give an estimate of the scenario's duration. A longer scenario is recorded at a
+    lower frame rate.
     """
 
     def __init__(self, cluster: gb.sim.Cluster, orders: int, pause_ms: tuple[int, int]) -> None:
@@ -123,7 +124,7 @@ class Recorder:
         self.links: Track[tuple[int, ...]] = Track()
         """The indices of linked peers, as a flattened list of pairs."""
         self.views: list[list[Track[int]]] = []
-        """Per peer and market, an index into ``view_table``."""
+        """Per peer and market, the displayed book and trades, as an index into ``view_table``."""
         self.view_table, self.side_table = Table(), Table()
         self.tape_table, self.trade_table = Table(), Table()
         self.proven_s: float | None = None
@@ -185,7 +186,7 @@ class Recorder:
             self.record_frame()
 
     def record_frame(self) -> None:
-        """Record a frame now."""
+        """Record the current state of all peers and links as one animation frame."""
         cluster, frame = self.cluster, len(self.times_ms)
         self.times_ms.append(round(cluster.now * 1000))
         for peer in cluster.peers[len(self.states) :]:
@@ -256,7 +257,8 @@ class Recorder:
     def _tape(self, peer: gb.sim.SimulatedPeer, market: gb.Market) -> tuple[int, ...]:
         """Return the peer's newest trades in a market, newest first.
 
-        Each is encoded as 3 * its index in ``trade_table`` + its state.
+        Each trade is encoded as the integer ``3 * index + state``, where ``index`` refers to
+        ``trade_table``, and ``state`` is OPEN, FINAL or ROLLED_BACK.
         """
         standing = peer.replica.queries.trades(market.symbol, TRADES)
         undone = [trade for _, trade in self._recent_rollbacks[peer.index]]
@@ -276,7 +278,7 @@ class Recorder:
         return self.trade_table.intern((int(ticks), int(lots), buyer, seller))
 
     def _assign_letters(self, frame: int) -> None:
-        """Assign letters to the distinct books, by descending number of peers that hold them."""
+        """Label each distinct book with a letter: "A" for the one most peers hold, then "B", ..."""
         groups: dict[Hashable, list[int]] = {}
         for peer in self.cluster.peers:
             if peer.alive:
@@ -291,7 +293,7 @@ class Recorder:
             track.record_value(frame, letters.get(index, ""))
 
     def rollbacks(self) -> Track[tuple[int, int]]:
-        """Return the counts of `count_rollbacks` over time: before finality, and after.
+        """Return the cumulative numbers of tentative and of final trades rolled back, by frame.
 
         Call this at the end, since the rollbacks of a peer that later forks are excluded.
         """
@@ -307,9 +309,9 @@ class Recorder:
     # ---------------------------------------------------------------- queries for the captions
 
     def finish(self) -> None:
-        """Record until the last trades are final, then remove blips from the letters.
+        """Record until the last trades are final, then hide brief differences between the books.
 
-        A blip can only be distinguished from a lasting difference in hindsight.
+        Whether a difference is brief or lasting is known only in hindsight.
         """
         self.ended_s = self.cluster.now
         self.cluster.run_for(UNTIL_FINAL_S)
@@ -342,8 +344,9 @@ class Recorder:
         return sum(after or ()) - sum(before or ())
 
     def can_finalize(self, event: FaultEvent, index: int) -> bool:
-        """Return whether a peer finalizes trades made after a fault event, before the state of the
-        affected peers changes again.
+        """Return whether peer ``index`` finalizes new trades during a fault.
+
+        The period runs from ``event`` to the next change in the state of the affected peers.
         """
         begins = self.frame_at(event.at_s)
         changes = [frame for frame in self.states[event.affected[-1]].frames if frame > begins]
@@ -369,7 +372,7 @@ def fingerprint(cluster: gb.sim.Cluster, peer: gb.sim.SimulatedPeer) -> Hashable
 
 
 def linked_pairs(cluster: gb.sim.Cluster) -> Iterable[int]:
-    """Yield the two peer indices of each link that is not cut."""
+    """Yield the two peer indices of each link that no partition blocks."""
     for peer in cluster.peers:
         others = {other for _, other in cluster.links_of(peer.index)}
         for other in sorted(others):
@@ -378,7 +381,7 @@ def linked_pairs(cluster: gb.sim.Cluster) -> Iterable[int]:
 
 
 def in_units(market: gb.Market, side: list[gb.PriceLevel]) -> tuple[int, ...]:
-    """Return the levels as ticks and lots, best first, with delta-encoded prices."""
+    """Encode one side of a book as ticks and lots, best price first, with delta-encoded prices."""
     units, before = [], 0
     for level in side:
         ticks = int(level.price / market.tick_size)

@@ -33,7 +33,7 @@ class FaultEvent:
 
 @dataclass
 class Scenario:
-    """One run of the scenario. ``show`` receives the elapsed seconds and each line of narration."""
+    """One run of the fault scenario. ``show`` gets the elapsed seconds and each narration line."""
 
     harness: Harness
     orders: int
@@ -54,10 +54,10 @@ class Scenario:
         self._flow = OrderFlow(self.harness.genesis, random.child("orders"))
 
     def run(self, introduction: str) -> dict[str, Any]:
-        """Run all faults, and return the result as JSON fields.
+        """Run the scenario with all its faults, and return the result as JSON fields.
 
-        "failure" is empty if all correct peers hold the same books, trades and roots, these equal a
-        replay of the merged logs, and each correct peer holds the fork proof.
+        "failure" is empty if all correct peers hold the fork proof, and the same books, trades and
+        Merkle roots as a replay of the merged log.
         """
         harness, peers = self.harness, len(self.harness.peers)
         symbols = join_words([market.symbol for market in harness.genesis.markets])
@@ -69,7 +69,7 @@ class Scenario:
             self._run_fault(55, Join(), 65)
             self._run_fault(65, Crash(1), 80)
             self._run_fault(90, Equivocate(2), 100)
-            self.narrate(f"{self.placed:,} orders are in; trading stops, gossip continues")
+            self.narrate(f"{self.placed:,} orders are placed; trading stops, gossip continues")
             stopped_s = harness.now
             harness.run_until_converged(CONVERGENCE_DEADLINE_S)
             converged_s = harness.now
@@ -91,7 +91,7 @@ class Scenario:
         self.show(*self.narration[-1])
 
     def _run_fault(self, start_percent: int, fault: Fault, end_percent: int) -> None:
-        """Start a fault after ``start_percent`` of the orders, and end it after ``end_percent``."""
+        """Inject a fault from ``start_percent`` to ``end_percent`` of the scenario's orders."""
         self._trade(start_percent)
         if isinstance(fault, Crash):  # crash while an order is being persisted
             self.harness.submit_nowait(fault.peer, self._flow.next(fault.peer))
@@ -170,9 +170,9 @@ class Scenario:
 
 
 def count_rollbacks(harness: Harness) -> tuple[int, int]:
-    """Count the trades that were rolled back at their buyer or seller, before and after finality.
+    """Return the numbers of tentative and of final trades that were rolled back.
 
-    A trade counts once, even if both parties saw it.
+    Only a rollback at the trade's buyer or seller counts, and each trade counts once.
     """
     early, late = set[Any](), set[Any]()
     for peer in harness.peers:
@@ -184,7 +184,7 @@ def count_rollbacks(harness: Harness) -> tuple[int, int]:
 
 
 def rollbacks_at(peer: gb.sim.SimulatedPeer) -> tuple[set[gb.Trade], set[gb.Trade]]:
-    """Return the peer's own trades that were rolled back, before finality and after."""
+    """Return the peer's own rolled-back trades: those that were tentative, and those final."""
     final, rollbacks = set[gb.Trade](), (set[gb.Trade](), set[gb.Trade]())
     for update in peer.updates:
         for trade in own_trades(peer, update.undone):

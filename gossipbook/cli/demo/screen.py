@@ -1,6 +1,6 @@
 """Terminal output of a running scenario: a live screen on a terminal, otherwise plain lines.
 
-Each book's root is shown in a colour, so that equal books can be recognized at a glance.
+Each book's Merkle root is shown in a colour, so that equal books can be recognized at a glance.
 """
 
 import sys
@@ -94,7 +94,7 @@ def has_room(console: Console) -> bool:
 
 
 def summary(scenario: Scenario) -> str:
-    """Return the current state as one line."""
+    """Return one line with the orders placed, distinct books and rolled-back trades so far."""
     books = scenario.harness.settled_roots()
     different = len(set(books.values()))
     rollbacks, _ = count_rollbacks(scenario.harness)

@@ -1,9 +1,10 @@
-"""Ledger audit: verifies every block that the latest checkpoint refers to.
+"""Ledger audit: verifies every block of trades that the latest checkpoint refers to.
 
 A stored block must match its hash, and contain the trades that its reference describes. An absent
 block is not corruption: retention has dropped it, or backfill has not fetched it yet. Its
-descendants count as absent, unless an anchor refers to them. If a market's ledger is complete, its
-trades must add up to the positions in the checkpoint.
+descendants count as absent too, unless an anchor (a ledger root from before a state sync) leads to
+them. If a market's ledger is complete, its trades must add up to the members' positions in the
+checkpoint.
 """
 
 from collections.abc import Iterable, Mapping
@@ -31,7 +32,7 @@ Amounts = dict[PeerId, list[Decimal]]
 
 @dataclass
 class MarketAudit:
-    """The findings in one market's ledger."""
+    """The result of auditing one market's ledger."""
 
     snapshot: Snapshot
     block_count: int = 0
@@ -61,7 +62,7 @@ class MarketAudit:
 
 @dataclass
 class LedgerAudit:
-    """The findings in a store's ledger; none in a network without witnesses."""
+    """The result of auditing a store's ledger; empty in a network without witnesses."""
 
     markets: list[MarketAudit]
     file_damage: list[str]
@@ -82,9 +83,9 @@ class LedgerAudit:
         if not self.markets:
             return []
         trade_count = sum(market.trade_count for market in self.markets)
-        lines = [f"ledger: {trade_count:,} final trades verified"]
+        lines = [f"final trades verified in the ledger: {trade_count:,}"]
         if all(market.positions_match for market in self.markets):
-            lines[0] += "; they add up to the positions in the checkpoint"
+            lines[0] += "; the totals match the positions in the checkpoint"
         for market in self.markets:
             symbol, origin, first, *_ = market.snapshot
             if first:
@@ -128,7 +129,7 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
 
 
 def _walk(audit: MarketAudit, ledger: StoredLedger) -> None:
-    """Check every block of a market. The order does not matter: each reference has its span."""
+    """Verify every ledger block of a market, in any order, and record the results in ``audit``."""
     symbol, stack = audit.snapshot.symbol, list(audit.snapshot.roots)
     while stack:
         reference = stack.pop()
@@ -152,7 +153,10 @@ def _walk(audit: MarketAudit, ledger: StoredLedger) -> None:
 
 
 def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots:
-    """Count a block's trades, and return its children. Raises EncodingError."""
+    """Validate a ledger block, add its trades to ``audit``, and return its child references.
+
+    Raises EncodingError if the block does not match ``reference``.
+    """
     children, encoded = decode_block(data)
     rows, span = Rows.decode(encoded), reference.span
     times_ms, positions = rows.columns.times_ms, rows.columns.positions
@@ -161,7 +165,7 @@ def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots
     if rows.market.symbol != audit.snapshot.symbol:
         raise EncodingError(f"it holds trades of {rows.market.symbol}")
     if [child.rank for child in children] != [*reversed(range(reference.rank))]:
-        raise EncodingError(f"its children do not fit its rank, {reference.rank}")
+        raise EncodingError(f"its child blocks do not match its rank in the tree, {reference.rank}")
     if (parts[0].first, own.end) != (span.first, span.end) or any(
         older.end != newer.first for older, newer in pairwise(parts)
     ):
@@ -169,7 +173,7 @@ def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots
     if own.end_position != span.end_position or any(
         part.earliest_ms < span.earliest_ms or part.latest_ms > span.latest_ms for part in parts
     ):
-        raise EncodingError("its times or positions lie outside its span")
+        raise EncodingError("its trade times or command counts contradict its reference")
     audit.block_count += 1
     audit.trade_count += rows.count
     for author, amounts in _in_decimals(rows.market, _sums_of(rows)).items():
@@ -178,7 +182,7 @@ def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots
 
 
 def _compare(audit: MarketAudit, checkpoint: Checkpoint, index: int, positions: Amounts) -> None:
-    """Compare the blocks with the checkpoint's number of trades, and with its positions."""
+    """Compare a market's ledger with the trade count and member positions in the checkpoint."""
     symbol, first, roots = audit.snapshot.symbol, audit.snapshot.first, audit.snapshot.roots
     end, count = roots[-1].span.end if roots else first, checkpoint.totals[index].trades
     if end != count:
@@ -222,7 +226,7 @@ def _sums_of(rows: Rows) -> dict[PeerId, Sums]:
 
 
 def _in_decimals(market: Market, sums: Mapping[PeerId, Sums]) -> Amounts:
-    """Convert sums from ticks and lots, which differ between the revisions of a market."""
+    """Convert trade totals to decimals, since tick and lot sizes may change over time."""
     lot, cash = market.lot_size, multiply(market.tick_size, market.lot_size)
     return {
         author: [*map(multiply, totals, (lot, lot, cash, cash))] for author, totals in sums.items()
@@ -230,14 +234,14 @@ def _in_decimals(market: Market, sums: Mapping[PeerId, Sums]) -> Amounts:
 
 
 def _without(span: Span, anchors: Iterable[Reference]) -> list[Span]:
-    """Return the parts of a span that these disjoint trees, oldest first, do not cover."""
+    """Return the trade ranges in ``span`` outside the trees ``anchors`` (disjoint, sorted)."""
     bounds = [span.first, *(bound for anchor in anchors for bound in anchor.span[:2]), span.end]
     parts = zip(bounds[::2], bounds[1::2], strict=True)
     return [span._replace(first=first, end=end) for first, end in parts if first < end]
 
 
 def _joined(spans: Iterable[Span]) -> list[Span]:
-    """Return the spans in order, with adjacent and nested ones merged."""
+    """Sort ranges of trades, and merge those that are adjacent or overlap."""
     joined: list[Span] = []
     for span in sorted(spans):
         if joined and span.first <= (last := joined[-1]).end:

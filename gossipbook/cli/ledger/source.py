@@ -26,7 +26,7 @@ from gossipbook.storage.offline_peer import open_ledger
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerSource:
-    """The ledgers of all markets at one seal."""
+    """A consistent snapshot of all markets' ledgers, with a function that loads their blocks."""
 
     snapshots: Sequence[Snapshot]
     authors: Sequence[gb.PeerId]
@@ -37,10 +37,10 @@ class LedgerSource:
     is_behind: bool = False
 
     def trades(self, snapshot: Snapshot, query: Query) -> Iterator[gb.Trade]:
-        """Return a market's trades, which are read block by block.
+        """Return an iterator over a market's trades, which loads one ledger block at a time.
 
-        Raises HistoryForgotten: at once if the query reaches back before the ledger, and during the
-        iteration at a gap.
+        Raises HistoryForgotten immediately if the query starts before the ledger's first trade, or
+        during the iteration if a block is missing.
         """
         try:
             return self._read(snapshot.symbol, Reading(snapshot, query))
@@ -116,7 +116,7 @@ def _request(store: str, line: str) -> Fields:
     reply = exchange(store, line)
     if error := reply.get("error"):
         if f"No such command '{PREFIX}'" in error:
-            error = f"the peer of {store} runs 0.3, which has no ledger; restart it, or stop it"
+            error = f"the peer of {store} runs 0.3, which has no ledger; upgrade it, or stop it"
         raise gb.UsageError(error)
     fields: Fields = reply["fields"]
     return fields

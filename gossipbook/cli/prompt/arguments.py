@@ -133,7 +133,7 @@ def offer_markets(context: click.Context, param: object, typed: str) -> Offer:
 
 
 def offer_orders(context: click.Context, param: click.Parameter, typed: str) -> Offer:
-    """Complete the own open orders not yet on the line, and `all` if several are accepted."""
+    """Complete the numbers of open orders not yet typed, and `all` if the command takes several."""
     session, named = context.obj, context.params.get(param.name or "") or ()
     if "all" in named:
         return context.command.shell_complete(context, typed)

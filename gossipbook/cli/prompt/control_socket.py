@@ -98,12 +98,12 @@ def why_no_listener(path: str, store: str) -> str:
         return f"{path} is not a socket; move it elsewhere, and restart the peer"
     return (
         f"no peer answers for {store}; start one with `gossipbook peer --serve ...`. If it has "
-        "just been started, try again; if gossipbook was updated since, restart it"
+        "just been started, try again; if it runs an older release, restart it"
     )
 
 
 def is_listening(store: str) -> bool:
-    """Return whether the store's socket has a listener, as far as this user can find out."""
+    """Return whether a peer listens on the store's control socket. Assumes so on unclear errors."""
     path = socket_of(store)
     if not hasattr(socket, "AF_UNIX") or not os.path.lexists(path):
         return False
@@ -126,8 +126,8 @@ def check_owner(path: str, store: str) -> None:
         trusted.add(os.stat(store).st_uid)
     if owner not in trusted:
         raise gb.UsageError(
-            f"{path} belongs to another user (uid {owner}) than {store}; keep the store in a "
-            "folder of your own"
+            f"{path} belongs to another user (uid {owner}), who does not own {store}; keep the "
+            "store in a folder of your own"
         )
 
 
@@ -136,7 +136,7 @@ def check_owner(path: str, store: str) -> None:
 
 @asynccontextmanager
 async def answer_clients(peer: gb.Peer, store: str) -> AsyncIterator[None]:
-    """Serve the control socket during the block.
+    """Serve the control socket until the ``async with`` block ends.
 
     The peer must hold the store's lock. If the socket cannot be created, a warning is logged, and
     the peer runs without it.
@@ -166,7 +166,7 @@ async def answer_clients(peer: gb.Peer, store: str) -> AsyncIterator[None]:
 
 
 def listen(path: str) -> trio.SocketListener:
-    """Listen at ``path``, replacing a stale socket. Only the owner can connect, from the start."""
+    """Listen on a Unix socket created with owner-only permissions, replacing a stale one."""
     with suppress(FileNotFoundError):
         if not stat.S_ISSOCK(os.lstat(path).st_mode):
             raise FileExistsError("the path exists and is not a socket; move it elsewhere")
@@ -190,7 +190,7 @@ def listen(path: str) -> trio.SocketListener:
 
 @dataclass(frozen=True, slots=True)
 class ServerState:
-    """The state that all clients share. Notifications are collected only after the first `news`."""
+    """The state shared by all clients. The first `news` command starts collecting notifications."""
 
     peer: gb.Peer
     store: str
@@ -204,7 +204,7 @@ class ServerState:
 
 
 async def serve_client(state: ServerState, stream: trio.SocketStream) -> None:
-    """Answer one line, if fewer than ``MAX_CLIENTS`` are being served."""
+    """Answer one command, or disconnect if ``MAX_CLIENTS`` clients are already being served."""
     async with stream:
         with suppress(trio.WouldBlock):
             state.slots.acquire_nowait()
@@ -250,7 +250,7 @@ async def answer_client(state: ServerState, stream: trio.SocketStream, line: str
 
 
 async def reply_to(state: ServerState, line: str) -> Fields:
-    """Run a command, and return the reply. Each client starts in the first market."""
+    """Run a command in a new session, whose current market is the first, and return the reply."""
     session = Session(state.peer, state.store)
     if state.wants_news.is_set():
         session.news = state.news
@@ -275,7 +275,7 @@ async def reply_to(state: ServerState, line: str) -> Fields:
         return {"error": f"`{session.verb}` failed, but may have taken effect; see the peer's log"}
     if session.verb == "news" and not state.wants_news.is_set():
         state.wants_news.set()
-        lines = [Line("news is collected from now on", "dim")]
+        lines = [Line("notifications are collected from now on", "dim")]
     return {"lines": lines, "fields": fields}
 
 
@@ -307,7 +307,7 @@ def is_too_long(path: str) -> bool:
 
 @contextmanager
 def address_of(path: str) -> Iterator[str]:
-    """Yield an alias of ``path`` that fits into a socket address, valid during the block."""
+    """Yield an alias of ``path`` that fits into a socket address, valid in the ``with`` block."""
     if not (is_too_long(path) and HAS_PROC_FD):
         yield path
         return

@@ -47,10 +47,10 @@ def with_page_hints(
     count: int,
     is_first: bool,
 ) -> list[Line]:
-    """Return a page's lines, with where the ledger begins and how to get the next page."""
+    """Add hints to a page of trades: where the ledger begins, and how to get the next page."""
     lines = [*lines]
     if page.begins is not None and is_first:
         lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
     if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
-        lines.append(Line(f"for the next page, repeat it with `from {page.next}`", "dim"))
+        lines.append(Line(f"for the next page, repeat the command with `from {page.next}`", "dim"))
     return lines

@@ -1,6 +1,6 @@
 """The requests with which `gossipbook trades` reads a running peer's ledger through its socket::
 
-    :ledger snapshot          every market's ledger at the latest seal: roots, and recent trades
+    :ledger snapshot          every market's ledger at the latest seal: root hashes, recent trades
     :ledger block REFERENCE   one block, fetched from other peers if this one lacks it
 
 The client decodes and formats the trades, as it does from a stopped peer's files. Both ways give
@@ -61,7 +61,7 @@ def snapshots_of(peer: PeerView) -> list[Snapshot]:
 
 
 def authors_of(peer: PeerView) -> list[gb.PeerId]:
-    """Return the present members, and every key that has written."""
+    """Return the current members, and every key that has signed a log entry."""
     return sorted({*(peer.membership.members or ()), *peer.replica.logs})
 
 

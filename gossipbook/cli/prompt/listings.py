@@ -90,7 +90,7 @@ def _find_pending(peer: gb.Peer, typed: str, pending_id: str) -> gb.Market:
 def _read_funds(
     peer: gb.Peer, known: gb.Market, options: ListOptions
 ) -> dict[gb.PeerId | None, gb.Funds] | None:
-    """Return the row of funds that the options set, in which an omitted amount keeps its value."""
+    """Return the funds that a `list` command sets, or None. An omitted amount keeps its value."""
     member = options.member
     if options.quantity is None and options.cash is None:
         if member is not None:

@@ -23,7 +23,7 @@ from gossipbook.services.json_fields import Fields, pick, stall_fields
 SEALED_WITHIN_S = 3.0  # usually a fraction of a second
 POLL_S = 0.02
 
-NOT_FINAL_YET = "approved; it counts once it is final: see `members`"
+NOT_FINAL_YET = "approved; the approval counts once it is final: see `members`"
 
 Change: TypeAlias = MemberChange | gb.ListMarket
 
@@ -41,9 +41,9 @@ def answer_members(peer: PeerView) -> Answer:
         identity = {"peer_id": key.hex(), "name": peer.names.get(key)}
         flags = {"decides": decides, "linked": is_linked}
         members.append({**identity, **flags, **(witness_fields(state) if state else {})})
-    write = "everybody may write"
+    write = "everybody may trade"
     if writers is not None:
-        write = f"{len(writers):,} member{'s' * (len(writers) != 1)} may write"
+        write = f"{len(writers):,} member{'s' * (len(writers) != 1)} may trade"
     decide = "without witnesses nothing is final, and members never change"
     if witnesses:
         decide = f"{membership.quorum} of {len(witnesses)} witnesses decide what is final"
@@ -88,7 +88,7 @@ def not_voting(peer: PeerView) -> list[Line]:
 
 
 def describe_stall(peer: PeerView) -> list[Line]:
-    """Return the cause of a stall and its remedy, to follow ``not_voting``; nothing without one."""
+    """Describe why finality has stalled, and the remedy; empty if it has not stalled."""
     if (stall := peer.stall) is None:
         return []
     names, lines = Names(peer), [Line(f"no trade becomes final: {stall.cause_in_words}", "bad")]
@@ -121,7 +121,7 @@ def describe_membership_changes(peer: PeerView, before: gb.Membership) -> list[t
         )
         text = f"{' and '.join(gained)} from now on"
         if not gained:
-            text = "never writes again, and its open orders are cancelled"
+            text = "never trades again, and its open orders are cancelled"
         tone: Tone = ("good" if gained else "loud") if own else "plain"
         line = Line(f"{'this peer' if own else names.peer(key)} {text}", tone)
         notices.append((line, {"peer_id": key.hex(), "admitted": bool(gained)}))
@@ -136,9 +136,9 @@ def describe_membership_changes(peer: PeerView, before: gb.Membership) -> list[t
 
 
 def _rights(membership: gb.Membership) -> dict[str, frozenset[gb.PeerId]]:
-    """Return the keys that hold each right, by the right's description."""
+    """Return the keys of the members and of the witnesses, keyed by a description of the role."""
     writers, witnesses = membership.members or (), membership.witnesses
-    return {"may write": frozenset(writers), "decides what is final": frozenset(witnesses)}
+    return {"may trade": frozenset(writers), "decides what is final": frozenset(witnesses)}
 
 
 def pending(peer: PeerView) -> list[tuple[Change, tuple[gb.PeerId, ...], int]]:
@@ -167,10 +167,10 @@ def as_command(change: Change, peer: PeerView) -> str:
 
 
 def listing_id(market: gb.Market) -> str:
-    """Return the id by which witnesses approve a pending listing.
+    """Return the short hash by which witnesses refer to a pending market listing.
 
-    Its terms cannot serve as the id: a table of funds may exceed the line limit, and member names
-    differ between peers.
+    The market's funds and hours cannot be typed instead: a table of funds may exceed the prompt's
+    line limit, and member names differ between peers.
     """
     return hash_bytes(b"gossipbook/1 listing id", encode(market.fields()))[:12].hex()
 
@@ -213,7 +213,10 @@ def require_not_retired(peer: PeerView, key: gb.PeerId) -> None:
 
 
 async def approve(peer: gb.Peer, change: MemberChange, *, force: bool = False) -> Answer:
-    """Approve a change, and report the missing approvals. Raises as ``Peer.approve``."""
+    """Approve a membership change, and report how many more approvals it needs.
+
+    Raises the errors of ``Peer.approve``.
+    """
     change = decode_change(encode_change(change, peer.genesis))  # normalize it as all witnesses do
     command = as_command(change, peer)
     await peer.approve(change, force=force)
@@ -228,7 +231,7 @@ async def approve(peer: gb.Peer, change: MemberChange, *, force: bool = False) -
 
 
 def more_needed(missing: int, command: str) -> str:
-    """Return the answer to an approval that has no quorum yet."""
+    """Return the message that a change needs ``missing`` more approvals, and how to give them."""
     return f"approved; {missing} more needed, by witnesses who type `{command}`"
 
 

@@ -4,14 +4,17 @@ import gossipbook as gb
 
 
 class MissedOrderWatch:
-    """The orders whose outcome has not been reported yet. Some wait for the ledger's backfill."""
+    """Own orders that changed during a state sync, and whose outcome is not reported yet.
+
+    An outcome may be unknown until the missing trades have been fetched from other peers.
+    """
 
     def __init__(self, peer: gb.Peer) -> None:
         self._peer = peer
         self._waiting = self._being_recovered()  # from before a restart
 
     def note(self, update: gb.Update) -> None:
-        """Record the own orders that an update after state sync rolls back."""
+        """Start tracking the own orders that ``update`` rolls back, if a state sync caused it."""
         if update.forgotten is not None:
             self._waiting |= {
                 event.order_id

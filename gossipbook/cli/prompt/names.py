@@ -20,7 +20,7 @@ log = logging.getLogger("gossipbook.peer")
 
 
 def load_names(peer: PeerView, store: str) -> None:
-    """Add the names in ``STORE.names`` to the genesis's. Logs a warning if the file is invalid."""
+    """Add the member names in ``STORE.names`` to the peer. Logs a warning if they are invalid."""
     try:
         names = read_names(store)
         require_free(peer, names)

@@ -30,7 +30,7 @@ class Notice(NamedTuple):
 
 
 class News:
-    """A watcher that turns a peer's events into notices, and calls ``notify`` with each."""
+    """A watcher that turns a peer's events into notifications, and passes them to ``notify``."""
 
     def __init__(self, peer: gb.Peer, names: Names, notify: Callable[[Notice], None]) -> None:
         self._peer = peer
@@ -43,10 +43,13 @@ class News:
         self._genesis = peer.genesis
         self._missed = MissedOrderWatch(peer)
         self.answering = trio.Lock()
-        """Held while a command runs, because its answer determines which events are reported."""
+        """A lock held while a command runs, so that events in its answer are not also notified."""
 
     def note_answered(self, receipts: Iterable[gb.Receipt]) -> None:
-        """Suppress notices about these commands, unless their entries are still held back."""
+        """Suppress notifications about commands whose outcome the prompt has already printed.
+
+        Commands that are not applied yet (held back) are still notified later.
+        """
         waiting = self._peer.replica.delivery.held_ids()
         for receipt in receipts:
             if receipt.entry_id not in waiting:
@@ -75,7 +78,7 @@ class News:
             until_closed.cancel_scope.cancel()
 
     async def _poll(self) -> None:
-        """Poll for approvals and recovered orders, which no event reports."""
+        """Poll for membership approvals and orders changed while offline, which emit no event."""
         while True:
             await trio.sleep(POLL_S)
             self._publish([*self._of_members(), *self._of_missed_orders()])
@@ -234,7 +237,7 @@ class News:
                 if proof.author == self._peer.peer_id:
                     text = event.tell_author(self._names.peer)
                     if any(market.funds for market in self._peer.genesis.markets):
-                        text += ". It gets this key's funds if witnesses type `replace-key OLD NEW`"
+                        text += ". That key gets the funds if witnesses type `replace-key OLD NEW`"
                 return notice("fork", "loud", author=proof.author.hex(), seq=proof.seq)
             case gb.ClockSkew(offset_us, beyond_bound):
                 tone, offset_s = "loud" if beyond_bound else "plain", offset_us / 1e6

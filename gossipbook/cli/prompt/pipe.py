@@ -22,7 +22,7 @@ from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import Session
 
 MAX_LINE_BYTES = 65_536
-"""A longer line is refused without running any part of it."""
+"""The maximum length of an input line. A longer line is refused without running any of it."""
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -38,7 +38,7 @@ class Pipe:
     failures: int = 0  # lines that were invalid, or whose command failed
 
     async def run(self, peer: gb.Peer, startup_messages: Sequence[str]) -> None:
-        """Run the commands on stdin. With ``keeps_running``, then wait until cancelled."""
+        """Run the commands on stdin. Afterwards, if ``keeps_running``, wait until cancelled."""
         for remark in startup_messages:
             log.info(remark)
         count = 0
@@ -55,7 +55,7 @@ class Pipe:
             log.warning("stdin was empty, so the peer exits; use --serve to keep it running")
 
     async def answer(self, session: Session, lines: AsyncIterator[str | None]) -> int:
-        """Answer each line until `quit`, the end of input or a closed stdout. Returns the count."""
+        """Answer lines until `quit`, the end of input or a closed stdout; return their number."""
         number = 0
         async for line in lines:
             number += 1

@@ -20,7 +20,7 @@ FILL_HEADS = "time (UTC)", "order", "side", ">price", ">quantity", "role", "coun
 def answer_position(
     peer: gb.Peer, symbol: str | None, author: gb.PeerId | None, *, final: bool
 ) -> Answer:
-    """Return an author's position in one market, or in all. Raises as ``position_fields``."""
+    """Return a member's position in one or all markets. Raises ``position_fields``'s errors."""
     symbols = [market.symbol for market in peer.genesis.markets] if symbol is None else [symbol]
     positions = [position_fields(peer, listed, author, final=final) for listed in symbols]
     rows = [[position[key] for key in POSITION_COLUMNS.values()] for position in positions]
@@ -38,7 +38,7 @@ async def answer_fills(
     after: datetime | None,
     before: datetime | None,
 ) -> Answer:
-    """Return an author's fills in up to ``count`` final trades. Raises as ``Peer.ledger``."""
+    """Return a member's fills in up to ``count`` final trades. Raises ``Peer.ledger``'s errors."""
     if not peer.genesis.witnesses:
         raise gb.NoFinality(
             f"{peer.genesis.name!r} has no witnesses, so no fill is final; `trades` and `position` "

@@ -13,7 +13,7 @@ def describe_address(reachability: gb.Reachability) -> str:
 
 
 def describe_reached(reachability: gb.Reachability) -> str:
-    """Describe where inbound connections have come from, with a remedy if not the Internet."""
+    """Describe where inbound connections came from, with advice if none came from the Internet."""
     if reachability.address is None:
         return "no: this peer only dials others; to be dialled, start it with --listen HOST:PORT"
     if reachability.reached_at is None:
@@ -32,12 +32,12 @@ def _remedy(reachability: gb.Reachability) -> str:
         return f"; for other machines, use --listen 0.0.0.0:{where.port}"
     return (
         f"; for peers elsewhere, open TCP port {where.port} in the firewall and the router, and "
-        "use --advertise HOST:PORT if the outer address differs"
+        "use --advertise HOST:PORT if the public address differs"
     )
 
 
 def _host_and_port(reachability: gb.Reachability) -> HostPort | None:
-    """Return the advertised address; None without one, or if the transport has other addresses."""
+    """Return the advertised address, or None if it is missing or not of the form HOST:PORT."""
     try:
         return parse(reachability.address)
     except gb.UsageError:

@@ -17,7 +17,7 @@ class Session(SessionState):
         """Run one command line. An empty line or a comment (#) gets an empty answer.
 
         Raises UsageError for an invalid line, the errors of ``Peer.submit``, and click's Exit for
-        `quit`. Cancellation does not roll back a submit that the peer has accepted.
+        `quit`. Cancelling this call does not undo an order that the peer has already accepted.
         """
         words = as_options(line.split())
         if not words or words[0].startswith("#"):

@@ -1,4 +1,4 @@
-"""The command `status`: counts and roots of this peer, and whether it can sign."""
+"""The prompt command `status`: this peer's counters and Merkle roots, and whether it can sign."""
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line

@@ -11,13 +11,16 @@ from gossipbook.services.json_fields import Fields
 
 
 async def approve_upgrade(peer: gb.Peer) -> Answer:
-    """Approve the upgrade, and report who is ready. Raises as ``Peer.approve``."""
+    """Approve the upgrade from 0.3, and report which witnesses are ready for it.
+
+    Raises the errors of ``Peer.approve``.
+    """
     await peer.approve(gb.Upgrade())
     with trio.move_on_after(SEALED_WITHIN_S):
         while not peer.replica.is_upgraded:
             await trio.sleep(POLL_S)
     is_done = peer.replica.is_upgraded
-    text = "approved; it is activated once enough witnesses are ready, or type `upgrade`"
+    text = "approved; the upgrade activates once enough witnesses are ready or have approved it"
     if is_done:
         text = "approved, and done: the upgrade is active"
     lines = [Line(line) for line in (text, *describe_upgrade(peer))]

@@ -1,4 +1,4 @@
-"""Matching cases: files of JSON lines with commands and their expected results.
+"""Test cases for the matching engine: files of JSON lines with commands and expected results.
 
 A case begins with `{"op": "case", "name": ...}`. Each following line is one of the classes below,
 with the lowercase class name as "op"; an `Expect` ends the case. An unknown field is an error: a
@@ -29,7 +29,7 @@ Queue: TypeAlias = tuple[int, list[tuple[int, int]]]  # price, then id and quant
 
 
 class Line(Struct, frozen=True, forbid_unknown_fields=True, tag_field="op", tag=str.lower):
-    """A line of a case. Prices are ticks, quantities are lots."""
+    """A JSON line of a matching test case. Prices are in ticks, and quantities in lots."""
 
 
 class Limit(Line, frozen=True):
@@ -89,7 +89,7 @@ class Expect(Line, frozen=True):
 
 
 class Heading(Struct, frozen=True, tag_field="op", tag="case"):
-    """The first line of a case. Unknown fields are allowed, as descriptions."""
+    """The first line of a test case. It may have extra fields, such as a description."""
 
     name: Annotated[str, Meta(min_length=1)]
     amend_policy: str = "both"
@@ -100,26 +100,26 @@ Step: TypeAlias = Command | Check | Expect
 
 
 class Legend(NamedTuple):
-    """The mapping from a case's integers to the ids and decimals of its source table."""
+    """The mapping from a case's integers back to the ids and decimals of the original CSV table."""
 
     symbol: str | None
     ids: list[str]
-    """The table's id of each order, by its number in the case."""
+    """Each order's id in the CSV table, indexed by the order's number in the case."""
     tick: Unit
     lot: Unit
 
 
 class Case(NamedTuple):
-    """A matching case. Each step is paired with its location, as "file:line"."""
+    """A test case for the matching engine. Each step is paired with its location, "file:line"."""
 
     where: str
     name: str
     amend_policy: str
     steps: list[tuple[str, Step]]
     doubt: str = ""
-    """A hint, printed after a mismatch, at a cause in the input file."""
+    """A possible cause of a mismatch, such as a truncated input file; printed after the diff."""
     warns_of_rejections: bool = False
-    """True for formats that cannot state which rejections they expect."""
+    """Whether to print rejected commands, because the file's format cannot list expected ones."""
     legend: Legend | None = None
 
     @property

@@ -40,7 +40,7 @@ FIELDS = {
     "price": NAMES["price"],
     "direction": ("direction", "side", "trade direction", "dir"),
 }
-"""The fields after the time, in LOBSTER's order, and their names in a header."""
+"""LOBSTER's fields after the timestamp, in order, each with its accepted column names."""
 
 _STANDARD_COLUMNS = [Column(place, name) for place, name in enumerate(FIELDS, 1)]
 _INTEGER = re.compile(r"[+-]?\d{1,19}(\.0)?")  # a data frame may have converted them to floats
@@ -48,7 +48,7 @@ _INTEGER = re.compile(r"[+-]?\d{1,19}(\.0)?")  # a data frame may have converted
 
 class Layout(NamedTuple):
     start: int
-    """The index of the first message."""
+    """The index of the line with the first message."""
     separator: str
     columns: list[Column]
     """The column of each field in `FIELDS`."""
@@ -78,7 +78,7 @@ def find_layout(lines: Sequence[str]) -> Layout | None:
 
 
 def _layout_below(lines: Sequence[str], above: int, start: int, separator: str) -> Layout | None:
-    """Return the layout of messages below a header or a title; None if they are not messages."""
+    """Return the layout of a file with a header or title line, or None if it is not LOBSTER."""
     heads = cells_of(lines[above], separator)
     named = {field: columns_named(heads, names) for field, names in FIELDS.items()}
     if all(named.values()):
@@ -136,7 +136,7 @@ def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
 
 
 def _read_message(row: Row, columns: Sequence[Column]) -> list[int]:
-    """Return the values of `FIELDS`. Raises UsageError."""
+    """Parse a LOBSTER row as type, order id, size, price and direction. Raises UsageError."""
 
     def error(column: Column, problem: str) -> UsageError:
         fields = "time, type (1 to 7), order id, size, price, direction (1 or -1)"

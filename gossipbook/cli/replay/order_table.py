@@ -67,7 +67,7 @@ def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
 def table_report(
     legend: Legend, report: dict[str, Any], rejections: Sequence[tuple[int, int, str]]
 ) -> dict[str, Any]:
-    """Return the outcome of a case with the table's own ids and decimals."""
+    """Return a case's trades, rejections and book with the table's original ids and decimals."""
     ids = legend.ids
 
     def amounts(ticks: Decimal, lots: Decimal) -> dict[str, str]:
@@ -130,7 +130,7 @@ def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
 
 
 def _symbols(table: Table, warnings: Warnings) -> dict[int, str]:
-    """Return the symbol of each row that has one, by line, as the file first spells it."""
+    """Return each row's symbol by line number. Variants in case get the file's first spelling."""
     symbols: dict[int, str] = {}
     spellings: dict[str, str] = {}
     for row in table.rows:
@@ -143,7 +143,7 @@ def _symbols(table: Table, warnings: Warnings) -> dict[int, str]:
 
 
 def _action_by_status(status: str, *, is_placed: bool) -> str:
-    """Return the action of a row in an order history, whose first row for an order places it."""
+    """Infer a row's action from its status. An order's first row places it, unless cancelled."""
     action = status_action(status)
     if action == "cancel":
         return action
@@ -157,7 +157,7 @@ def _text(column: Column | None, row: Row) -> str:
 
 
 def _number_columns(table: Table, request: _Request) -> list[Column]:
-    """Return the columns whose numbers a request uses."""
+    """Return those of the price and quantity columns that a request needs."""
     both = [table.price, table.quantity]
     if request.action == "cancel":
         return []
@@ -192,7 +192,7 @@ def _case(
 def _whole_units(
     table: Table, column: Column, requests: Sequence[_Request], numbers: Numbers
 ) -> tuple[Unit, dict[int, int]]:
-    """Return the unit of a column's numbers, and each of them in that unit, by line."""
+    """Scale a column's decimals to integers. Returns the unit, and the integers by line number."""
     values = []
     for request in requests:
         if column in _number_columns(table, request):

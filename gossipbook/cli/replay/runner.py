@@ -101,7 +101,10 @@ def read_file(path: str) -> list[cases.Case]:
 
 
 def _is_comparable(case: cases.Case) -> bool:
-    """Return whether a case assumes our amend policy. Warns of skipped and incomplete cases."""
+    """Return whether a case applies to this engine's priority rule for amended orders.
+
+    Warns about a case that does not, and about one without an `Expect` line.
+    """
     if case.amend_policy != "both":
         click.echo(
             f'{case.where}: skipped "{case.name}": it holds only where the amend policy is '
@@ -240,7 +243,7 @@ class CaseEngine:
         self.reject_reasons.append(reason)
 
     def _commands(self, line: cases.Command, author: gb.PeerId) -> list[gb.Command]:
-        """Return the commands of the entry to sign; empty if a new order reuses an open id."""
+        """Convert a line of a case to commands; none if a new order reuses an open order's id."""
         never_placed = gb.OrderId(SYMBOL, author, cases.MAX_INTEGER, 0)  # an unreachable seq
         order_id = self._orders.get(line.id, never_placed)
         order = self.engine.order(order_id[1:])
@@ -263,7 +266,7 @@ class CaseEngine:
         return book_root([self.engine.digest()])
 
     def now(self, field: str) -> Any:
-        """Return the current value of a field of `Check` or `Expect`."""
+        """Return the engine's actual value for a field of a `Check` or `Expect` line."""
         book = self.engine.book()
         sides = book.bids, book.asks
         match field:

@@ -62,7 +62,7 @@ class Table(NamedTuple):
 class _Header(NamedTuple):
     start: int
     end: int
-    """The indexes of its first line, and of the line after it."""
+    """The index of the line after the header, which begins at line index `start`."""
     separator: str
     heads: list[str]
 
@@ -74,7 +74,7 @@ class _Header(NamedTuple):
 
 
 def read_table(path: str, lines: Sequence[str], warnings: Warnings) -> Table:
-    """Return the rows and their columns, and report the ignored ones. Raises UsageError."""
+    """Parse a CSV table of orders, and warn about ignored lines and columns. Raises UsageError."""
     header = _find_header(path, lines)
     warn_of_title(lines, header.start, warnings)
     rows = _read_rows(path, lines, header, warnings)
@@ -121,9 +121,10 @@ def _find_header(path: str, lines: Sequence[str]) -> _Header:
 
 
 def _possible_headers(lines: Sequence[str]) -> Iterator[_Header]:
-    """Yield the header candidates: each of the first lines, split by each separator.
+    """Yield the header candidates: each of the file's first lines, split by each separator.
 
-    The last candidate is a comment directly above them, which is how numpy writes a header.
+    The comment line directly above those lines is tried last, because numpy writes its header as a
+    comment.
     """
     starts = top_lines(lines)
     above = [index for index in range(starts[0] if starts else 0) if is_comment(lines[index])]
@@ -139,7 +140,7 @@ def _read_rows(path: str, lines: Sequence[str], header: _Header, warnings: Warni
     may_be_marked = not columns_named(header.heads[:1], never_marked)
 
     def is_row(index: int) -> bool:
-        """Return whether a line's # belongs to its first cell, as in the id #1001."""
+        """Return whether a line that begins with # is data, such as the order id #1001."""
         if may_be_marked and not re.match(r"\s*#+ ", lines[index]):
             with suppress(UsageError):  # a comment may have a stray quote
                 return len(record_at(lines, index, header.separator)[0]) >= len(header.heads)
@@ -155,7 +156,7 @@ def _read_rows(path: str, lines: Sequence[str], header: _Header, warnings: Warni
 
 
 def _refuse_split_numbers(table: Table, width: int) -> None:
-    """Raise UsageError if a row is too long, and an unquoted 1,000 or 10,5 may be the cause."""
+    """Raise UsageError if an unquoted number such as 1,000 or 10,5 seems split across two cells."""
     first, last = sorted([table.price, table.quantity])
     for row in table.rows if table.separator == "," else ():
         if any(row.cells[width:]) and row.cells[last.place + 1][:1].isdigit():
@@ -168,7 +169,7 @@ def _refuse_split_numbers(table: Table, width: int) -> None:
 
 
 def _ignored(table: Table, heads: Sequence[str]) -> list[Column]:
-    """Return the columns that have a name or a value, and no effect."""
+    """Return the non-empty columns that the replay does not use."""
     used = {table.side, table.price, table.quantity, table.id, table.symbol, table.status}
     used |= {words.column for words in table.words}
     places = {place for row in table.rows for place, cell in enumerate(row.cells) if cell}

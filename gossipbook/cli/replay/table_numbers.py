@@ -82,7 +82,7 @@ def decimals_of(number: Decimal) -> int:
 
 
 def _readings(text: str) -> dict[str, Decimal]:
-    """Return the value of a text for each decimal mark under which it parses."""
+    """Parse a number with "." and with "," as the decimal mark; return the valid results."""
     readings = {}
     for mark, other in _OTHER.items():
         grouped = _GROUPED[mark].fullmatch(text)

@@ -42,14 +42,14 @@ class Column(NamedTuple):
         return row.cells[self.place] if self.place < len(row.cells) else ""
 
     def error(self, row: Row, problem: str) -> UsageError:
-        """Return an error that names line, column and value. `problem` continues the sentence."""
+        """Return an error that gives a cell's line, column and value, followed by `problem`."""
         text = self.text(row)
         value = repr(text if len(text) <= 80 else f"{text[:60]}...") if text else "an empty cell"
         return UsageError(f"{row.where}: column {self}: {value} {problem}")
 
 
 class Warnings:
-    """Collects warnings about the lines of a file, and prints each once, with its first lines."""
+    """Warnings about a file. Each is printed once, with the first line numbers it applies to."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -98,7 +98,7 @@ def rows_from(
     warnings: Warnings,
     is_row: Callable[[int], bool] = lambda index: False,
 ) -> Iterator[Row]:
-    """Yield the rows from an index on. A line that begins with # is a comment, unless `is_row`."""
+    """Yield the CSV rows from line index `start`, skipping # comments unless `is_row` is true."""
     while start < len(lines):
         line = start + 1
         if is_comment(lines[start]):

@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 from gossipbook.cli.replay.table_rows import Column, Row, columns_named, spelling
 
 Traits: TypeAlias = Mapping[str, str]
-"""The meaning of a cell: values of "side", "action", "type" and "tif" (time in force)."""
+"""What a cell specifies about an order, keyed by "side", "action", "type" or "tif"."""
 
 
 def _meaning(words: str, **traits: str) -> dict[str, Traits]:
@@ -44,7 +44,7 @@ _CONDITIONAL = re.compile("stop|trail|takeprofit")
 _FILLERS = "order", "exchange"  # "limit order", "exchange limit"
 _BLANKS = "", "na", "nan", "none", "null"
 _DEFAULTS = "new", "limit", "gtc"
-"""Values that another column may override: exports show gtc even for a post-only order."""
+"""Default values, which another column may override: exports show gtc even for post-only."""
 
 # The meaning of a code depends on its column. Codes count only if all values are known.
 _SIDE_CODES = _meaning("b", side="buy") | _meaning("s", side="sell")
@@ -82,7 +82,7 @@ class WordColumn(NamedTuple):
     meanings: dict[str, Traits | None]
     """The meaning of each value in the column; None if it is unknown."""
     roles: set[str]
-    """The traits that the column's values determine."""
+    """The order attributes that this column specifies, such as "side" or "tif"."""
 
 
 def find_word_columns(heads: Sequence[str], rows: Sequence[Row]) -> list[WordColumn]:
@@ -107,7 +107,10 @@ def column_for(role: str, columns: Sequence[WordColumn]) -> Column | None:
 
 
 def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
-    """Return the traits that a row specifies. Raises UsageError if one is unknown or conflicts."""
+    """Return the side, action, order type and time in force that a row specifies.
+
+    Raises UsageError if a value is unknown, or contradicts another column.
+    """
     traits: dict[str, str] = {}
     for column, meanings, _ in columns:
         for role, value in (meanings[column.text(row)] or {}).items():
@@ -148,10 +151,10 @@ def _interpret(column: Column, rows: Sequence[Row], codes: Mapping[str, Traits])
 
 
 def _roles_shown(words: WordColumn) -> set[str]:
-    """Return the roles that a column's values clearly indicate.
+    """Return the order attributes, such as "side", that a column's values clearly specify.
 
-    Codes among unknown values do not count, nor does "trade", which a list of fills has in every
-    row.
+    Short codes such as "b" count only if all values are recognized. Words such as "trade" never
+    count, since a list of fills has them in every row.
     """
     meanings = list(words.meanings.values())
     if None in meanings:
@@ -162,7 +165,7 @@ def _roles_shown(words: WordColumn) -> set[str]:
 
 
 def _parse(text: str, codes: Mapping[str, Traits]) -> Traits | None:
-    """Return the meaning of a word, or of several ("limit buy"); None if it is unknown."""
+    """Return the order attributes that a cell such as "limit buy" specifies; None if unknown."""
     word = spelling(text)
     if word in _BLANKS:
         return {}

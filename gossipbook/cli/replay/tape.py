@@ -1,4 +1,4 @@
-"""Replays a tape (an exported log), and compares the result with its recorded root."""
+"""Replays a tape (an exported log), and checks that it gives the recorded Merkle root."""
 
 import csv
 import json
@@ -44,7 +44,7 @@ def replay_tape(
     as_json: bool,
     final_only: bool = False,
 ) -> bool:
-    """Replay a tape, print a summary, and return whether the root matches the recorded one.
+    """Replay a tape, print a summary, and return whether its recorded Merkle root is reproduced.
 
     Memory use is bounded, because closed orders go to a temporary file. `trades` receives all
     trades as CSV, or only the final ones with `final_only`. Raises StoreError for a corrupt tape.
@@ -69,7 +69,7 @@ def replay_tape(
                 continue
             if check_signatures and not signature_is_valid(entry.author, entry.id, entry.signature):
                 name = f"{short(entry.author)}:{entry.seq}"
-                raise gb.StoreError(f"{path}: {name} has a bad signature")
+                raise gb.StoreError(f"{path}: entry {name} has a bad signature")
             markets.apply(entry)
         digests = markets.finish()
     assert tape.end is not None
@@ -134,7 +134,7 @@ def _temporary_database() -> Literal["", ":memory:"]:
 
 
 class _ClosedOrders:
-    """The closed orders of a market, in a temporary database: the `ClosedOrderStore` of a tape."""
+    """A `ClosedOrderStore` that keeps a market's closed orders in a temporary SQLite database."""
 
     def __init__(self, database: sqlite3.Connection, market: int) -> None:
         self._database = database

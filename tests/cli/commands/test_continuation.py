@@ -34,7 +34,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_continue_with_last_word_creates_next_network(folder: Path) -> None:
+def test_continue_with_final_vote_states_creates_next_network_file(folder: Path) -> None:
     signed = run("last-word", "1.db", "--key", "k1")
     assert signed.exit_code == 0 and len(signed.stdout.strip()) == 232
     assert "never votes in this network again" in signed.stderr

@@ -53,7 +53,7 @@ def test_demo_prints_plain_lines_in_real_time(slept):
     assert sum(slept) == pytest.approx(ended_s, abs=0.1)
 
 
-def test_terminal_shows_live_screens_then_the_narration(slept, monkeypatch):
+def test_terminal_shows_live_screens_then_prints_the_event_log(slept, monkeypatch):
     frames = []
     draw = screen.draw
 
@@ -161,7 +161,7 @@ def test_small_and_dumb_terminals_get_plain_lines(monkeypatch, width, height, te
 
 @pytest.fixture
 def started():
-    """The command in a subprocess, after it has printed its first line."""
+    """`gossipbook demo` in a subprocess, after it has printed its first line."""
     command = [sys.executable, "-m", "gossipbook", "demo", "--orders", "200"]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

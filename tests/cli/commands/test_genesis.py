@@ -40,7 +40,7 @@ def test_repeated_genesis_leaves_network_file_unchanged(toml: Path) -> None:
     assert path.stat().st_mtime_ns == before
 
 
-def test_file_with_later_listings_counts_as_the_same_network(toml: Path) -> None:
+def test_network_file_with_markets_added_later_counts_as_the_same_network(toml: Path) -> None:
     GENESIS.with_revisions([gb.Market("SOL")]).save(toml.with_suffix(".network"))
     result = run(toml)
     assert result.exit_code == 0 and "holds this network already" in result.stderr

@@ -104,7 +104,7 @@ def test_invalid_option_exits_with_2_and_remedy(
     assert message in " ".join(result.stderr.split())
 
 
-def test_missing_package_error_names_its_extra(
+def test_missing_package_error_names_the_pip_extra_to_install(
     files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delitem(sys.modules, "gossipbook.services.lan", raising=False)
@@ -154,7 +154,7 @@ async def test_bot_trades_while_prompt_runs() -> None:
 
 
 @virtual_time
-async def test_startup_messages_include_services_and_signing_obstacle() -> None:
+async def test_startup_messages_list_services_and_why_peer_cannot_sign() -> None:
     @asynccontextmanager
     async def metrics(peer: gb.Peer) -> AsyncIterator[str]:
         yield "metrics  http://127.0.0.1:9/metrics"
@@ -190,7 +190,7 @@ async def test_non_member_prints_admit_command_and_logs_admission(
         async with alice_opens as alice:
             await run_peer(newcomer, front_end)
     assert [f"`admit {keypair(1).peer_id.hex()}`" in remark for remark in messages] == [True]
-    assert "this peer was admitted: it may write now" in caplog.messages
+    assert "this peer was admitted: it may trade now" in caplog.messages
 
 
 @virtual_time
@@ -354,7 +354,7 @@ def test_service_answers_on_control_socket_and_reopens_log(files: Files) -> None
 
 
 @real_time
-async def test_empty_stdin_warning_suggests_serve(
+async def test_empty_stdin_warning_suggests_the_serve_option(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with open(os.devnull) as nothing:
@@ -362,7 +362,9 @@ async def test_empty_stdin_warning_suggests_serve(
     assert "use --serve to keep it running" in caplog.text
 
 
-def test_keep_trades_is_passed_to_the_peer(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keep_trades_option_is_passed_to_the_peer(
+    files: Files, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(*arguments: object, keep_trades: object, **options: object) -> None:
         raise gb.UsageError(f"keeps {keep_trades}")
 

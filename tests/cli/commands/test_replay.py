@@ -66,7 +66,7 @@ def replay(tmp_path):
 
 @needs_cases
 @pytest.mark.parametrize("case", KEPT, ids=[case.name for case in KEPT])
-def test_shared_case_gives_expected_results(case):
+def test_reference_matching_case_gives_expected_results(case):
     _, differences = run_case(case)
     assert differences == []
 
@@ -74,7 +74,7 @@ def test_shared_case_gives_expected_results(case):
 @pytest.mark.long
 @needs_cases
 @pytest.mark.parametrize("path", repeated(FILES, first=3), ids=lambda path: path.stem)
-def test_shared_cases_pass_through_five_peers(path):
+def test_reference_matching_cases_pass_on_five_gossiping_peers(path):
     result = CliRunner().invoke(gossipbook, ["replay", str(path), "--peers", "5"])
     assert result.exit_code == 0, result.stderr
 
@@ -91,7 +91,7 @@ def test_cases_with_other_amend_policy_are_skipped_and_listed():
 
 
 @pytest.mark.parametrize("options", [(), ("--peers", "1"), ("--peers", "5")])
-def test_json_report_has_expected_results_and_root(replay, options):
+def test_json_report_has_expected_results_and_merkle_root(replay, options):
     result = replay(SMALL, "--json", *options)
     assert result.exit_code == 0, result.stderr
     assert result.stderr == ""
@@ -145,7 +145,7 @@ def test_mismatch_exits_with_1_and_prints_diff(replay, right, wrong, fragments):
     assert len(result.stdout.splitlines()) == 1  # the report is printed despite the mismatch
 
 
-def test_peer_that_differs_from_engine_is_a_mismatch(replay, monkeypatch):
+def test_peer_that_differs_from_the_single_matching_engine_is_a_mismatch(replay, monkeypatch):
     monkeypatch.setattr(CaseEngine, "root", bytes(32))
     result = replay(SMALL, "--peers", "2")
     assert result.exit_code == 1

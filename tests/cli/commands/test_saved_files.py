@@ -67,7 +67,7 @@ def test_toml_error_states_its_cause(text: str, cause: str, tmp_path: Path) -> N
         read_toml(str(path))
 
 
-def test_member_may_have_the_name_of_an_option(tmp_path: Path) -> None:
+def test_member_may_be_named_like_a_toml_setting(tmp_path: Path) -> None:
     path = tmp_path / "m.toml"
     path.write_text(f'name = "d"\n{MARKET}[members]\nstart = "{KEY}"\n')
     assert set(read_toml(str(path)).names.values()) == {"start"}
@@ -102,7 +102,7 @@ def test_order_table_is_replayed_in_all_dialects(table: str, form: str, tmp_path
     assert "units of 1/100, quantities in units of 1/10" in result.stderr
 
 
-def test_documented_case_passes(tmp_path: Path) -> None:
+def test_matching_case_from_the_docs_passes(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs/guides/replaying.md").read_text()
     path = tmp_path / "case.txt"
     path.write_text(page.split("```text\n")[2].split("```")[0])
@@ -175,7 +175,7 @@ def with_one_trade(candles: Candles) -> Candles:
     return candles
 
 
-def test_start_given_in_seconds_warns_and_still_round_trips() -> None:
+def test_genesis_start_time_in_seconds_warns_but_encodes_and_decodes() -> None:
     with pytest.warns(UserWarning, match="begins on 1970-01-21"):
         genesis = gb.Genesis("old", [gb.Market("TEA")], start=1_767_225_600)
     assert gb.Genesis.decode(genesis.encode()) == genesis

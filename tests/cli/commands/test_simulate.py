@@ -64,7 +64,7 @@ def test_small_large_and_lossy_networks_converge(options):
 @pytest.mark.long
 @pytest.mark.parametrize("what", ["book", "trades"])
 def test_memory_corruption_after_convergence_fails_the_run(monkeypatch, what):
-    """The corrupt state has not been hashed yet, so comparing roots alone would miss it."""
+    """The corruption is injected after hashing, so comparing Merkle roots alone would miss it."""
     converge = gb.sim.Cluster.run_until_converged
 
     def converge_then_corrupt(cluster, deadline):
@@ -84,7 +84,7 @@ def test_memory_corruption_after_convergence_fails_the_run(monkeypatch, what):
 
 
 def test_missing_fork_proof_fails_the_run(monkeypatch):
-    """Equal roots are not enough: every correct peer must also hold the proof."""
+    """Equal Merkle roots are not enough: every correct peer must also hold the fork proof."""
     monkeypatch.setattr(gb.sim.Cluster, "equivocate", lambda cluster, index, branches: None)
     result = run()
     assert result.exit_code == 1

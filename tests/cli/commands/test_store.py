@@ -154,7 +154,7 @@ def test_audit_refuses_file_that_is_not_a_store(tmp_path: Path) -> None:
     assert result.exit_code == 2 and "notes.txt is not a gossipbook store" in result.output
 
 
-def test_replayed_tape_reproduces_trades_and_root(
+def test_replayed_tape_reproduces_trades_and_merkle_root(
     store: Path, written: tuple[Path, gb.Peer], tmp_path: Path
 ) -> None:
     peer = written[1]
@@ -258,8 +258,8 @@ def test_tape_of_pruned_store_begins_with_checkpoint(
     ]
 
 
-def test_audit_reports_checkpoint_accepted_on_trust(tmp_path: Path) -> None:
-    """The witnesses have changed since the genesis, and nothing in the store shows how."""
+def test_audit_reports_checkpoint_whose_signers_cannot_be_verified(tmp_path: Path) -> None:
+    """The witnesses have changed since the genesis, and the store has no proof of the change."""
     path = tmp_path / "peer.db"
     genesis = gb.Genesis("open", MARKETS, witnesses=[KEYS[0].peer_id], checkpoint_every=10)
 
@@ -283,7 +283,7 @@ def test_audit_reports_checkpoint_accepted_on_trust(tmp_path: Path) -> None:
     trio.run(main, clock=MockClock(autojump_threshold=0))
     result = run("audit", path)
     assert result.exit_code == 0, result.output
-    assert "nothing here proves who its witnesses are" in result.output
+    assert "does not prove that its signers were the witnesses" in result.output
 
 
 def test_archive_is_audited_and_recorded_from_genesis(tmp_path: Path) -> None:
@@ -295,12 +295,12 @@ def test_archive_is_audited_and_recorded_from_genesis(tmp_path: Path) -> None:
     assert result.exit_code == 0 and peer.root.hex() in result.output
 
 
-def test_members_lists_members_of_a_store(written: tuple[Path, gb.Peer]) -> None:
+def test_members_command_lists_the_members_in_a_store(written: tuple[Path, gb.Peer]) -> None:
     path, peer = written
     shown, report = run("members", path), json.loads(run("members", path, "--json").output)
     assert shown.exit_code == 0 and report["store"] == str(path)
     if not peer.genesis.witnesses:
-        assert shown.output.startswith("everybody may write; without witnesses nothing is final")
+        assert shown.output.startswith("everybody may trade; without witnesses nothing is final")
         assert report["everybody_writes"] and report["members"] == []
     else:
         own, other = (key.peer_id.hex() for key in KEYS)
@@ -319,7 +319,9 @@ def test_replay_refuses_tape_with_forged_entry(store: Path, tmp_path: Path) -> N
     assert result.exit_code == 2 and "bad signature" in result.output
 
 
-def test_replay_fails_if_root_differs_from_tape(store: Path, tmp_path: Path) -> None:
+def test_replay_fails_if_merkle_root_differs_from_the_recorded_one(
+    store: Path, tmp_path: Path
+) -> None:
     tape = tmp_path / "history.tape"
     run("record", store, "--output", tape)
     data = bytearray(tape.read_bytes())
@@ -330,7 +332,7 @@ def test_replay_fails_if_root_differs_from_tape(store: Path, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("options", [["--peers", "3"], ["another"]])
-def test_options_of_cases_are_refused_for_tapes(
+def test_replay_refuses_options_for_matching_cases_when_given_a_tape(
     store: Path, tmp_path: Path, options: list[str]
 ) -> None:
     tape = tmp_path / "history.tape"

@@ -108,7 +108,7 @@ def test_json_lines_have_csv_fields_and_unescaped_symbol(store: Path) -> None:
     assert [json.loads(line) for line in run("trades", store, "--json").stdout.splitlines()] == rows
 
 
-def test_net_is_exact_in_any_decimal_context_and_keeps_minus_signs(store: Path) -> None:
+def test_net_amounts_are_exact_in_any_decimal_context_and_keep_minus_signs(store: Path) -> None:
     with decimal.localcontext(prec=2):
         lines = run("trades", store, "--net").stdout.splitlines()
         assert rows_of(run("trades", store))[2]["value"] == "3.7575"
@@ -194,12 +194,14 @@ def test_full_disk_is_an_error_without_a_traceback(store: Path) -> None:
 
 
 @pytest.mark.parametrize("member", ["bob", "BOB", BOB.hex(), BOB.hex()[:8].upper()])
-def test_member_is_a_name_or_a_key_and_market_ignores_case(store: Path, member: str) -> None:
+def test_member_option_accepts_name_or_key_and_market_option_ignores_case(
+    store: Path, member: str
+) -> None:
     result = run("trades", store, "--member", member, "--market", "tea")
     assert prices(result) == ["2.50", "2.40", "2.505", "2.001"]
 
 
-def test_after_is_inclusive_before_is_not_and_naive_times_are_utc(
+def test_time_range_includes_its_start_excludes_its_end_and_defaults_to_utc(
     store: Path, trades: list[gb.Trade]
 ) -> None:
     after = trades[1].time.astimezone(UTC).replace(tzinfo=None).isoformat()
@@ -213,7 +215,7 @@ def test_after_is_inclusive_before_is_not_and_naive_times_are_utc(
 
 
 @pytest.mark.parametrize(("start", "exported"), [(3, ["3.000", "2.001"]), (5, [])])
-def test_start_resumes_at_a_trade_number_and_prints_the_next(
+def test_start_option_resumes_at_a_trade_number_and_prints_the_next_number(
     store: Path, start: int, exported: list[str]
 ) -> None:
     result = run("trades", store, "--market", "TEA", "--start", start)
@@ -262,7 +264,9 @@ def test_name_assigned_at_prompt_overrides_genesis_name(store: Path) -> None:
 
 
 @pytest.mark.parametrize("statement", [DELETE, CORRUPT])
-def test_gap_in_exported_range_fails_and_is_identified(store: Path, statement: str) -> None:
+def test_missing_trades_in_requested_range_fail_the_export_and_are_named(
+    store: Path, statement: str
+) -> None:
     change_block(store, 2, statement)
     for options in ([], ["--net"], ["--json"]):
         result = run("trades", store, *options)
@@ -273,7 +277,7 @@ def test_gap_in_exported_range_fails_and_is_identified(store: Path, statement: s
     assert prices(run("trades", store, "--market", "TEA", "--start", 3)) == ["3.000", "2.001"]
 
 
-def test_unreadable_ledger_file_is_a_gap_and_is_not_modified(store: Path) -> None:
+def test_unreadable_ledger_file_counts_as_missing_trades_and_is_not_modified(store: Path) -> None:
     Path(f"{store}.ledger").write_bytes(b"not a database" * 100)
     before = contents(store.parent)
     result = run("trades", store)
@@ -310,7 +314,7 @@ def test_network_without_witnesses_has_no_export(tmp_path: Path) -> None:
     assert result.exit_code == 2 and "has no witnesses, so no trade is final" in result.stderr
 
 
-def test_export_of_0_3_store_reports_start_of_ledger(tmp_path: Path) -> None:
+def test_export_of_store_from_release_0_3_reports_where_the_ledger_starts(tmp_path: Path) -> None:
     store = unpack(HERE / "0339918" / "witness.db.gz", tmp_path)
     before = contents(tmp_path)
     whole = run("trades", store)
@@ -321,7 +325,7 @@ def test_export_of_0_3_store_reports_start_of_ledger(tmp_path: Path) -> None:
     assert contents(tmp_path) == before
 
 
-def test_own_trades_before_a_gap_are_exported(tmp_path: Path) -> None:
+def test_stored_trades_before_a_missing_block_are_still_exported(tmp_path: Path) -> None:
     store = write_store_with_anchors(tmp_path)
     result = run("trades", store)
     assert result.exit_code == 1 and "the ledger of TEA lacks trades 1 to 1 (" in result.stderr
@@ -346,7 +350,7 @@ async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> N
 
 @needs_sockets
 @real_time
-async def test_export_ends_at_the_seal_at_which_it_began(store: Path) -> None:
+async def test_export_omits_trades_finalized_after_it_began(store: Path) -> None:
     async with (
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
         control_socket.answer_clients(peer, str(store)),

@@ -18,7 +18,7 @@ from gossipbook.services.health import problems
 
 
 @virtual_time
-async def test_refusal_at_link_limit_is_logged_once_at_both_ends(caplog):
+async def test_connection_refused_at_link_limit_is_logged_once_by_each_peer(caplog):
     caplog.set_level(logging.WARNING, "gossipbook.links")
     async with group_of(["server", "home1", "home2", "home3"], ["server"]) as group:
         config = replace(config_for(2, relays=True), renew_us=10**15)  # no link is ever rotated out
@@ -68,7 +68,9 @@ def test_link_options_are_passed_to_open_peer(options, expected, tmp_path, monke
         ((256, 1_024), (1_024, 1_024), True),
     ],
 )
-def test_soft_limit_on_files_is_raised_to_fit(before, after, warns, monkeypatch, caplog):
+def test_soft_limit_on_open_files_is_raised_to_fit_max_links(
+    before, after, warns, monkeypatch, caplog
+):
     resource, limits = pytest.importorskip("resource"), [before]
     monkeypatch.setattr(resource, "getrlimit", lambda _: limits[-1])
     monkeypatch.setattr(resource, "setrlimit", lambda _, pair: limits.append(pair))

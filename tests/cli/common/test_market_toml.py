@@ -27,7 +27,7 @@ def make(folder: Path, terms: str, members: str = NAMES) -> Result:
     return CliRunner().invoke(gossipbook, ["genesis", str(path)])
 
 
-def test_terms_reach_the_network_file_and_both_summaries(tmp_path: Path) -> None:
+def test_funds_and_hours_are_saved_in_the_network_file_and_printed(tmp_path: Path) -> None:
     made, path = make(tmp_path, TERMS), tmp_path / "class.network"
     assert gb.Genesis.load(path).market("R1") == gb.Market(
         "R1",
@@ -46,7 +46,7 @@ def test_terms_reach_the_network_file_and_both_summaries(tmp_path: Path) -> None
     assert summary in CliRunner().invoke(gossipbook, ["genesis", "--show", str(path)]).stdout
 
 
-def test_terms_in_the_example_work_once_uncommented(tmp_path: Path) -> None:
+def test_funds_and_hours_in_the_example_toml_work_once_uncommented(tmp_path: Path) -> None:
     path = tmp_path / "example.toml"
     path.write_text(re.sub(r"(?m)^# (?=\S+ = |\[members]$)", "", EXAMPLE.read_text()))
     market = read_toml(str(path)).market("ETH-USD")
@@ -101,10 +101,10 @@ def test_invalid_terms_are_refused_with_remedy(tmp_path: Path, terms: str, messa
     assert not (tmp_path / "class.network").exists()
 
 
-def test_terms_below_the_members_are_refused(tmp_path: Path) -> None:
+def test_funds_written_under_the_members_table_are_refused(tmp_path: Path) -> None:
     assert "funds is below [members]" in make(tmp_path, "", NAMES + "funds.cash = 5").stderr
 
 
-def test_open_network_takes_funds_by_key_only(tmp_path: Path) -> None:
+def test_open_network_accepts_funds_only_for_individual_keys(tmp_path: Path) -> None:
     assert "funds for all would limit nothing" in make(tmp_path, "funds.cash = 5", "").stderr
     assert make(tmp_path, f"member_funds.{BOB.peer_id.hex()}.cash = 5", "").exit_code == 0

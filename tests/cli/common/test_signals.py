@@ -53,7 +53,7 @@ async def test_handlers_are_restored_if_no_signal_arrived(leaked: list[int]) -> 
 
 
 @pytest.mark.usefixtures("leaked")
-def test_demo_ignores_repeats_while_it_cleans_up() -> None:
+def test_demo_ignores_repeated_signals_while_it_cleans_up() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_DFL)
     install_signal_handlers()

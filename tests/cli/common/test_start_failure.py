@@ -63,7 +63,7 @@ def taken_port() -> Iterator[int]:
 
 @pytest.fixture
 def notified(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The messages to systemd."""
+    """The notifications that the peer has sent to systemd."""
     sent: list[str] = []
     monkeypatch.setenv("NOTIFY_SOCKET", "unused")
     monkeypatch.setattr(systemd, "send", sent.append)
@@ -112,7 +112,7 @@ def test_unavailable_multicast_gives_one_line_error_and_no_ready_notification(
     assert notified == []
 
 
-def test_every_listener_accepts_connections_at_ready(
+def test_every_listener_accepts_connections_when_systemd_is_notified_of_readiness(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     probes = [socket.create_server(("127.0.0.1", 0)) for _ in LISTENERS]

@@ -30,7 +30,7 @@ def listed(at: Desk) -> gb.Market:
 
 
 @virtual_time
-async def test_funds_accounts_for_trades_and_open_orders() -> None:
+async def test_available_funds_reflect_trades_and_open_orders() -> None:
     async with linked(ALICE, BOB, genesis=CLASS) as (alice, bob):
         await alice.do("sell 3 10")
         await trio.sleep(1)
@@ -78,7 +78,9 @@ async def test_rejection_for_funds_reports_available_amounts() -> None:
         ("closes 2130-01-31T11:00+01:00", {"funds": ROUND.funds, "closes": TEN}),
     ],
 )
-async def test_list_changes_the_typed_terms_and_keeps_the_others(line: str, terms: dict) -> None:
+async def test_list_command_changes_given_market_terms_and_keeps_the_others(
+    line: str, terms: dict
+) -> None:
     async with desk(ALICE, CLASS) as alice:
         assert (await alice.do(f"list r1 {line}")).fields["done"]
         assert listed(alice) == gb.Market("R1", **terms)
@@ -133,7 +135,7 @@ async def test_idle_peer_shows_that_a_market_has_closed() -> None:
 
 
 @virtual_time
-async def test_funds_of_all_in_an_open_network_include_keys_that_never_traded() -> None:
+async def test_funds_all_command_in_open_network_includes_keys_that_never_traded() -> None:
     market = gb.Market("R1", funds={BOB.peer_id: gb.Funds(2, 100)})
     async with desk(ALICE, gb.Genesis("open", [market])) as alice:
         rows = (await alice.do("funds all")).fields["available"]
@@ -141,14 +143,14 @@ async def test_funds_of_all_in_an_open_network_include_keys_that_never_traded() 
 
 
 @virtual_time
-async def test_symbol_that_is_a_keyword_of_list_still_works() -> None:
+async def test_market_symbol_may_equal_a_keyword_of_the_list_command() -> None:
     async with desk(ALICE, CLASS) as alice:
         assert (await alice.do("buy 1 1 in CASH for 10m")).fields["order"]["market"] == "CASH"
         assert (await alice.do("list cash cash 5")).fields["done"]
 
 
 @virtual_time
-async def test_witnesses_halt_and_reopen_at_different_moments() -> None:
+async def test_halt_and_reopen_take_effect_when_witnesses_approve_at_different_times() -> None:
     async with linked(ALICE, BOB, genesis=TWO_DECIDE) as (alice, bob):
         await bob.do("sell 1 10")
         assert not (await alice.do("halt r1")).fields["done"]
@@ -229,7 +231,7 @@ async def test_fork_notice_explains_how_to_recover_funds() -> None:
 
 
 async def write_store(store: Path) -> None:
-    """Bob buys 2 at 10 and loses his key. The replacement key sells 4 at 20; then R1 is halted."""
+    """Write a store in which bob trades, his replacement key trades, and the market is halted."""
     network = gb.MemoryNetwork(link=FAST_LINK)
     options = {"store": store, "keep": "all", "alone": True}
     async with desk(ALICE, CLASS, transport=network.transport("alice"), **options) as alice:

@@ -1,4 +1,4 @@
-"""A value of the wrong shape, for any key of a TOML, is refused with a message."""
+"""A value of the wrong type, for any key of a network's TOML file, is refused with a message."""
 
 import re
 from pathlib import Path
@@ -58,7 +58,7 @@ def refusal(path: Path, text: str) -> str | None:
 
 
 @pytest.mark.parametrize("key", KEYS)
-def test_wrong_shape_is_refused_naming_the_key(key: str, tmp_path: Path) -> None:
+def test_value_of_wrong_type_is_refused_naming_its_toml_key(key: str, tmp_path: Path) -> None:
     for value in VALUES:
         message = refusal(tmp_path / "m.toml", with_value(key, value))
         if value == "1.95e-10" and key.endswith(("size", "quantity", "cash")):

@@ -37,7 +37,7 @@ pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs POSIX signals"
 
 @pytest.fixture
 def started():
-    """The command in a subprocess, and the two links that it prints."""
+    """`gossipbook demo --web` in a subprocess, and the two URLs that it prints."""
     command = [sys.executable, "-m", "gossipbook", "demo", "--web", "--markets", "1"]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

@@ -117,7 +117,7 @@ def test_recorded_rollbacks_match_the_scenarios_count(played):
     assert outcome["trades_taken_back"] > 0
 
 
-def test_equal_books_get_the_same_letter(played):
+def test_equal_books_are_labelled_with_the_same_letter(played):
     scenario, recorder, _, _ = played
     cut, healed = scenario.fault_events[0], scenario.fault_events[1]
     while_cut = recorder.frame_at(healed.at_s) - 1
@@ -141,7 +141,7 @@ def test_last_frame_shows_each_peers_best_prices_and_final_trades(played):
     assert recorder.counts[0].values[-1] == (outcome["trades"], outcome["trades"])
 
 
-def test_order_path_leads_from_its_author_to_every_peer(played):
+def test_recorded_gossip_path_leads_from_an_orders_author_to_every_peer(played):
     _, recorder, _, _ = played
     at_ms, author, *hops = recorder.paths()[0]
     steps = [hops[place : place + 3] for place in range(0, len(hops), 3)]
@@ -204,14 +204,14 @@ def test_content_security_policy_allows_only_inline_script_and_style(played):
 
 
 def test_docs_page_has_the_current_script_and_style():
-    """To update it, run `python docs/images/story.py`."""
+    """If this test fails, regenerate docs/story.html with `python docs/images/story.py`."""
     shown = Page((ROOT / "docs/story.html").read_text("utf-8"))
     template = Page(read_template())
     for tag in ("script", "style"):
         assert shown.text_of(tag) == template.text_of(tag)
 
 
-def test_captions_describe_the_faults_with_the_runs_numbers(played):
+def test_captions_describe_the_faults_with_numbers_from_the_run(played):
     scenario, recorder, outcome, _ = played
     names = ["Ann", "Ben", "Cleo", "Dan", "Eve", "Fay"]
     page = Page(make_page(scenario, recorder, outcome, names=names, command=""))
@@ -331,9 +331,10 @@ def test_conflicting_page_options_are_rejected(tmp_path, options, words):
 
 @pytest.mark.long
 def test_page_plays_in_a_browser(played, tmp_path):
-    """All chapters play without errors or requests, on a wide light screen and a dark phone.
+    """All chapters play without errors or network requests, on a desktop and a phone screen.
 
-    axe-core finds no serious violation while a trader is cut off or down.
+    The desktop uses the light theme, and the phone the dark one. axe-core finds no serious
+    accessibility violation while a trader is partitioned or down.
     """
     scenario, recorder, outcome, _ = played
     file = tmp_path / "story.html"

@@ -46,7 +46,7 @@ def test_faults_occur_in_order_and_peers_converge(played):
         "bob is killed with SIGKILL",
         "bob starts again",
         "a backup of carol's store is started",
-        "150 orders are in",
+        "150 orders are placed",
         "all 3 correct peers agree",
         f"the stores and logs of the processes are in {folder}",
     )
@@ -80,7 +80,7 @@ def test_repeated_busted_notification_counts_as_one_rollback(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["alice", "bob", "dave"])
-def test_kept_stores_pass_the_audit(played, name):
+def test_stores_retained_by_the_keep_option_pass_the_audit(played, name):
     result = CliRunner().invoke(gossipbook, ["audit", "--json", str(played[1] / f"{name}.db")])
     assert result.exit_code == 0
     assert json.loads(result.stdout)["fork_proofs"] == 1
@@ -148,7 +148,7 @@ def test_freeze_reports_a_process_that_dies_before_it_stops(sleeper):
 
 @pytest.fixture
 def frozen(tmp_path):
-    """The demo while one of its processes is frozen, and so cannot notice EOF on stdin."""
+    """The running demo, while one peer process is stopped by SIGSTOP and cannot notice EOF."""
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     with subprocess.Popen(
         [*COMMAND, "--orders", "300"],
@@ -208,8 +208,8 @@ def test_crashed_process_fails_the_run_with_its_log_tail(frozen, tmp_path):
     ("options", "words"),
     [
         (["--processes", "3", "--peers", "8"], "give --peers or --processes, not both"),
-        (["--processes", "3", "--loss", "0"], "--loss is for the network inside one process"),
-        (["--processes", "3", "--latency", "1", "2"], "--latency is for the network inside one"),
+        (["--processes", "3", "--loss", "0"], "--loss is for the simulated network"),
+        (["--processes", "3", "--latency", "1", "2"], "--latency is for the simulated network"),
         (["--web-port", "8080"], "--web-port is for the pages of a live market; add --web"),
         (["--processes", "2"], "3<=x<=12"),
         (["--keep", "here"], "--keep is for stores on disk; add --processes 5"),

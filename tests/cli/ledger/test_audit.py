@@ -1,4 +1,4 @@
-"""`audit` verifies the ledger; `record` and `replay` follow listings and mark tentative trades."""
+"""`audit` verifies the ledger; `record` and `replay` handle market changes and tentative trades."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def store(archive: Path, tmp_path: Path) -> Path:
 
 
 def audited(store: Path) -> tuple[int, dict[str, Any], str]:
-    """Return the status, the ledger of the first market in JSON, and the text."""
+    """Run `audit`, and return its exit status, the first market's JSON report, and its text."""
     before = contents(store.parent)
     as_json, text = run("audit", store, "--json"), run("audit", store)
     report = json.loads(as_json.stdout)
@@ -62,9 +62,9 @@ def audited(store: Path) -> tuple[int, dict[str, Any], str]:
     return text.exit_code, report["ledger"]["markets"][0], text.stdout
 
 
-def test_complete_ledger_adds_up_across_finer_units(store: Path) -> None:
+def test_complete_ledger_matches_positions_after_a_tick_size_change(store: Path) -> None:
     status, tea, text = audited(store)
-    assert status == 0 and "ledger: 6 final trades verified; they add up to the positions" in text
+    assert status == 0 and "verified in the ledger: 6; the totals match the positions" in text
     assert tea == {
         "market": "TEA",
         "first": 0,
@@ -77,7 +77,7 @@ def test_complete_ledger_adds_up_across_finer_units(store: Path) -> None:
     }
 
 
-def test_ledger_survives_continuation_with_other_markets(store: Path) -> None:
+def test_ledger_survives_restart_from_a_new_genesis_with_other_markets(store: Path) -> None:
     async def main() -> None:
         await trio.sleep(60)  # past the time at which the store was written
         async with gb.open_peer(continued, keypair(1), store=store, alone=True) as peer:
@@ -102,10 +102,10 @@ def test_absent_blocks_are_reported_but_pass_audit(store: Path) -> None:
     assert (status, tea["absent"], tea["corrupt"]) == (0, [[0, 2]], [])
     assert (tea["trades"], tea["positions_match"]) == (2, None)
     assert "lacks trades 0 to 2 (" in text and "dropped by retention, or not fetched yet" in text
-    assert "they add up" not in text
+    assert "totals match" not in text
 
 
-def test_corrupt_block_fails_audit_but_not_record(store: Path) -> None:
+def test_corrupt_ledger_block_fails_audit_but_not_the_record_command(store: Path) -> None:
     change_block(store, 2, CORRUPT)
     status, tea, text = audited(store)
     assert (status, tea["absent"], tea["corrupt"]) == (1, [], [[2, 2]])
@@ -120,7 +120,9 @@ def test_malformed_ledger_file_fails_audit(store: Path) -> None:
     assert (status, tea["corrupt"]) == (1, [[0, 3]]) and "me.db.ledger is corrupt" in text
 
 
-def test_interrupted_ledger_write_is_not_rolled_back_on_disk(store: Path, tmp_path: Path) -> None:
+def test_audit_passes_after_interrupted_ledger_write_without_modifying_files(
+    store: Path, tmp_path: Path
+) -> None:
     with closing(sqlite3.connect(f"{store}.ledger")) as connection:
         connection.execute("PRAGMA cache_size = 1")  # so that changed pages reach the file
         connection.execute("UPDATE blocks SET data = zeroblob(50000)")
@@ -130,12 +132,16 @@ def test_interrupted_ledger_write_is_not_rolled_back_on_disk(store: Path, tmp_pa
     assert (status, tea["positions_match"]) == (0, True)
 
 
-def test_blocks_behind_a_gap_are_verified_through_anchors(tmp_path: Path) -> None:
+def test_blocks_below_a_missing_block_are_verified_from_an_older_ledger_root(
+    tmp_path: Path,
+) -> None:
     status, tea, _ = audited(write_store_with_anchors(tmp_path))
     assert (status, tea["blocks"], tea["absent"]) == (0, 1, [[1, 1]])
 
 
-def test_audit_of_0_3_store_passes_and_reports_start_of_ledger(tmp_path: Path) -> None:
+def test_audit_of_store_from_release_0_3_passes_and_reports_where_ledger_starts(
+    tmp_path: Path,
+) -> None:
     status, market, text = audited(unpack(HERE / "0339918" / "witness.db.gz", tmp_path))
     assert (status, market["positions_match"]) == (0, None) and market["first"] > 0
     assert f"begins at {market['begins']}, with trade {market['first']}" in text
@@ -150,12 +156,12 @@ def respanned(**fields: int) -> Callable[[Reference], Reference]:
     [
         (respanned(first=1), "does not hold exactly trades 1 to 3"),
         (respanned(end=5), "ends after 5 trades, but checkpoint"),
-        (respanned(latest_ms=1), "lie outside its span"),
-        (respanned(end_position=1), "lie outside its span"),
-        (lambda root: root._replace(rank=1), "do not fit its rank"),
+        (respanned(latest_ms=1), "contradict its reference"),
+        (respanned(end_position=1), "contradict its reference"),
+        (lambda root: root._replace(rank=1), "do not match its rank"),
     ],
 )
-def test_reference_that_misdescribes_its_block_is_found(
+def test_audit_detects_block_reference_with_wrong_metadata(
     store: Path, forge: Callable[[Reference], Reference], message: str
 ) -> None:
     with open_ledger(store) as ledger:
@@ -188,7 +194,7 @@ def test_mismatch_between_trades_and_positions_is_detected(store: Path) -> None:
 
 
 def replay_trades(store: Path, *options: str) -> tuple[list[str], str]:
-    """Return the prices in the CSV of a store's tape, and stderr."""
+    """Record and replay a store, and return the prices in the exported trades, and stderr."""
     tape, file = Path(f"{store}.tape"), store.with_name("trades.csv")
     assert tape.exists() or run("record", store).exit_code == 0
     result = run("replay", tape, "--trades", file, *options)
@@ -196,7 +202,7 @@ def replay_trades(store: Path, *options: str) -> tuple[list[str], str]:
     return [row["price"] for row in csv.DictReader(file.read_text().splitlines())], result.stderr
 
 
-def test_archive_replays_from_genesis_across_listings(store: Path) -> None:
+def test_archive_replays_from_genesis_across_market_changes(store: Path) -> None:
     assert json.loads(run("audit", store, "--json").stdout)["complete"]
     assert replay_trades(store) == (["2.50", "2.40", "2.505", "3.000", "7", "2.001"], "")
 

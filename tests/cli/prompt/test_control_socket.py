@@ -128,7 +128,7 @@ def test_client_times_out_on_hanging_peer(tmp_path: Path, monkeypatch: pytest.Mo
             control_socket.exchange(str(tmp_path / "me.db"), "health")
 
 
-def test_truncated_reply_warns_against_repeating_an_order(tmp_path: Path) -> None:
+def test_truncated_reply_advises_checking_orders_before_retrying(tmp_path: Path) -> None:
     async def main() -> None:
         listener = control_socket.listen(str(tmp_path / "me.db.socket"))
 
@@ -244,7 +244,7 @@ async def test_stores_with_long_similar_names_reach_their_own_peers(
 
 
 @real_time
-async def test_overlong_socket_path_is_reported_without_proc(
+async def test_overlong_socket_path_is_reported_on_systems_without_procfs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_socket, "HAS_PROC_FD", False)

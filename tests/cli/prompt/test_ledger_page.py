@@ -1,4 +1,4 @@
-"""The ledger at the prompt: `ledger`, `status`, and the news of a member who was offline."""
+"""The ledger at the prompt: `ledger`, `status`, and notifications after a member was offline."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import gossipbook as gb
 pytestmark = virtual_time
 
 
-async def test_ledger_pages_through_pruned_trades() -> None:
+async def test_ledger_command_paginates_trades_whose_entries_were_pruned() -> None:
     async with desk(keypair(1), CO_OP) as alice:
         for price in "123":
             await deal(alice.peer, alice.peer, "buy", price, "2")
@@ -27,7 +27,7 @@ async def test_ledger_pages_through_pruned_trades() -> None:
             "time (UTC)           price  quantity  buyer  seller",
             "2026-01-01 00:00:00   1.00         2  alice  alice",
             "2026-01-01 00:00:00   2.00         2  alice  alice",
-            "for the next page, repeat it with `from 2`",
+            "for the next page, repeat the command with `from 2`",
         ]
         rest = await alice.do("ledger 1 from 2 in tea member alice after 2026-01-01")
         assert [row["value"] for row in rest.fields["trades"]] == ["6.00"]
@@ -80,7 +80,7 @@ async def test_restart_with_pruned_history_is_not_reported_as_missed_trades() ->
         assert (await alice.do("ledger")).fields["next"] == 1
 
 
-async def test_status_counts_trades_that_no_peer_keeps() -> None:
+async def test_status_counts_missing_trades_that_no_peer_retains() -> None:
     network = gb.MemoryNetwork()
     options = {"transport": network.transport("bob"), "bootstrap": ["alice"]}
     async with at_address(network, 1, "alice", genesis=CO_OP, keep_trades=timedelta(0)) as alice:

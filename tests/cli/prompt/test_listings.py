@@ -22,7 +22,7 @@ ALICE_DECIDES = gb.Genesis("one witness", MARKETS, MEMBERS, witnesses=[ALICE.pee
 ABSURD_OFFER = "sell 1 99999999999999999"
 
 
-async def test_list_matches_existing_symbol_ignoring_case_and_keeps_terms() -> None:
+async def test_list_command_matches_symbol_ignoring_case_and_keeps_market_terms() -> None:
     async with desk(ALICE, ALICE_DECIDES) as alice:
         assert await alice.output("list ETH-USD lot 0.5") == [
             "approved, and done: eth-usd is traded"
@@ -33,7 +33,7 @@ async def test_list_matches_existing_symbol_ignoring_case_and_keeps_terms() -> N
         )
 
 
-async def test_symbol_that_fits_two_markets_is_refused() -> None:
+async def test_symbol_that_matches_two_markets_is_refused_as_ambiguous() -> None:
     genesis = gb.Genesis("alike", [gb.Market("TEA"), gb.Market("Tea")], [ALICE.peer_id])
     async with desk(ALICE, genesis) as alice:
         with pytest.raises(gb.UsageError, match="'tea' is ambiguous; write TEA or Tea"):
@@ -41,14 +41,14 @@ async def test_symbol_that_fits_two_markets_is_refused() -> None:
         assert (await alice.do("list Tea tick 0.1")).fields["change"] == "list Tea tick 0.1 lot 1"
 
 
-async def test_printed_command_preserves_explicit_self_trade_allow() -> None:
+async def test_printed_approval_command_keeps_an_explicit_self_trade_policy() -> None:
     async with linked(ALICE, BOB, CAROL) as (alice, *others):
         command = (await alice.do("list eth-usd self-trade allow")).fields["change"]
         done = [(await other.do(command)).fields["done"] for other in others]
         assert done == [False, True]
 
 
-async def test_units_that_a_resting_order_would_overflow_are_refused() -> None:
+async def test_tick_size_that_would_overflow_a_resting_order_is_refused() -> None:
     async with desk(ALICE, ALICE_DECIDES) as alice:
         await alice.do(ABSURD_OFFER)
         await trio.sleep(1)
@@ -57,7 +57,7 @@ async def test_units_that_a_resting_order_would_overflow_are_refused() -> None:
         assert alice.peer.listings == []
 
 
-async def test_listing_that_loses_a_race_fails_with_the_reason_and_stays_visible() -> None:
+async def test_listing_blocked_by_a_concurrent_order_reports_why_and_stays_pending() -> None:
     async with desk(ALICE, ALICE_DECIDES) as alice:
         await alice.do(ABSURD_OFFER)
         with pytest.raises(gb.GossipbookError, match="approved, but still pending: "):
@@ -74,7 +74,7 @@ async def test_listing_that_loses_a_race_fails_with_the_reason_and_stays_visible
 
 
 @pytest.mark.parametrize("file", ["original", "written"])
-async def test_newcomer_trades_a_listed_market_with_either_network_file(
+async def test_new_peer_trades_an_added_market_with_original_or_updated_network_file(
     tmp_path: Path, file: str
 ) -> None:
     network = gb.MemoryNetwork(link=FAST_LINK)
@@ -124,7 +124,7 @@ async def test_upgrade_lists_ready_witnesses_until_quorum(monkeypatch: pytest.Mo
         assert await bob.output("upgrade") == ["approved, and done: the upgrade is active"]
 
 
-async def test_status_of_a_store_of_0_3_shows_the_pending_upgrade(tmp_path: Path) -> None:
+async def test_status_of_store_from_release_0_3_shows_the_pending_upgrade(tmp_path: Path) -> None:
     async with load_store(HERE / "0339918" / "witness.db.gz", tmp_path).opening() as peer:
         status = await Session(peer).answer("status")
         ledger = await Session(peer).answer("ledger")

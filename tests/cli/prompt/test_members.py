@@ -18,11 +18,11 @@ DAVE = keypair(4)
 DAVE_KEY = "ca93ac1705187071d67b83c7ff0efe8108e8ec4530575d7726879333dbdabe7c"
 
 
-async def test_members_lists_members_witnesses_and_links() -> None:
+async def test_members_command_lists_members_witnesses_and_links() -> None:
     async with linked(ALICE, BOB) as (alice, _):
         answer = await alice.do("members")
         assert [line.text for line in answer.lines] == [
-            "3 members may write; 3 of 3 witnesses decide what is final",
+            "3 members may trade; 3 of 3 witnesses decide what is final",
             "peer   decides  link       key",
             f"alice  yes      this peer  {ALICE.peer_id.hex()}",
             f"bob    yes      linked     {BOB.peer_id.hex()}",
@@ -57,13 +57,13 @@ async def test_key_is_admitted_after_quorum_of_approvals() -> None:
         assert listed.fields["changes"][0]["missing"] == 1
         assert await carol.output("admit ca93ac17") == ["approved, and done"]
         await dave.do("wait equal")
-        assert "this peer may write and decides what is final from now on" in dave.notice_texts(
+        assert "this peer may trade and decides what is final from now on" in dave.notice_texts(
             "members"
         )
         assert (await dave.do("buy 1 50")).fields["order"]["state"] == "open"
         await alice.do("wait entries 4")
         assert (await alice.output("members"))[0].startswith(
-            "4 members may write; 3 of 4 witnesses"
+            "4 members may trade; 3 of 4 witnesses"
         )
 
 
@@ -74,7 +74,7 @@ async def test_removed_member_loses_its_orders_and_is_notified() -> None:
             answer = await witness.do("remove carol force")
         assert answer.fields == {"command": "remove", "change": "remove carol", "done": True}
         await trio.sleep(1)
-        gone = "never writes again, and its open orders are cancelled"
+        gone = "never trades again, and its open orders are cancelled"
         assert alice.notice_texts("members")[-1] == f"carol {gone}"
         assert carol.notice_texts("members")[-1] == f"this peer {gone}"
         assert carol.notice_texts("order") == ["#1 buy 1.0 at 50.0 in BTC-USD: cancelled"]
@@ -118,7 +118,7 @@ async def test_ineffective_or_unsafe_membership_change_is_refused(line: str, wor
         assert alice.peer.entry_count == 0
 
 
-async def test_only_witnesses_approve() -> None:
+async def test_only_witnesses_may_approve_membership_changes() -> None:
     members = {"alice": ALICE.peer_id, "bob": BOB.peer_id}
     genesis = gb.Genesis("one decides", MARKETS, members=members, witnesses=[ALICE.peer_id])
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
@@ -128,7 +128,7 @@ async def test_only_witnesses_approve() -> None:
         assert await alice.output("admit BOB witness force") == ["approved, and done"]
         await trio.sleep(1)
         assert bob.notice_texts("members") == [
-            "ca93ac17 may write from now on",
+            "ca93ac17 may trade from now on",
             "this peer decides what is final from now on",
         ]
 
@@ -136,7 +136,7 @@ async def test_only_witnesses_approve() -> None:
 async def test_approval_without_finality_is_reported_as_pending() -> None:
     async with desk(ALICE) as alice:
         assert await alice.output(f"admit {DAVE_KEY} force") == [
-            "approved; it counts once it is final: see `members`"
+            "approved; the approval counts once it is final: see `members`"
         ]
 
 
@@ -149,7 +149,7 @@ async def test_open_network_removes_key_by_prefix() -> None:
         desk(BOB, genesis, transport=network.transport("bob"), bootstrap=["alice"]) as bob,
     ):
         assert (await alice.output("members"))[0] == (
-            "everybody may write; 1 of 1 witnesses decide what is final"
+            "everybody may trade; 1 of 1 witnesses decide what is final"
         )
         await bob.do("buy 1 50")
         await alice.do("wait entries 1")
@@ -161,7 +161,7 @@ async def test_membership_cannot_change_without_witnesses() -> None:
     genesis = gb.Genesis("fixed", MARKETS, members=[ALICE.peer_id], witnesses=[])
     async with desk(ALICE, genesis) as alice:
         assert (await alice.output("members"))[0] == (
-            "1 member may write; without witnesses nothing is final, and members never change"
+            "1 member may trade; without witnesses nothing is final, and members never change"
         )
         with pytest.raises(gb.NoFinality, match="has no witnesses"):
             await alice.do(f"admit {DAVE_KEY}")
@@ -193,7 +193,7 @@ async def test_market_listed_by_three_witnesses_can_be_traded(tmp_path: Path) ->
         assert (written.network_id, written.names) == (GENESIS.network_id, GENESIS.names)
 
 
-async def test_finer_tick_size_keeps_omitted_terms() -> None:
+async def test_listing_with_a_smaller_tick_size_keeps_the_other_market_settings() -> None:
     async with linked(ALICE, BOB, CAROL) as desks:
         for witness in desks:
             answer = await witness.do("list BTC-USD tick 0.1")

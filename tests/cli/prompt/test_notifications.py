@@ -27,7 +27,7 @@ HERS, HIS = gb.OrderId("ONE", ALICE, 5, 0), gb.OrderId("ONE", NON_MEMBER, 6, 0)
 
 @asynccontextmanager
 async def my_news() -> AsyncIterator[tuple[News, list[gb.Receipt]]]:
-    """Yield the news of a peer: order #1 has 6 of 10 left, #2 is filled, and #3 is rejected."""
+    """Yield a `News` watcher and three receipts: a partly filled, a filled and a rejected order."""
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         receipts = [
             await peer.submit(gb.LimitOrder("ONE", "buy", price=50, quantity=10)),
@@ -103,7 +103,7 @@ async def test_update_of_own_orders_produces_notices(
         assert [notice.line.text for notice in news.of_market(update(undone, events))] == texts
 
 
-async def test_answered_trade_produces_notice_only_if_busted() -> None:
+async def test_trade_already_shown_in_an_answer_is_notified_only_if_rolled_back() -> None:
     async with my_news() as (news, receipts):
         events = [
             accepted(OPEN),

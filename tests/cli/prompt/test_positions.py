@@ -58,7 +58,7 @@ async def test_tentative_trade_counts_in_the_position_but_is_not_a_final_fill() 
 
 
 @virtual_time
-async def test_fills_page_through_pruned_trades_and_a_self_trade_is_two() -> None:
+async def test_fills_command_paginates_pruned_trades_and_shows_a_self_trade_twice() -> None:
     async with alice_and_bob(gb.MemoryNetwork()) as (alice, bob):
         await deal(alice, alice, "buy", "1", "2")
         await deal(bob, bob, "buy", "2", "4")
@@ -70,7 +70,7 @@ async def test_fills_page_through_pruned_trades_and_a_self_trade_is_two() -> Non
             "time (UTC)           order  side  price  quantity  role   counterparty",
             "2026-01-01 00:00:00  #2     buy    1.00         2  taker  alice",
             "2026-01-01 00:00:00  #1     sell   1.00         2  maker  alice",
-            "for the next page, repeat it with `from 1`",
+            "for the next page, repeat the command with `from 1`",
         ]
         rest = (await Session(alice).answer("fills from 1")).fields
         (fill,) = rest["fills"]
@@ -97,7 +97,7 @@ async def test_without_witnesses_there_is_a_position_but_no_final_fill() -> None
 
 
 @real_time
-async def test_ask_returns_the_json_of_the_http_api(tmp_path: Path) -> None:
+async def test_ask_command_returns_the_same_json_as_the_http_api(tmp_path: Path) -> None:
     store = str(tmp_path / "me.db")
     async with (
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,

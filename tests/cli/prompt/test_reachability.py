@@ -81,7 +81,7 @@ async def test_members_status_and_health_give_the_cause_and_remedy_of_a_stall():
 
 
 @real_time
-async def test_link_over_loopback_does_not_count_as_reached_from_outside():
+async def test_link_over_loopback_does_not_show_that_peer_is_publicly_reachable():
     listening = gb.open_peer(GENESIS, keypair(1), transport=gb.TlsTransport("127.0.0.1:0"))
     async with (
         listening as ann,
@@ -109,7 +109,7 @@ def test_peer_that_was_not_reached_from_outside_gets_a_remedy(address, origin, b
     assert text.startswith(begins) and remedy in text
 
 
-def test_peer_that_listens_everywhere_advertises_only_its_port():
+def test_peer_on_a_wildcard_address_advertises_only_its_port():
     reachability = gb.Reachability("[::]:7001", "internet", NOON)
     assert describe_address(reachability).startswith("port 7001, at the address from which")
     assert describe_reached(reachability) == "yes, last at 2026-01-01 12:00:00 UTC"

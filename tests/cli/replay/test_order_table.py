@@ -21,7 +21,7 @@ class Outcome(NamedTuple):
     stderr: str
 
     def rows(self, field: str) -> list[str]:
-        """Return the trades, bids or asks of all symbols, each as its values between spaces."""
+        """Return the trades, bids or asks of all symbols, each as a space-separated string."""
         assert self.status == 0, self.stderr
         items = [item for report in self.reports for item in report["table"][field]]
         return [" ".join(map(str, item.values())) for item in items]
@@ -57,7 +57,7 @@ def test_documented_table_gives_documented_output(replay: Replay, options: tuple
     ]
 
 
-def test_report_has_both_table_ids_and_case_numbers(replay: Replay) -> None:
+def test_report_identifies_orders_by_both_original_id_and_internal_number(replay: Replay) -> None:
     outcome = replay("id,side,price,qty\n707,buy,10.5,2\n,sell,10.5,1\n,sell,11,1\n,sell,11,3\n")
     (report,) = outcome.reports
     assert (report["case"], report["trades"]) == ("t.csv", [[1, 0, 105, 1]])
@@ -100,7 +100,7 @@ def test_symbols_that_differ_in_case_share_a_book_with_a_warning(replay: Replay)
         "id,side,type,price,qty\na,buy,Stop Limit,10,5\nb,sell,Limit,10,5",
     ],
 )
-def test_order_that_ended_or_never_rested_does_not_trade(replay: Replay, table: str) -> None:
+def test_closed_or_non_resting_order_does_not_trade_later(replay: Replay, table: str) -> None:
     outcome = replay(table)
     assert outcome.rows("trades") == outcome.rows("bids") == []
     assert outcome.rows("asks") == ["b 10 5"]
@@ -179,7 +179,7 @@ def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
     ]
 
 
-def test_status_rows_place_an_order_once_and_amend_it(replay: Replay) -> None:
+def test_rows_with_a_status_column_place_an_order_once_and_then_amend_it(replay: Replay) -> None:
     outcome = replay(
         "id,side,price,qty,status\na,buy,10,5,New\na,buy,9,4,Replaced\na,buy,9,1,Pending Cancel"
     )
@@ -196,7 +196,9 @@ def test_status_rows_place_an_order_once_and_amend_it(replay: Replay) -> None:
         'id;side;price;qty;note\n#1;buy;10;1;5" a,b,c,d,e,f,g,h,i,j,k,l,m\n#2;sell;10;1;7"',
     ],
 )
-def test_quotes_comments_and_ids_with_a_hash_are_distinguished(replay: Replay, table: str) -> None:
+def test_hash_sign_in_quoted_cell_or_order_id_does_not_start_a_comment(
+    replay: Replay, table: str
+) -> None:
     outcome = replay(table)
     assert (outcome.rows("trades"), outcome.rows("bids")) == (["#2 #1 10 1"], [])
 

@@ -52,7 +52,7 @@ async def members(session: SessionState) -> Answer:
 async def admit(session: SessionState, key: gb.PeerId, witness: bool | None, force: bool) -> Answer:
     """Approve the admission of a key as a member.
 
-    KEY is a name, or the 64 hex digits that `gossipbook keygen` printed. The key may write once a
+    KEY is a name, or the 64 hex digits that `gossipbook keygen` printed. The key may trade once a
     quorum of witnesses has run the same command. By default it becomes a witness if all members are
     witnesses.
     """
@@ -66,7 +66,7 @@ async def remove(session: SessionState, key: gb.PeerId, force: bool) -> Answer:
     """Approve the permanent removal of a key.
 
     Once a quorum of witnesses has run the same command, the key's open orders are cancelled, and it
-    can never write again.
+    can never trade again.
     """
     return await approve(session.peer, gb.Remove(key), force=force)
 
@@ -98,14 +98,14 @@ async def replace_key(session: SessionState, old: gb.PeerId, new: gb.PeerId, for
     metavar="KEY",
     callback=convert_key,
     shell_complete=offer_keys,
-    help="Owner of the funds.",
+    help="Whose funds to set.",
 )
 @click.option("--opens", metavar="TIME", callback=convert_zoned_time, help="2030-01-31T09:00+01:00")
 @click.option(
     "--closes", metavar="TIME", callback=convert_zoned_time, help="When resting orders expire."
 )
 @click.option("--clear", metavar="TERMS", help="Drop any of funds,opens,closes.")
-@click.option("--pending", metavar="ID", help="A listing that `members` shows.")
+@click.option("--pending", metavar="ID", help="A pending listing's id.")
 async def list_market(session: SessionState, symbol: str, **options: Any) -> Answer:
     """Approve the listing of a market, or a change of its terms.
 

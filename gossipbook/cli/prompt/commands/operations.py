@@ -45,7 +45,7 @@ async def peers(session: SessionState) -> Answer:
 
 
 def duration(seconds: float) -> str:
-    """Format a duration in the largest unit that fits twice: 42 s, 3 min, 5 h, 2 d."""
+    """Format a duration in the largest unit that gives a value of at least 2: 90 s, 3 min, 5 h."""
     for unit, size_s in (("d", 86_400), ("h", 3_600), ("min", 60)):
         if seconds >= 2 * size_s:
             return f"{seconds // size_s:.0f} {unit}"
@@ -57,7 +57,8 @@ def duration(seconds: float) -> str:
 async def join(session: SessionState, addresses: tuple[str, ...]) -> Answer:
     """Dial these peers, now and whenever the link is lost.
 
-    The peer's join option does the same at startup. `peers` shows whether they are linked.
+    The join option of `gossipbook peer` does the same at startup. `peers` shows whether they are
+    linked.
     """
     for address in addresses:
         session.peer.join(address)

@@ -29,7 +29,7 @@ from gossipbook.cli.prompt.arguments import (
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.services.json_fields import Fields
 
-MAX_BATCH_SIZE = 256  # commands per submit
+MAX_BATCH_SIZE = 256  # commands per `submit` call
 TRADES_SEARCHED = 10_000  # recent trades to search for the fills of a new command
 TYPE = click.Choice([*list(BY_NAME)[1:], "gtc"])  # gtc is the default, so it comes last
 MARKET_ORDER = click.Choice(["market"])
@@ -156,7 +156,11 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
     "--quantity", metavar="AMOUNT", callback=converter(read_number), help="The new remainder."
 )
 @click.option(
-    "--reduce", "reduce_by", metavar="AMOUNT", callback=converter(read_number), help="A reduction."
+    "--reduce",
+    "reduce_by",
+    metavar="AMOUNT",
+    callback=converter(read_number),
+    help="The amount to subtract.",
 )
 @with_expiry
 @with_id
@@ -180,7 +184,7 @@ async def replace(
 
 
 async def is_unused(peer: gb.Peer, client_id: int) -> bool:
-    """Return whether it is certain that no call with this id was submitted."""
+    """Return whether it is certain that nothing was submitted with this ``client_id``."""
     try:
         return not await peer.receipts(client_id)
     except gb.ClientIdTooOld:
@@ -207,7 +211,7 @@ async def submit(session: SessionState, command: gb.Command, client_id: int | No
         else:
             lines[-1] = line._replace(text=line.text + suffix)
     if not peer.caught_up:
-        text = "this may change: this peer may still lack earlier orders (`wait caught-up`)"
+        text = "this outcome may change: the peer may still lack earlier orders (`wait caught-up`)"
         lines.append(Line(text, "bad"))
     fills = [trade_fields for _, trade_fields in trades]
     return Answer(lines, {"caught_up": peer.caught_up, "order": fields, "trades": fills, **details})

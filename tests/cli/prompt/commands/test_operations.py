@@ -1,4 +1,4 @@
-"""The prompt commands that report on the peer: status, health, links and news."""
+"""The prompt commands that report on the peer: `status`, `health`, `peers` and `news`."""
 
 from __future__ import annotations
 
@@ -48,7 +48,9 @@ async def test_health_fails_with_the_reason_until_a_peer_is_linked() -> None:
     ("seconds", "words"),
     [(0.4, "0 s"), (119, "119 s"), (120, "2 min"), (7200, "2 h"), (2e5, "2 d")],
 )
-async def test_duration_uses_largest_unit_that_fits_twice(seconds: float, words: str) -> None:
+async def test_duration_uses_largest_unit_with_a_value_of_at_least_two(
+    seconds: float, words: str
+) -> None:
     assert duration(seconds) == words
 
 
@@ -84,7 +86,7 @@ async def test_trade_skipped_by_state_sync_is_not_reported_as_busted() -> None:
 
 
 async def test_notices_wait_for_the_running_command() -> None:
-    """A slow submit's answer is recorded before its events are turned into notices."""
+    """A slow `submit` call's answer is recorded before its events become notifications."""
     async with desk(ALICE) as alice:
         await alice.do("sell 2 50")
         for is_answered in (True, False):

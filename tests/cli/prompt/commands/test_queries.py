@@ -48,7 +48,7 @@ async def test_book_shows_price_ladder_with_own_orders() -> None:
         assert await alice.output("book in eth-usd") == ["eth-usd: the book is empty"]
 
 
-async def test_trades_shows_times_and_order_names() -> None:
+async def test_trades_command_shows_times_and_order_names() -> None:
     async with desk(ALICE, clock=lambda: 3_661.5 + trio.current_time() * 0) as alice:
         await alice.do("sell 4 49.5")
         await alice.do("buy 1 50")
@@ -64,7 +64,7 @@ async def test_trades_shows_times_and_order_names() -> None:
         assert (fields["own_side"], fields["price"]) == ("buy", "49.5")
 
 
-async def test_orders_all_shows_outcomes_and_total_count() -> None:
+async def test_orders_all_command_shows_outcomes_and_total_count() -> None:
     async with desk(ALICE) as alice:
         assert await alice.output("orders") == ["no open orders (`orders all` shows closed ones)"]
         assert await alice.output("orders all") == ["no orders are known"]

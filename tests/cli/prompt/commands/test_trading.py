@@ -77,7 +77,7 @@ async def test_order_expires_and_replace_extends_expiry() -> None:
         assert "60" not in " ".join(await alice.output("book"))
 
 
-async def test_replacing_keeps_the_number_and_may_trade() -> None:
+async def test_replaced_order_keeps_its_order_number_and_may_trade() -> None:
     async with linked(ALICE, BOB) as (alice, bob):
         await alice.do("sell 10 50")
         await bob.do("buy 10 40")
@@ -193,7 +193,7 @@ async def test_orders_recovered_from_peers_keep_their_numbers() -> None:
             assert await again.output("cancel 2") == ["#2 buy 2.0 at 51.0 in BTC-USD: cancelled"]
 
 
-async def test_repeated_replace_is_answered_after_it_closed_the_order() -> None:
+async def test_retry_of_a_replace_that_closed_the_order_gets_the_same_answer() -> None:
     async with desk(ALICE, alone=True) as alice:
         await alice.do("buy 1 50")
         first = await alice.output("replace 1 reduce 1 id 7")
@@ -203,7 +203,9 @@ async def test_repeated_replace_is_answered_after_it_closed_the_order() -> None:
         assert alice.peer.entry_count == 2
 
 
-async def test_cancel_reports_the_batches_before_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_partly_failed_bulk_cancel_reports_how_many_were_submitted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     store = gb.MemoryStore()
     async with desk(ALICE, store=store, alone=True) as alice:
         for _ in range(2):

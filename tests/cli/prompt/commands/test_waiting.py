@@ -41,8 +41,8 @@ async def test_wait_timeout_reports_current_state() -> None:
         assert trio.current_time() - began_s == pytest.approx(66)
 
 
-async def test_wait_equal_requires_catch_up() -> None:
-    """Alice's clock is behind, so she has bob's entry but holds it back."""
+async def test_wait_for_equal_entries_also_requires_the_peer_to_have_caught_up() -> None:
+    """Alice's clock is behind, so she has received bob's entry but cannot apply it yet."""
     network = gb.MemoryNetwork(link=FAST_LINK)
     late = {"clock": lambda: VIRTUAL_EPOCH_S + trio.current_time() - 120, "bootstrap": ["bob"]}
     async with (
