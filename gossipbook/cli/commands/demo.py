@@ -57,6 +57,7 @@ TERMINATION_SIGNALS = {
     getattr(signal, "SIGHUP", signal.SIGTERM),
 }  # Windows: no SIGHUP
 WITNESSES = 7  # tolerates two faulty ones; votes are all-to-all, so more would dominate the traffic
+LABELS = {"trades_taken_back": "trades rolled back"}  # table rows not named after their JSON key
 
 
 def scenario_options(
@@ -476,7 +477,7 @@ def conclude(command: str, result: dict[str, Any], as_json: bool) -> int:
         heads = ("peer", "correct", "entries", "trades", "final", "busted", "root")
         rows = [[peer[head] for head in heads] for peer in result["peers"]]
         measured = [
-            (key.replace("_", " "), _format_measurement(value))
+            (LABELS.get(key, key.replace("_", " ")), _format_measurement(value))
             for key, value in result.items()
             if key not in ("ok", "failure", "peers") and value is not None
         ]

@@ -26,6 +26,7 @@ def test_correct_peers_converge_and_same_seed_gives_same_output():
     places = [first.stdout.index(word) for word in words]
     assert places == sorted(places)
     assert "a naive replay" in first.stdout
+    assert "\ntrades rolled back " in first.stdout
 
 
 def test_json_result_goes_to_stdout_and_narration_to_stderr():
