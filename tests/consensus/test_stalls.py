@@ -48,7 +48,7 @@ async def test_witnesses_without_a_relay_are_reported_as_unreachable_not_offline
             await trio.sleep(8)
             (stall,) = await drain_events(events, gb.FinalityStalled)
         assert stall.cause == home.stall.cause == member.stall.cause == "unreachable"
-        assert "--no-relay" in str(stall) and "are here" not in f"{stall} {member.stall}"
+        assert "--no-relay" in str(stall) and "are connected" not in f"{stall} {member.stall}"
 
         await group.tasks.close("home4")
         await trio.sleep(16)
@@ -122,7 +122,7 @@ def test_witness_is_unhealthy_ten_seconds_after_it_lost_its_quorum():
     assert problems(witness) == {}
     cluster.run_for(3)
     assert witness.stall.cause == "offline" and witness.finality.complete
-    assert "2 witnesses are here, 3 are needed" in problems(witness)["finality"]
+    assert "2 witnesses are connected, 3 are needed" in problems(witness)["finality"]
     assert problems(member) == {}
     cluster.restart(2)
     cluster.run_for(5)
@@ -178,7 +178,7 @@ def test_diagnose_picks_cause_that_prevents_quorum(third, more, cause):
     witnesses = gb.WitnessStatus(A), gb.WitnessStatus(B), third, OFFLINE
     stall = diagnose(Evidence(witnesses, needed=3, present=3, **more))
     assert stall.cause == cause
-    assert str(stall).endswith(f". {stall.remedy}") and "are here" not in str(stall)
+    assert str(stall).endswith(f". {stall.remedy}") and "are connected" not in str(stall)
 
 
 @pytest.mark.parametrize("seeking", [[], [A, B]])

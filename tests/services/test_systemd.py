@@ -55,7 +55,7 @@ async def test_witness_without_a_quorum_is_ready_and_feeds_the_watchdog(
         async with systemd.notify(ann):
             await trio.sleep(19)
     assert sent[:3] == ["READY=1", *["WATCHDOG=1\nSTATUS=well"] * 2]  # at 0 and 6 s
-    unhealthy = "WATCHDOG=1\nSTATUS=no trade becomes final: 1 witness is here, 2 are needed"
+    unhealthy = "WATCHDOG=1\nSTATUS=no trade becomes final: 1 witness is connected, 2 are needed"
     assert [state.startswith(unhealthy) for state in sent[3:]] == [True, True, False]
 
 

@@ -77,7 +77,7 @@ TOO_LATE = gb.Rejected(CANCEL, "already-filled")
         (
             [accepted(REJECTED)],
             [gb.Rejected(REJECTED, "post-only-would-trade")],
-            ["#3 sell 1 at 50 in ONE: REJECTED, it would have traded at once, and post only rests"],
+            ["#3 sell 1 at 50 in ONE: REJECTED, it is post-only and would have traded at once"],
         ),
         (
             [gb.Rejected(OPEN, "fok-unfillable")],
@@ -130,7 +130,7 @@ async def test_own_order_expiry_is_notified_once_in_idle_market() -> None:
         quote = gb.LimitOrder("ONE", "buy", price=50, quantity=10, expires=timedelta(seconds=10))
         await peer.submit(quote)
         await trio.sleep(11)
-        assert texts == ["#1 buy 10 at 50 in ONE: cancelled, its time was over"]
+        assert texts == ["#1 buy 10 at 50 in ONE: cancelled, it expired"]
         await peer.submit(gb.LimitOrder("ONE", "buy", price=50, quantity=1))
         await trio.sleep(11)
         assert len(texts) == 1
@@ -170,7 +170,7 @@ def forked(author: gb.PeerId) -> gb.PeerEvent:
         (gb.DialRefused("a:1", "another net"), "dial-refused", "bad", "no link: another net (a:1)"),
         (gb.ClockSkew(90_000_000, True), "clock", "loud", "is 90.0 s behind the other peers'"),
         (gb.ClockSkew(-90_000_000, True), "clock", "loud", "is 90.0 s ahead of the other peers'"),
-        (gb.ClockSkew(0, False), "clock", "plain", "near the other peers' again"),
+        (gb.ClockSkew(0, False), "clock", "plain", "agrees with the other peers' clocks again"),
         (
             diverged("claimed"),
             "divergence",
@@ -180,8 +180,18 @@ def forked(author: gb.PeerId) -> gb.PeerEvent:
         (diverged("healed"), "divergence", "loud", "repaired: ONE, buy side, price 42 ticks"),
         (diverged("healed", "KeyError: 7"), "divergence", "loud", "42 ticks (KeyError: 7)"),
         (diverged("unresolved"), "divergence", "loud", "ours were checked and are right"),
-        (forked(ALICE), "fork", "loud", "alice signed two histories; its orders from number 5 on"),
-        (forked(ME), "fork", "loud", "YOUR KEY IS FORKED: me signed two histories"),
+        (
+            forked(ALICE),
+            "fork",
+            "loud",
+            "alice signed two conflicting versions of its log; its orders from number 5 on",
+        ),
+        (
+            forked(ME),
+            "fork",
+            "loud",
+            "YOUR KEY IS FORKED: me signed two conflicting versions of its log",
+        ),
     ],
 )
 async def test_peer_event_produces_notice(

@@ -52,10 +52,10 @@ async def test_trade_is_reported_once_to_each_side() -> None:
     ("line", "last"),
     [
         ("buy 4 50 ioc", "#2 buy 4.0 at 50.0 in BTC-USD: filled"),
-        ("buy 4 49 ioc", "cancelled, nobody else trades at that price now"),
-        ("buy 11 50 fok", "REJECTED, the book does not hold the whole amount at that price"),
-        ("buy 1 50 post", "REJECTED, it would have traded at once, and post only rests"),
-        ("buy 11 market", "10.0 filled, the rest cancelled, the book offers no more"),
+        ("buy 4 49 ioc", "cancelled, no more liquidity at that price"),
+        ("buy 11 50 fok", "REJECTED, it cannot be filled completely at that price"),
+        ("buy 1 50 post", "REJECTED, it is post-only and would have traded at once"),
+        ("buy 11 market", "10.0 filled, the rest cancelled, no more liquidity in the book"),
         ("buy 11 50", "#2 buy 11.0 at 50.0 in BTC-USD: 1.0 resting, 10.0 filled"),
     ],
 )
