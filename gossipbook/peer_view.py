@@ -690,14 +690,14 @@ class PeerView:
         up to the latest seal. That time is in the future while expensive replays are rate-limited.
         """
         symbols = dict.fromkeys([receipt.order_id.market for receipt in receipts])
-        due_us = [self.replica.market(symbol).earliest_settle_us() for symbol in symbols]
+        due_us = [self.replica.market(symbol).earliest_apply_us() for symbol in symbols]
         return max(due_us, default=0)
 
     def _final_status(self, order_id: OrderId) -> OrderStatus | None:
         """Return the status of a sealed order as of the latest seal."""
         replica = self.replica
         # Many callers wait for one seal. Only the first has entries to apply, unless orders expire.
-        if replica.needs_settling or replica.market(order_id.market).engine.is_timed:
+        if replica.has_pending_work or replica.market(order_id.market).engine.is_timed:
             replica = self._current_replica()
         status = replica.market(order_id.market).final_status_of(order_id[1:])
         return status or replica.queries.closed_order(order_id)
@@ -833,7 +833,7 @@ def have_equal_books(views: Iterable[PeerView]) -> bool:
     if len({peer.replica.sealed.id for peer in peers}) > 1:
         return False  # entries that only some peers have sealed may be ordered differently
     roots = {peer.root for peer in peers}
-    return len(roots) == 1 and not any(peer.replica.needs_settling for peer in peers)
+    return len(roots) == 1 and not any(peer.replica.has_pending_work for peer in peers)
 
 
 def make_receipts(

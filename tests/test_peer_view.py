@@ -44,7 +44,7 @@ async def test_reads_apply_all_received_entries_first() -> None:
     async with linked_peers(2) as (alice, bob):
         await alice.submit(limit("sell", 100, 2))
         await until(lambda: bob.entry_count == 1, "bob has it")
-        assert bob.replica.needs_settling
+        assert bob.replica.has_pending_work
         (ask,) = bob.book("ONE").asks
         assert (ask.price, ask.quantity) == (100, 2)
         for read in (
@@ -57,9 +57,9 @@ async def test_reads_apply_all_received_entries_first() -> None:
             length = alice.entry_count
             await alice.submit(limit())
             await until(lambda length=length: bob.entry_count > length, "bob has that, too")
-            assert bob.replica.needs_settling
+            assert bob.replica.has_pending_work
             read()
-            assert not bob.replica.needs_settling
+            assert not bob.replica.has_pending_work
 
 
 @virtual_time

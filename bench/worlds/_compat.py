@@ -23,6 +23,8 @@ FORMER_MODULES = {
 """The former path of each moved module that a harness or ``tests/hostile/attackers.py`` imports."""
 FORMER_NAMES = {"cli.replay.runner": {"read_file": "_read"}}
 """For each moved module, the old names of the definitions that were renamed in the move."""
+FORMER_MEMBERS = {"apply_pending": "settle", "has_pending_work": "needs_settling"}
+"""The former spelling of the members of ``Replica`` that a harness uses."""
 
 
 def alias_moved_modules() -> None:
@@ -47,3 +49,11 @@ class _Alias(ModuleType):
         if name.startswith("__"):  # tools that scan sys.modules must not trigger the import
             raise AttributeError(name)
         return getattr(import_module(self._target), self._former_names.get(name, name))
+
+
+def alias_renamed_members() -> None:
+    """Give the ``Replica`` of an older package the current names of its renamed members."""
+    replica = import_module("gossipbook.replica.replica").Replica
+    for name, former in FORMER_MEMBERS.items():
+        if not hasattr(replica, name):
+            setattr(replica, name, getattr(replica, former))

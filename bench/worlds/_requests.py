@@ -23,8 +23,11 @@ from typing import Any
 import trio
 
 import gossipbook as gb
+from bench.worlds._compat import alias_renamed_members
 from bench.worlds._platform import peak_memory_bytes
 from gossipbook.randomness import SeededRandom
+
+alias_renamed_members()
 
 Answer = dict[str, Any]
 POLL_S = 0.002
@@ -169,7 +172,7 @@ class PeerRequests:
         ):
             await trio.sleep(POLL_S)
         held_s, roots = monotonic(), self._roots()
-        while replica.needs_settling:  # a read does not force an expensive replay
+        while replica.has_pending_work:  # a read does not force an expensive replay
             await trio.sleep(POLL_S)
             roots = self._roots()
         return {**roots, "held_s": held_s, "processor_s": process_time()}

@@ -80,7 +80,7 @@ async def start(_: None, store: str, orders: int, more: int, tuned: bool, seed: 
     began_s = perf_counter()
     async with gb.open_peer(GENESIS, AUTHORS[0], store=store, alone=True, seed=seed) as peer:
         peer.book(SYMBOL)
-        while peer.running.replica.needs_settling:
+        while peer.running.replica.has_pending_work:
             await trio.sleep(0.001)
         answer = {"started_s": perf_counter() - began_s, "collector_s": sum(pauses_s)}
         answer["memory_bytes_per_order"] = (resident_bytes() - before_bytes) / orders

@@ -12,6 +12,7 @@ from time import process_time
 from typing import Any
 
 from bench.worlds import Measures
+from bench.worlds._compat import alias_renamed_members
 from bench.worlds._logs import GENESIS, sample_log
 from bench.worlds._platform import require_fine_clock
 from gossipbook.identity import PeerId
@@ -19,6 +20,8 @@ from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.log.verification import Verifier
 from gossipbook.replica.replica import Replica
+
+alias_renamed_members()
 
 SETTINGS: dict[str, Any] = {"orders": 65_536, "batch": 16}
 CHUNK_ORDERS = 1_024
@@ -48,7 +51,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         assert len(entries) == sum(map(len, decoded))
         applied = engine.position
         timed("add", lambda: replica.add(entries, local_ms=local_ms))  # noqa: B023
-        timed("settle", lambda: replica.settle(now_us=1_000 * local_ms, local_ms=local_ms))  # noqa: B023
+        timed("settle", lambda: replica.apply_pending(now_us=1_000 * local_ms, local_ms=local_ms))  # noqa: B023
         positions = range(applied, engine.position)
         timed("events", lambda: sum(len(engine.events(at)) for at in positions))  # noqa: B023
         timed("roots", lambda: (replica.book_root(), replica.frontier.root()))

@@ -127,7 +127,7 @@ class Activation:
 
     def _totals_digest(self) -> tuple[int, bytes]:
         self._apply_scheduler.apply_for_seal()  # a checkpoint may be due
-        return self._replica.past.digest_at(self._replica.checkpoints[-1].number)
+        return self._replica.pruned_history.digest_at(self._replica.checkpoints[-1].number)
 
     # ---------------------------------------------------------------- readiness
 
@@ -144,7 +144,7 @@ class Activation:
         membership = replica.sealed.membership
         if self._own_id not in membership.witnesses or replica.sealed.listed:
             return False
-        if not (replica.has_begun and replica.past.is_agreed):
+        if not (replica.has_begun and replica.pruned_history.is_certified):
             return False
         return (
             now_us >= self._quiet_until_us

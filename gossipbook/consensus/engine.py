@@ -372,7 +372,7 @@ class ConsensusEngine:
         """Set the timer for the empty seal that finalizes the next order expiry."""
         replica, outbox = self._replica, self._outbox
         due_ms = self._next_seal.next_expiry_due_ms()
-        if replica.needs_settling:  # pending entries may add expiring orders
+        if replica.has_pending_work:  # pending entries may add expiring orders
             outbox.reset("seal expiry", outbox.now_us + 2 * self._config.seal_gap_us)
         elif due_ms is None:
             outbox.reset("seal expiry", None)

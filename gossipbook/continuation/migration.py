@@ -53,7 +53,7 @@ def replica_of(genesis: Genesis, stored: StoredState, owner: PeerId) -> Replica:
     """Rebuild the replica from a store, and apply all pending entries."""
     local_ms = hlc_milliseconds(stored.clock_high_water)
     replica = restored(genesis, stored, local_ms=local_ms, owner=owner)
-    replica.settle(now_us=0, local_ms=local_ms, at_once=True)
+    replica.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
     return replica
 
 
@@ -107,18 +107,18 @@ def follow(
     owner: PeerId,
     following: Genesis,
     *,
-    is_vouched: bool = False,
+    has_certificate: bool = False,
 ) -> NextNetwork:
     """Return the write that switches the owner's store to the continuation ``following``. The
     initial state is recomputed locally if possible, and otherwise fetched from peers later.
 
-    ``is_vouched`` means that the user has the first checkpoint from a trusted source. Raises
+    ``has_certificate`` means that the user has the first checkpoint from a trusted source. Raises
     StoreError if the continuation lacks trades that are final in this store, or if unknown
     witnesses could control it.
     """
     replica = replica_of(genesis, stored, owner)
     _check_nothing_is_lost(replica, following)
-    if not is_vouched:
+    if not has_certificate:
         _check_witnesses_are_known(replica, following)
     following, ended = following.origin, replica_of(genesis, stored, owner)
     if (state := _recompute_initial_state(ended, stored, following)) is not None:
@@ -197,7 +197,7 @@ def _check_witnesses_are_known(replica: Replica, following: Genesis) -> None:
     is_begun = replica.sealed.number > 0 and replica.has_begun
     if not is_begun and not replica.entry_count:
         return  # an empty store trusts the network file, like a new one
-    owner, members = replica.past.owner, replica.sealed.members or ()
+    owner, members = replica.pruned_history.owner, replica.sealed.members or ()
     known = {owner, *replica.sealed.membership.witnesses, *members}
     new = [witness for witness in following.witnesses if witness not in known]
     count, is_majority = len(following.witnesses), following.quorum == "majority"

@@ -73,7 +73,7 @@ def end_by_last_words(
             # A witness that voted "final" may lack the seal's entries. But the witnesses that
             # accepted the seal have them, and at least one of those is among the last words.
             up_to_date = [word.witness for word in words if word.number == latest.number]
-            others = [witness for witness in up_to_date if witness != replica.past.owner]
+            others = [witness for witness in up_to_date if witness != replica.pruned_history.owner]
             raise _use_another_store(f"seal {latest.number + 1} may be final", others)
         commit_seal(replica, seal)
         # The seal may have changed the witness set.
@@ -103,14 +103,14 @@ def seal_applied_entries(replica: Replica) -> None:
 def commit_seal(replica: Replica, seal: Seal) -> None:
     """Commit and apply a seal without a certificate, on the authority of the operators."""
     replica.seal(seal)
-    replica.settle(now_us=0, local_ms=seal.time_ms, at_once=True)
+    replica.apply_pending(now_us=0, local_ms=seal.time_ms, at_once=True)
 
 
 def last_checkpoint(replica: Replica) -> Checkpoint:
     """Return the checkpoint after the latest seal, creating it if necessary."""
     if replica.checkpoints[-1].number < replica.sealed.number:
         replica.sealed.require_checkpoint()
-        replica.settle(now_us=0, local_ms=replica.sealed.time_ms, at_once=True)
+        replica.apply_pending(now_us=0, local_ms=replica.sealed.time_ms, at_once=True)
     return replica.checkpoints[-1]
 
 
@@ -188,9 +188,9 @@ def continued(
         else revised(last.market_parts[place], old.markets[place], market, sealed_ms=state.time_ms)
         for market, place in zip(terms.markets, places, strict=True)
     ]
-    past, sums = replica.past, replica.past.sums_at(last.number)
+    pruned_history, sums = replica.pruned_history, replica.pruned_history.sums_at(last.number)
     assert sums is not None, "a retained checkpoint has no trade totals"
-    if commits_to_totals and not past.is_agreed:
+    if commits_to_totals and not pruned_history.is_certified:
         sums = TradeSums.beginning(old, last.number, state.time_ms)
     sums = sums.in_units(places, units)
     if last.extension is not None:
@@ -203,8 +203,10 @@ def continued(
         start=max(old.start, terms.start),
         continues=Continued(ids, last.number, *end, contents, *named),
     )
-    past.late = late_entries(replica, genesis)
-    moved = past.moved(genesis, sums, at=last.number, is_agreed=commits_to_totals or past.is_agreed)
+    pruned_history.late = late_entries(replica, genesis)
+    moved = pruned_history.moved(
+        genesis, sums, at=last.number, is_certified=commits_to_totals or pruned_history.is_certified
+    )
     beside = moved.beside(last.number, has_sums=last.extension is not None)
     return genesis, replace(checkpoint, beside=beside)
 
@@ -228,14 +230,14 @@ def late_entries(replica: Replica, genesis: Genesis) -> list[CarriedEntry]:
     """Return the owner's unsealed entries, converted for signing in the continuation. Includes
     entries carried over into this network that have not been signed yet.
     """
-    owner, past = replica.past.owner, replica.past
+    owner, pruned_history = replica.pruned_history.owner, replica.pruned_history
     log = None if owner is None else replica.logs.get(owner)
     if log is not None and log.is_closed:
         return []
     length = 0 if log is None else log.length
     unsealed = [] if log is None else log.between(log.sealed_length, length)
     late = [CarriedEntry(entry.seq, entry.kind, entry.payload) for entry in unsealed]
-    late += [waiting for waiting in past.late if waiting.seq >= length]
+    late += [waiting for waiting in pruned_history.late if waiting.seq >= length]
     return [_moved(entry, replica.genesis, genesis) for entry in late]
 
 

@@ -38,14 +38,14 @@ class ApplyScheduler:
         """Apply pending entries in every market whose replay is not being throttled, or in all
         markets if ``at_once``.
         """
-        if self._replica.needs_settling:
+        if self._replica.has_pending_work:
             self._apply(at_once=at_once)
         self.expire_orders()
 
     def _apply(self, *, at_once: bool) -> None:
         replica, outbox = self._replica, self._outbox
         self._applied_us = outbox.now_us
-        for update in replica.settle(
+        for update in replica.apply_pending(
             now_us=outbox.now_us, local_ms=outbox.local_ms, at_once=at_once
         ):
             outbox.emit(update)
@@ -81,7 +81,7 @@ class ApplyScheduler:
         with another peer's. During a bulk sync this is skipped, and only older cuts are compared.
         """
         replica, outbox = self._replica, self._outbox
-        if not replica.cuts.are_settled(outbox.local_ms) and (
+        if not replica.cuts.are_up_to_date(outbox.local_ms) and (
             replica.watched or outbox.now_us >= self._unwatched_until_us()
         ):
             self.apply_pending()
@@ -89,7 +89,7 @@ class ApplyScheduler:
     def schedule(self) -> None:
         """Schedule the pending entries to be applied."""
         replica, config, now_us = self._replica, self._config, self._outbox.now_us
-        if not replica.needs_settling:
+        if not replica.has_pending_work:
             return
         if replica.watched:  # at once after an idle period, at regular intervals under load
             soon_us = max(now_us, self._applied_us + config.settle_us)
@@ -100,7 +100,7 @@ class ApplyScheduler:
             soon_us = now_us
         due_us = self._outbox.due_us("apply")
         if due_us is None or due_us > soon_us:
-            self._outbox.at("apply", max(replica.next_settle_us() or 0, soon_us))
+            self._outbox.at("apply", max(replica.next_apply_us() or 0, soon_us))
 
     def _unwatched_until_us(self) -> int:
         """Return the time until which books without subscribers may stay stale, to reduce

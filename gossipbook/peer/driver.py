@@ -201,7 +201,7 @@ class Driver:
     def apply_pending(self) -> None:
         """Apply received entries to the order books, so that a read sees them."""
         if not self.closed:
-            self._execute(self.protocol.settle_now(self.now()))
+            self._execute(self.protocol.apply_now(self.now()))
 
     def now(self) -> Instant:
         """Return trio's clock (for timers) and the wall clock (for entry timestamps), in

@@ -602,7 +602,7 @@ class Peer(PeerView):
                 await self.wait_until_caught_up()
         while not (
             self._current_replica().market(market).has_reached(final_position)
-            and (self.replica.past.is_agreed or not with_sums)
+            and (self.replica.pruned_history.is_certified or not with_sums)
         ):
             self._require_open()
             await self._driver.sealed.park()
@@ -680,7 +680,7 @@ class Peer(PeerView):
         if due_s > trio.current_time():
             await trio.sleep_until(due_s)
         if self._driver.closed:  # nothing else would finish the replay
-            self.replica.settle(now_us=0, local_ms=self.running.local_ms, at_once=True)
+            self.replica.apply_pending(now_us=0, local_ms=self.running.local_ms, at_once=True)
 
     async def _wait_for_seal(self, receipt: Receipt) -> None:
         order_id = receipt.order_id
@@ -702,7 +702,7 @@ class Peer(PeerView):
         """Return whether a running ledger backfill may still recover the outcome of an order that
         closed while this peer was offline.
         """
-        is_missed = any(missed.includes(order_id) for missed in self.replica.past.missed)
+        is_missed = any(missed.includes(order_id) for missed in self.replica.pruned_history.missed)
         return is_missed and self.running.backfill.is_running
 
     @property

@@ -239,7 +239,7 @@ class GossipProtocol:
         self._outbox.run_at_once()
         return self._finish()
 
-    def settle_now(self, now: Instant) -> list[interface.Output]:
+    def apply_now(self, now: Instant) -> list[interface.Output]:
         """Apply pending entries to the books, which are about to be read, and return the
         outputs."""
         self._outbox.now = now

@@ -230,7 +230,7 @@ class Vouched(NamedTuple):
     @staticmethod
     def decode(data: bytes) -> "Vouched":
         """Decode a checkpoint certificate. Raises RemoteError."""
-        match decode(data, max_size=MAX_VOUCHED_BYTES):
+        match decode(data, max_size=MAX_CERTIFIED_CHECKPOINT_BYTES):
             case [int(number), bytes(witnesses), bytes(contents), bytes(votes)] if (
                 len(contents) == 32
             ):
@@ -253,7 +253,7 @@ def proven(known: Iterable[Vouched], genesis: Genesis) -> list[Vouched]:
 
 
 _ROOT_TAG = b"gossipbook/1 checkpoint"
-MAX_VOUCHED_BYTES: Final = 8_192
+MAX_CERTIFIED_CHECKPOINT_BYTES: Final = 8_192
 
 
 @dataclass(frozen=True)

@@ -104,7 +104,7 @@ class Cuts:
             for market, count, digest in zip(self._markets, counts, digests, strict=False)
         ]
 
-    def forget(self, *, above: int = -1) -> None:
+    def invalidate(self, *, above: int = -1) -> None:
         """Drop the cuts numbered higher than ``above``."""
         while self._noted and (newest := next(reversed(self._noted))) > above:
             del self._noted[newest]
@@ -119,7 +119,7 @@ class Cuts:
     def on_all_applied(self) -> None:
         """Record a cut if one is due. Called when no market has pending entries."""
 
-    def are_settled(self, local_ms: int) -> bool:
+    def are_up_to_date(self, local_ms: int) -> bool:
         """Return whether all entries that the next call of `recent` needs have been applied."""
         return not any(market.order.has_changed for market in self._markets)
 
@@ -196,7 +196,7 @@ class SecondCuts(Cuts):
     _frontier: Frontier
     _writers: dict[int, dict[PeerId, None]] = field(default_factory=dict)  # by second
 
-    def are_settled(self, local_ms: int) -> bool:
+    def are_up_to_date(self, local_ms: int) -> bool:
         newest = local_ms // 1000 - self._settings.cut_delay_s
         marks = [market.order.mark for market in self._markets]
         return all(mark is None or hlc_second(mark[0]) >= newest for mark in marks)
@@ -208,10 +208,10 @@ class SecondCuts(Cuts):
         seconds = [hlc_second(merge_key(entry)[0]) for entry in entries]
         for second in seconds:
             self._writers.setdefault(second, {})[log.author] = None
-        self.forget(above=-1 if has_forked else min(seconds, default=NEVER))
+        self.invalidate(above=-1 if has_forked else min(seconds, default=NEVER))
 
     def _record(self, newest_second: int, count: int) -> None:
-        self.forget(above=newest_second)  # the clock may have stepped back
+        self.invalidate(above=newest_second)  # the clock may have stepped back
         known = next(reversed(self._noted), 0)
         for second in range(max(known, newest_second - count) + 1, newest_second + 1):
             digests = [digest for market in self._markets if (digest := market.digest_at(second))]

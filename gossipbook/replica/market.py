@@ -1,7 +1,8 @@
 """One market of a replica: its entries in merge order, and the matching engine that applies them.
 
 Entries arrive in any order, so a late one may sort before others that are already applied.
-``settle`` therefore rolls the engine back to the first changed position, and replays from there::
+``apply_pending`` therefore rolls the engine back to the first changed position, and replays from
+there::
 
     applied   a b c d | g h i          new: f e
                       ^ roll back to here, then apply e f g h i
@@ -148,7 +149,9 @@ class MarketReplica:
         self._settings = settings
         self.begin = begin
         self._retired: list[_Retired] = []  # oldest first
-        self._unfreed: MatchingEngine | None = None  # the latest retired engine, until ``settle``
+        self._unfreed: MatchingEngine | None = (
+            None  # the latest retired engine, until ``apply_pending``
+        )
         self._applied_before = 0
         self._undone_before = 0
         self._expired: list[Cancelled] = []  # emitted as expired, but still in the book
@@ -165,11 +168,11 @@ class MarketReplica:
         by the id of the synthetic entry that closes the log.
         """
         self.latest_undo = 0
-        """The number of commands that the latest ``settle`` rolled back."""
+        """The number of commands that the latest ``apply_pending`` rolled back."""
         self.busted_count = 0
         """The number of trades rolled back while the market had a subscriber."""
         self._replay_not_before_us = 0
-        self._rolled_back_to = 0  # the position that the latest ``settle`` rolled back to
+        self._rolled_back_to = 0  # the position that the latest ``apply_pending`` rolled back to
         self._replaying: tuple[int, Sequence[Entry]] = (0, ())  # for recovery if a replay fails
 
     def new_engine(self) -> MatchingEngine:
@@ -225,7 +228,7 @@ class MarketReplica:
 
     # ---------------------------------------------------------------- applying pending entries
 
-    def earliest_settle_us(self) -> int:
+    def earliest_apply_us(self) -> int:
         """Return the earliest time at which pending entries may be applied: 0, unless they need an
         expensive replay, which is rate-limited.
         """
@@ -235,7 +238,9 @@ class MarketReplica:
         is_cheap = self.engine.replay_cost_from(position) <= self._settings.free_undo
         return 0 if is_cheap else self._replay_not_before_us
 
-    def settle(self, *, now_us: int, watched: bool, record_from: int = NEVER) -> Update | None:
+    def apply_pending(
+        self, *, now_us: int, watched: bool, record_from: int = NEVER
+    ) -> Update | None:
         """Apply the pending entries in merge order, rolling back as far as needed. Book digests are
         recorded for each second from the Unix time ``record_from`` on.
         """
@@ -430,7 +435,7 @@ class MarketReplica:
         return self._finish(self.engine.first_position, before, watched=watched)
 
     @property
-    def past(self) -> MatchingEngine | None:
+    def pruned_history(self) -> MatchingEngine | None:
         """The engine that was replaced at the latest checkpoint, if it is still retained."""
         return self._retired[-1].engine if self._retired else None
 
@@ -526,8 +531,11 @@ class MarketReplica:
         oldest engine.
         """
         old: list[Event] = []
-        for place, (_, past, offset) in enumerate(retired):
-            old += _events(past, max(position - offset, past.first_position if place else 0))
+        for place, (_, pruned_history, offset) in enumerate(retired):
+            old += _events(
+                pruned_history,
+                max(position - offset, pruned_history.first_position if place else 0),
+            )
         engine = self.engine
         first = max(position - self._offset, engine.first_position if retired else 0)
         events = *old, *_events(engine, first), *self._expired
@@ -537,16 +545,16 @@ class MarketReplica:
     def trades(self, last: int | None = None, *, final: bool = False) -> list[Trade]:
         """Return the newest ``last`` retained trades (all if None), oldest first."""
         trades = self.engine.trades(last, final=final)
-        for _, past, _ in reversed(self._retired):
+        for _, pruned_history, _ in reversed(self._retired):
             if last is not None and len(trades) >= last:
                 break
-            trades[:0] = past.trades(None if last is None else last - len(trades))
+            trades[:0] = pruned_history.trades(None if last is None else last - len(trades))
         return trades
 
     def latest_signed_ms(self, until: Key) -> int:
         """Return the latest signing time of the retained commands, up to command ``until``."""
         latest_ms = 0
-        for engine in [*(past for _, past, _ in self._retired), self.engine]:
+        for engine in [*(pruned_history for _, pruned_history, _ in self._retired), self.engine]:
             signed_ms, is_reached = engine.latest_signed_ms(until)
             latest_ms = max(latest_ms, signed_ms)
             if is_reached:
@@ -570,17 +578,19 @@ class MarketReplica:
             self._require_retained(start, "omit since= to get all retained fills")
         end = self.final_position if final else engine.position
         fills = engine.fills(author, max(0, start - self._offset), end, last)
-        for _, past, offset in reversed(self._retired):
+        for _, pruned_history, offset in reversed(self._retired):
             if last is not None and len(fills) >= last:
                 break
             missing = None if last is None else last - len(fills)
-            first = min(max(0, start - offset), past.position)
-            fills[:0] = past.fills(author, first, past.position, missing)
+            first = min(max(0, start - offset), pruned_history.position)
+            fills[:0] = pruned_history.fills(author, first, pruned_history.position, missing)
         return fills
 
     def final_fills_of(self, key: Key) -> list[Fill]:
         """Return the retained final fills of one order."""
-        older = [fill for _, past, _ in self._retired for fill in past.fills_of(key)]
+        older = [
+            fill for _, pruned_history, _ in self._retired for fill in pruned_history.fills_of(key)
+        ]
         return older + self.engine.fills_of(key)
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
@@ -604,7 +614,9 @@ class MarketReplica:
         engine = self.engine
         end = self.final_position - engine.first_position if final else None
         older = [
-            record for _, past, _ in self._retired for record in past.commands(past.first_position)
+            record
+            for _, pruned_history, _ in self._retired
+            for record in pruned_history.commands(pruned_history.first_position)
         ]
         return older + engine.commands(engine.first_position)[:end]
 
@@ -614,8 +626,8 @@ class MarketReplica:
 
     def _closed_status(self, key: Key) -> OrderStatus | None:
         """Return the status of an order that closed before the latest checkpoint."""
-        for _, past, _ in reversed(self._retired):
-            if (status := past.order(key)) is not None:
+        for _, pruned_history, _ in reversed(self._retired):
+            if (status := pruned_history.order(key)) is not None:
                 return status
         return None
 
@@ -623,7 +635,11 @@ class MarketReplica:
         """Return an author's retained closed or rejected orders. With ``last``, the result includes
         the newest ``last`` of them, and may omit older ones.
         """
-        older = [order for _, past, _ in self._retired for order in past.closed_by(author, last)]
+        older = [
+            order
+            for _, pruned_history, _ in self._retired
+            for order in pruned_history.closed_by(author, last)
+        ]
         return older + self.engine.closed_by(author, last, self._now_ms, self._final_ms)
 
     def final_status_of(self, key: Key) -> OrderStatus | None:
@@ -633,9 +649,9 @@ class MarketReplica:
     def outcome(self, key: Key) -> Event | None:
         """Return the first event of a command; None if the command is unknown or pruned."""
         outcome = self.engine.outcome(key)
-        for _, past, _ in reversed(self._retired):
+        for _, pruned_history, _ in reversed(self._retired):
             if outcome is None or isinstance(outcome, Carried):
-                outcome = past.outcome(key) or outcome
+                outcome = pruned_history.outcome(key) or outcome
         return outcome
 
     def commands_in(self, entry: Entry) -> KeyedCommands:

@@ -75,7 +75,7 @@ class PrunedHistory:
         self._genesis = genesis
         self.owner = owner
         self._at: dict[int, _Summary] = {}
-        self.is_agreed = True
+        self.is_certified = True
         """Whether the trade totals match those of other peers. If not, only the change in the
         totals between two checkpoints is valid.
         """
@@ -104,22 +104,22 @@ class PrunedHistory:
         self._genesis = genesis = checkpoint.network(self._genesis)
         number, known, before = checkpoint.number, self._read(checkpoint), self._at
         if known is not None and known.sums.since > number:
-            self._first, self.is_agreed = known.sums, False
+            self._first, self.is_certified = known.sums, False
             sums = TradeSums.beginning(genesis, number, time_ms)
             known = known._replace(sums=sums)
         if known is None and checkpoint.extension is not None:
             closed = before.get(number, before[max(before)]).closed if before else ()
-            sums, self.is_agreed = TradeSums.decode(checkpoint.extension.sums, genesis), True
+            sums, self.is_certified = TradeSums.decode(checkpoint.extension.sums, genesis), True
             known = _Summary(sums, self._still_closed(closed, checkpoint), genesis.markets)
         if known is None:
             sums = TradeSums.beginning(genesis, number, time_ms)
             closed = before[max(before)].closed if before else ()
             known = _Summary(sums, self._still_closed(closed, checkpoint), genesis.markets)
             counted = before.get(number)  # earlier totals, which may still be valid
-            self.is_agreed &= counted is not None and counted.sums.adds_up_to(checkpoint.traded)
-            if counted is not None and self.is_agreed:
+            self.is_certified &= counted is not None and counted.sums.adds_up_to(checkpoint.traded)
+            if counted is not None and self.is_certified:
                 known = counted
-            self.is_agreed |= number == 0 and genesis.continues is None
+            self.is_certified |= number == 0 and genesis.continues is None
         self._at = {number: known}
         if number in before:
             self._correction = known.sums.growth_since(before[number].sums)
@@ -238,17 +238,17 @@ class PrunedHistory:
         """Return the owner's newest closed orders as of checkpoint ``before``, oldest first."""
         return self._at[before].closed
 
-    def adopt(self, number: int, agreed: TradeSums) -> None:
+    def adopt(self, number: int, certified: TradeSums) -> None:
         """Adopt the certified trade totals for checkpoint ``number``, and shift the totals at the
         other retained checkpoints by the same amounts.
         """
         ours = self._at[number].sums
-        self._correction = agreed.growth_since(ours)
+        self._correction = certified.growth_since(ours)
         self._at = {
-            at: known._replace(sums=agreed.plus(known.sums.growth_since(ours)))
+            at: known._replace(sums=certified.plus(known.sums.growth_since(ours)))
             for at, known in self._at.items()
         }
-        self.is_agreed = True
+        self.is_certified = True
         self._first = None
 
     def take_correction(self) -> Sequence[SumsByAuthor] | None:
@@ -292,17 +292,17 @@ class PrunedHistory:
     # ---------------------------------------------------------------- continuation
 
     def moved(
-        self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool
+        self, genesis: Genesis, sums: TradeSums, *, at: int, is_certified: bool
     ) -> PrunedHistory:
         """Return the pruned-history summary with which the continuation ``genesis`` starts at
         checkpoint ``at``: the trade totals ``sums``, and the own orders that closed in this
         network.
         """
-        past = PrunedHistory(genesis, self.owner)
-        past._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
-        past.is_agreed = is_agreed
-        past.late, past.missed, past.anchors = self.late, self.missed, self.anchors
-        return past
+        history = PrunedHistory(genesis, self.owner)
+        history._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
+        history.is_certified = is_certified
+        history.late, history.missed, history.anchors = self.late, self.missed, self.anchors
+        return history
 
     def next_late(self, own_length: int) -> CarriedEntry | None:
         """Return the next own entry to sign again after a continuation, or None. ``own_length`` is
@@ -319,13 +319,13 @@ class PrunedHistory:
         totals, which the checkpoint itself contains.
         """
         sums, closed, _ = self._at[number]
-        is_agreed = self.is_agreed or self._first is not None
+        is_certified = self.is_certified or self._first is not None
         if self._first is not None or sums.since > number:
             sums = (self._first or sums).not_begun()
         late: list[Encodable] = [list(entry) for entry in self.late]
         encoded = b"" if has_sums else sums.encode()
         return encode(
-            [int(is_agreed), encoded, *map(self._packed, closed), *late, *self._packed_gaps()]
+            [int(is_certified), encoded, *map(self._packed, closed), *late, *self._packed_gaps()]
         )
 
     def _packed_gaps(self) -> list[bytes]:
@@ -351,15 +351,15 @@ class PrunedHistory:
         try:
             fields: Any = decode(data, max_size=len(data)) if data else None
             match fields:
-                case [int(is_agreed), bytes(sums), *items]:
+                case [int(is_certified), bytes(sums), *items]:
                     own = [item for item in items if type(item) is not bytes]
                     if checkpoint.extension is not None:
-                        sums, is_agreed = checkpoint.extension.sums, True
+                        sums, is_certified = checkpoint.extension.sums, True
                     known = TradeSums.decode(sums, self._genesis)
                     closed = [fields for fields in own if len(fields) > len(CarriedEntry._fields)]
                     orders = tuple(map(self._unpacked, closed)) if self.owner else ()
                     self.late = [CarriedEntry(*fields) for fields in own[len(closed) :]]
-                    self.is_agreed = bool(is_agreed)
+                    self.is_certified = bool(is_certified)
                     for gaps in items[len(own) :]:
                         self._read_gaps(gaps)
                     return _Summary(known, orders, self._genesis.markets)

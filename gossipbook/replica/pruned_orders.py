@@ -53,7 +53,7 @@ class PrunedOrders:
         self._replica = replica
         self._closed = {
             (order.order_id.seq, order.order_id.index): order
-            for order in replica.past.closed(checkpoint.number)
+            for order in replica.pruned_history.closed(checkpoint.number)
             if order.order_id.author == author
         }
 

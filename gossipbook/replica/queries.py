@@ -38,14 +38,14 @@ class Queries:
         markets: Sequence[MarketReplica],
         checkpoints: Sequence[Checkpoint],
         table: MarketTable,
-        past: PrunedHistory,
+        pruned_history: PrunedHistory,
         announced: Genesis,
         settings: ReplicaSettings,
     ) -> None:
         self._markets = markets
         self._checkpoints = checkpoints
         self._table = table
-        self._past = past
+        self._pruned_history = pruned_history
         self._announced = announced
         self._settings = settings
         self.history_start = checkpoints[0]
@@ -89,7 +89,7 @@ class Queries:
 
     def ledger(self, symbol: str) -> Snapshot:
         """Return a market's ledger up to the latest applied seal. Raises UnknownMarket."""
-        market, anchors = self.market(symbol), self._past.anchors.get(symbol, ())
+        market, anchors = self.market(symbol), self._pruned_history.anchors.get(symbol, ())
         return LedgerState(self._checkpoints[-1], self._table.genesis).snapshot(market, anchors)
 
     def snapshot(self) -> list[Update]:
@@ -101,7 +101,7 @@ class Queries:
         market, start = self.market(symbol), self.history_start
         if market.index >= len(start.market_parts) or start.number == 0:
             return market.history()
-        sums = self._past.sums_at(start.number)
+        sums = self._pruned_history.sums_at(start.number)
         assert sums is not None, "a retained checkpoint has no trade totals"
         trades = range(start.totals[market.index].trades)
         forgotten = self.pruned_trades(market.index, start.number, sums.markets, trades)
@@ -112,8 +112,13 @@ class Queries:
     ) -> Forgotten:
         """Return the summary of the pruned trades of market ``index``. ``sums`` are the totals of
         all markets, in the units of checkpoint ``number``."""
-        market, latest_ms = self._past.markets_at(number)[index], self.history_start.latest_entry_ms
-        return Forgotten(market, time_at(latest_ms), sums[index], self._past.is_agreed, trades)
+        market, latest_ms = (
+            self._pruned_history.markets_at(number)[index],
+            self.history_start.latest_entry_ms,
+        )
+        return Forgotten(
+            market, time_at(latest_ms), sums[index], self._pruned_history.is_certified, trades
+        )
 
     # ---------------------------------------------------------------- orders
 
@@ -123,23 +128,29 @@ class Queries:
 
     def closed_order(self, order_id: OrderId) -> OrderStatus | None:
         """Return the status of an own order that closed in pruned history, if it was retained."""
-        closed = self._closed_in_pruned_history() if order_id.author == self._past.owner else ()
+        closed = (
+            self._closed_in_pruned_history()
+            if order_id.author == self._pruned_history.owner
+            else ()
+        )
         return next((order for order in closed if order.order_id == order_id), None)
 
     def closed_orders(self, symbols: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:
         """Return the owner's newest ``last`` closed or rejected orders (all if None), oldest
         first."""
-        assert self._past.owner is not None, "a replica without an owner has no own orders"
+        assert self._pruned_history.owner is not None, (
+            "a replica without an owner has no own orders"
+        )
         markets = {symbol: self.market(symbol) for symbol in symbols}
         closed = [
             order for order in self._closed_in_pruned_history() if order.order_id.market in markets
         ]
         for market in markets.values():
-            closed += market.closed_by(self._past.owner, last)
+            closed += market.closed_by(self._pruned_history.owner, last)
         return newest(closed, last)
 
     def _closed_in_pruned_history(self) -> tuple[OrderStatus, ...]:
-        return self._past.closed(self.history_start.number)
+        return self._pruned_history.closed(self.history_start.number)
 
     # ---------------------------------------------------------------- positions
 
@@ -147,17 +158,17 @@ class Queries:
         """Return an author's trade totals in a market since ``counted_since``. Raises
         PositionUnknown."""
         self._require_sums()
-        before = self._past.traded(market.index, author)
+        before = self._pruned_history.traded(market.index, author)
         return add_sums(before, market.sums_of(author, final=final))
 
     @property
     def counted_since(self) -> datetime:
         """The time from which trade totals are counted. Raises PositionUnknown."""
         self._require_sums()
-        return time_at(self._past.since_ms)
+        return time_at(self._pruned_history.since_ms)
 
     def _require_sums(self) -> None:
-        if not self._past.is_agreed:
+        if not self._pruned_history.is_certified:
             raise PositionUnknown(
                 "positions are unknown: this peer started from a checkpoint and lacks the earlier "
                 "trade totals; wait_until_caught_up() waits until it has the certified totals"

@@ -113,7 +113,7 @@ class Replica:
         self.undos = Histogram(UNDO_DEPTHS)
         """The depth of each rollback, in commands."""
         self.latest_undo = 0
-        """The number of commands that the latest ``settle`` of a market rolled back."""
+        """The number of commands that the latest ``apply_pending`` of a market rolled back."""
         self.delivery = DeliveryQueue(
             tolerance_ms=self.settings.tolerance_ms, is_causal=self.has_witnesses
         )
@@ -124,7 +124,7 @@ class Replica:
         """
         self._faults: list[tuple[str, str]] = []
         self.unwritten = UnwrittenBlocks()
-        self.past = PrunedHistory(genesis.origin, owner)
+        self.pruned_history = PrunedHistory(genesis.origin, owner)
         self._reset_to(checkpoint or Checkpoint.of(genesis))
 
     def _reset_to(self, checkpoint: Checkpoint) -> None:
@@ -134,7 +134,7 @@ class Replica:
         """The retained checkpoints, oldest first. Retained history starts at the first."""
         self.seals: list[FinalSeal] = []
         """Every seal after the oldest retained checkpoint, with its certificate."""
-        self.past.begin(checkpoint, state.time_ms)
+        self.pruned_history.begin(checkpoint, state.time_ms)
         self.sealed = SealedHistory(self.genesis, checkpoint.number, state, checkpoint.extension)
         self.table: MarketTable = self.sealed.table
         self.genesis = self.table.genesis
@@ -158,7 +158,7 @@ class Replica:
             markets=self._markets,
             checkpoints=self.checkpoints,
             table=self.table,
-            past=self.past,
+            pruned_history=self.pruned_history,
             announced=self._announced,
             settings=self.settings,
         )
@@ -169,7 +169,7 @@ class Replica:
             else SecondCuts(**common, _logs=self.logs, _frontier=self.frontier)
         )
         self.unsettled_commands = 0
-        """The number of commands passed to the markets since the last call of ``settle``."""
+        """The number of commands passed to the markets since the last call of ``apply_pending``."""
         self._dirty: dict[int, None] = {}  # indices of markets with pending changes
         self._unsealed: dict[PeerId, None] = {}
         self._forked: dict[PeerId, None] = {}  # forked authors whose logs are not closed yet
@@ -185,7 +185,8 @@ class Replica:
     # ---------------------------------------------------------------- input
 
     def add(self, entries: Iterable[Entry], *, local_ms: int) -> Added:
-        """Add verified entries of any authors, in any order. Matching is deferred to ``settle``.
+        """Add verified entries of any authors, in any order. Matching is deferred to
+        ``apply_pending``.
 
         A permanently invalid entry is skipped, and the result gives the reason.
         """
@@ -247,21 +248,22 @@ class Replica:
     # ---------------------------------------------------------------- applying pending entries
 
     @property
-    def needs_settling(self) -> bool:
+    def has_pending_work(self) -> bool:
+        """Whether entries are waiting to be applied, or a checkpoint is due."""
         return bool(self._dirty) or self.sealed.checkpoint_is_due
 
-    def settle(self, *, now_us: int, local_ms: int, at_once: bool = False) -> list[Update]:
+    def apply_pending(self, *, now_us: int, local_ms: int, at_once: bool = False) -> list[Update]:
         """Apply the pending entries, with one rollback and replay for each changed market. Then
         create a checkpoint if one is due.
 
         ``now_us`` is monotonic. Expensive replays are rate-limited: a market that needs one defers
-        all its pending entries until ``next_settle_us``, unless ``at_once`` is set.
+        all its pending entries until ``next_apply_us``, unless ``at_once`` is set.
         """
         updates: list[Update] = []
         self.unsettled_commands = 0
         for index in list(self._dirty):
             market = self._markets[index]
-            if now_us < market.earliest_settle_us() and not at_once:
+            if now_us < market.earliest_apply_us() and not at_once:
                 continue
             del self._dirty[index]
             updates += self._apply_pending(market, now_us, local_ms)
@@ -269,7 +271,7 @@ class Replica:
         if is_due and self.sealed.decide_on_checkpoint(self.carried):
             updates += self._make_checkpoint()
             if self._dirty:  # a revision has made more entries readable
-                updates += self.settle(now_us=now_us, local_ms=local_ms, at_once=True)
+                updates += self.apply_pending(now_us=now_us, local_ms=local_ms, at_once=True)
         if not self._dirty:
             self.cuts.on_all_applied()
         self._encode_ahead()
@@ -278,12 +280,14 @@ class Replica:
     def _apply_pending(self, market: MarketReplica, now_us: int, local_ms: int) -> list[Update]:
         try:
             record_from = self.cuts.record_from(local_ms)
-            update = market.settle(now_us=now_us, watched=self.watched, record_from=record_from)
+            update = market.apply_pending(
+                now_us=now_us, watched=self.watched, record_from=record_from
+            )
         except Exception as error:
             update = self._recover_engine(market, error, watched=self.watched)
         if self.is_upgraded:
             self._guarded(market, market.encode_final_trades)
-        self._guarded(market, lambda: market.update_indexes(self.past.owner))
+        self._guarded(market, lambda: market.update_indexes(self.pruned_history.owner))
         self.latest_undo = market.latest_undo
         if self.latest_undo:
             self.undos.add(self.latest_undo)
@@ -323,16 +327,16 @@ class Replica:
         faults, self._faults = self._faults, []
         return faults
 
-    def next_settle_us(self) -> int | None:
+    def next_apply_us(self) -> int | None:
         """Return the monotonic time at which pending work may be applied; None if there is none."""
-        waiting = [self._markets[index].earliest_settle_us() for index in self._dirty]
+        waiting = [self._markets[index].earliest_apply_us() for index in self._dirty]
         return min(waiting, default=0 if self.sealed.checkpoint_is_due else None)
 
     def take_totals_updates(self) -> list[Update]:
         """Return updates with the totals of pruned trades, if these have changed since the last
         call.
         """
-        correction, first = self.past.take_correction(), self.checkpoints[0]
+        correction, first = self.pruned_history.take_correction(), self.checkpoints[0]
         if correction is None or not self.watched:
             return []
         return [
@@ -383,7 +387,7 @@ class Replica:
                 break
             self.seal(*final)
             if self.sealed.checkpoint_is_due:
-                self.settle(now_us=0, local_ms=local_ms, at_once=True)
+                self.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
         for author, log in logs.items():
             self.add(log[taken[author] :], local_ms=local_ms)
         for proof in proofs:
@@ -507,13 +511,13 @@ class Replica:
         checkpoint than the local ones.
         """
         number = self.checkpoints[-1].number
-        sums = self.past.sums_at(number)
+        sums = self.pruned_history.sums_at(number)
         assert sums is not None, "a retained checkpoint has no trade totals"
         for checkpoint in self.checkpoints:
             if checkpoint.number == seal.sums_since != sums.since:
                 time_ms, earlier = (
                     checkpoint.state(self.genesis).time_ms,
-                    self.past.sums_at(checkpoint.number),
+                    self.pruned_history.sums_at(checkpoint.number),
                 )
                 assert earlier is not None
                 nothing = TradeSums.beginning(self.genesis, checkpoint.number, time_ms)
@@ -574,8 +578,8 @@ class Replica:
 
     def adopt_sums(self, number: int, sums: TradeSums) -> None:
         """Adopt the certified trade totals at a retained checkpoint."""
-        if not self.past.is_agreed or sums != self.past.sums_at(number):
-            self.past.adopt(number, sums)
+        if not self.pruned_history.is_certified or sums != self.pruned_history.sums_at(number):
+            self.pruned_history.adopt(number, sums)
             self.change_count += 1  # an upgrade seal may have waited for them
 
     def _follow_table(self) -> None:
@@ -632,9 +636,9 @@ class Replica:
             self._guarded(market, market.segments) for market in self._markets if self.is_upgraded
         ]
         updates = [self._roll_over(market, number) for market in self._markets]
-        retired = [market.past for market in self._markets if market.past]
+        retired = [market.pruned_history for market in self._markets if market.pruned_history]
         self._follow_table()
-        self.past.advance(number, retired, self.genesis)
+        self.pruned_history.advance(number, retired, self.genesis)
         logs = [
             CarriedLog(author, log.begin_at(log.sealed_length), log.is_closed)
             for author, log in sorted(self.logs.items())
@@ -656,7 +660,7 @@ class Replica:
         for market in self._markets:
             market.prune(self.queries.history_start.number)
         self._begin_interval()
-        self.cuts.forget()
+        self.cuts.invalidate()
         return [update for update in updates if update is not None] + self.take_totals_updates()
 
     def _extension(self, segments: Sequence[Sequence[Segment]]) -> Extension:
@@ -666,7 +670,7 @@ class Replica:
         number, ledger = self.sealed.number, LedgerState(self.checkpoints[-1], self.genesis)
         ledgers, blocks = ledger.appended(segments, sealed_ms=self.sealed.time_ms)
         self.unwritten.add(number, blocks)
-        sums = self.past.sums_at(number)
+        sums = self.pruned_history.sums_at(number)
         assert sums is not None
         revisions, approvals = self.genesis.later_revisions, tuple(self.table.approvals)
         return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers)
@@ -722,7 +726,7 @@ class Replica:
     def prune_before(self, checkpoint: Checkpoint) -> None:
         """Prune the logs, seals and checkpoints before a retained checkpoint."""
         del self.checkpoints[: self.checkpoints.index(checkpoint)]
-        self.past.prune_before(checkpoint.number)
+        self.pruned_history.prune_before(checkpoint.number)
         self._interval_lengths = {
             kept.number: self._interval_lengths[kept.number] for kept in self.checkpoints[1:]
         }
@@ -733,18 +737,22 @@ class Replica:
     def to_store(self, checkpoint: Checkpoint) -> Checkpoint:
         """Return a retained checkpoint with this peer's local metadata attached."""
         has_sums = checkpoint.extension is not None
-        return replace(checkpoint, beside=self.past.beside(checkpoint.number, has_sums=has_sums))
+        return replace(
+            checkpoint, beside=self.pruned_history.beside(checkpoint.number, has_sums=has_sums)
+        )
 
     def metadata_for_continuation(self, genesis: Genesis, late: Sequence[CarriedEntry]) -> bytes:
         """Return the local metadata to store in the continuation ``genesis`` until its initial
         state has been fetched.
         """
-        self.past.late = late
+        self.pruned_history.late = late
         self._anchor_ledger()
         engines = [market.engine for market in self._markets]
-        self.past.end(self.sealed.number + 1, engines, self.genesis.markets, keeps_tentative=True)
+        self.pruned_history.end(
+            self.sealed.number + 1, engines, self.genesis.markets, keeps_tentative=True
+        )
         nothing = TradeSums.beginning(genesis, 0, 0)
-        return self.past.moved(genesis, nothing, at=0, is_agreed=False).beside(0)
+        return self.pruned_history.moved(genesis, nothing, at=0, is_certified=False).beside(0)
 
     def recompute_checkpoint(self, checkpoint: Checkpoint) -> Checkpoint:
         """Recompute a retained checkpoint from its predecessor. A different result indicates memory
@@ -754,7 +762,7 @@ class Replica:
         if place == 0:
             return checkpoint  # its predecessor is pruned
         before = self.to_store(self.checkpoints[place - 1])
-        recomputed = Replica(self.genesis, self.settings, before, self.past.owner)
+        recomputed = Replica(self.genesis, self.settings, before, self.pruned_history.owner)
         sealed = [
             entry
             for author, begin in checkpoint.begins.items()
@@ -786,7 +794,7 @@ class Replica:
             self._reset_to(checkpoint)
         self.replay_history(entries, later, proofs, uncounted, local_ms=local_ms)
         self.change_count += 1
-        self.settle(now_us=0, local_ms=local_ms, at_once=True)
+        self.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
         self.watched = is_watched
         if not is_watched:
             self.take_totals_updates()
@@ -817,18 +825,20 @@ class Replica:
         ledgers, blocks = ledger.appended(segments, sealed_ms=self.sealed.time_ms)
         self.unwritten.add(0, blocks)
         for market, (_, _, roots) in zip(self._markets, ledgers, strict=True):
-            self.past.add_anchors(market.symbol, roots)
+            self.pruned_history.add_anchors(market.symbol, roots)
 
     def _skip_to(self, checkpoint: Checkpoint) -> None:
         """Skip ahead to a later checkpoint, and record the own orders that closed in between."""
-        owner, markets, logs = self.past.owner, self._markets, self.logs
+        owner, markets, logs = self.pruned_history.owner, self._markets, self.logs
         for market in markets:
             self.carried(market.index)  # rebuilds an engine that is too corrupt to read
-        engines, had_sums = [market.engine for market in markets], self.past.is_agreed
+        engines, had_sums = [market.engine for market in markets], self.pruned_history.is_certified
         self._anchor_ledger()
-        known = self.past.end(checkpoint.number, engines, checkpoint.network(self.genesis).markets)
+        known = self.pruned_history.end(
+            checkpoint.number, engines, checkpoint.network(self.genesis).markets
+        )
         self._reset_to(checkpoint)
-        sums = self.past.sums_at(checkpoint.number)
+        sums = self.pruned_history.sums_at(checkpoint.number)
         if owner is None or owner not in logs or sums is None or checkpoint.extension is None:
             return
         log, length = logs[owner], self.head(owner).length
@@ -849,7 +859,7 @@ class Replica:
             terms = terms_in_gap(own, from_ms=from_ms, until_ms=until_ms)
             gap = Gap(*trades, own_lots, until_ms, has_unknown_cancels, *terms)
             missed.append(MissedOrders.of(owner, before, after, entries, gap))
-        self.past.add_missed(missed)
+        self.pruned_history.add_missed(missed)
 
     # ---------------------------------------------------------------- audits and repair
 
@@ -859,7 +869,7 @@ class Replica:
             return None  # a checkpoint was installed during the audit
         self._dirty.pop(audit.market.index, None)
         self.rebuilt_count += 1
-        self.cuts.forget()
+        self.cuts.invalidate()
         if not audit.is_outdated and audit.closings.items() <= audit.market.closings.items():
             return audit.market.heal(audit.engine, audit.entries, watched=self.watched)
         # The corruption had cancelled other orders.

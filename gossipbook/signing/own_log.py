@@ -99,7 +99,9 @@ class OwnLog:
 
     def _late(self) -> CarriedEntry | None:
         """Return our next entry that was left unsealed in the previous network, if any."""
-        return self._replica.past.next_late(self._replica.head(self._keypair.peer_id).length)
+        return self._replica.pruned_history.next_late(
+            self._replica.head(self._keypair.peer_id).length
+        )
 
     @property
     def waiting_approvals(self) -> list[bytes]:

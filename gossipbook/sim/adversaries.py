@@ -538,7 +538,7 @@ class FalseUpgrades(LyingWitness):
         time_ms = max(self.peer.running.local_ms, replica.sealed.time_ms)
         empty = Seal.make(network_id, number, replica.sealed.id, time_ms, ())
         seal = self.random.choice([empty, *super()._seals(number)])
-        since, digest = replica.past.digest_at(replica.checkpoints[-1].number)
+        since, digest = replica.pruned_history.digest_at(replica.checkpoints[-1].number)
         sums = (since, digest), (since, _random_bytes(self, 32)), (since + 1, digest)
         self.lies += 1
         return [UpgradeSeal.of(seal, network_id, *self.random.choice(sums))]

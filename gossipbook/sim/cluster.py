@@ -649,7 +649,7 @@ class Cluster:
         """Apply a peer's pending entries to its books."""
         peer = self.peers[index]
         protocol = peer.running
-        self._execute(peer, protocol.settle_now(peer.now(self.now_us)))
+        self._execute(peer, protocol.apply_now(peer.now(self.now_us)))
 
     # ================================================================ for adversaries
 

@@ -104,7 +104,7 @@ class StoredPeer(PeerView):
         loaded = self.loaded
         local_ms = max(int(time() * 1000), hlc_milliseconds(loaded.clock_high_water))
         replica = restored(self._genesis, loaded, local_ms=local_ms, owner=self.peer_id)
-        replica.settle(now_us=0, local_ms=local_ms)
+        replica.apply_pending(now_us=0, local_ms=local_ms)
         return replica
 
     def _current_replica(self) -> Replica:

@@ -17,7 +17,7 @@ from gossipbook.storage.tape import TapeReader, TapeSeal
 class TapeMarkets:
     """The state of all markets at the current position of a tape.
 
-    ``past_orders(index)`` returns the storage for one market's closed orders. ``on_trades``
+    ``closed_orders(index)`` returns the storage for one market's closed orders. ``on_trades``
     receives the trades in batches of one market each; with ``final_only``, only those that a seal
     covers.
     """
@@ -25,13 +25,13 @@ class TapeMarkets:
     def __init__(
         self,
         tape: TapeReader,
-        past_orders: Callable[[int], ClosedOrderStore],
+        closed_orders: Callable[[int], ClosedOrderStore],
         on_trades: Callable[[list[Trade]], None] | None = None,
         *,
         final_only: bool = False,
     ) -> None:
         self._tape = tape
-        self._past_orders = past_orders
+        self._closed_orders = closed_orders
         self._on_trades = on_trades
         self._final_only = final_only
         self._table = MarketTable(tape.genesis, tape.checkpoint.extension)
@@ -106,9 +106,9 @@ class TapeMarkets:
 
     def _open(self, begin: bytes) -> None:
         index = len(self.markets)
-        market, past = self._table.genesis.markets[index], self._past_orders(index)
+        market, closed = self._table.genesis.markets[index], self._closed_orders(index)
         on_trades = None if self._on_trades is None else partial(self._deliver, index)
-        self.markets.append(StreamingMarket(market, past, on_trades, begin=begin))
+        self.markets.append(StreamingMarket(market, closed, on_trades, begin=begin))
 
     def _new_interval(self) -> CheckpointInterval:
         resting = sum(market.resting_count for market in self.markets)

@@ -149,7 +149,7 @@ class Backfill:
         has_room = self._max_bytes is None or self._pass.seen_bytes < self._max_bytes
         return (has_room and span.latest_ms >= self._local.horizon_ms) or any(
             missed.market.symbol == visit.symbol and missed.gap.first < span.end
-            for missed in self._replica.past.missed
+            for missed in self._replica.pruned_history.missed
         )
 
     def _load(self, reference: Reference, then: OnBlock) -> None:
@@ -179,14 +179,16 @@ class Backfill:
         children, rows = decode_block(data)
         for child in children:
             current.add(visit.symbol, child)
-        past = self._replica.past
-        if past.missed and past.note_trades(Rows.decode(rows)):
+        history = self._replica.pruned_history
+        if history.missed and history.note_trades(Rows.decode(rows)):
             self._checkpoints.save_oldest()
         self._drop_anchors_if_complete()
 
     def _note_gap(self, current: _Pass, visit: _Visit) -> None:
         span = visit.reference.span
-        anchors = anchors_within(self._replica.past.anchors.get(visit.symbol, ()), visit.reference)
+        anchors = anchors_within(
+            self._replica.pruned_history.anchors.get(visit.symbol, ()), visit.reference
+        )
         anchored_count = sum(anchor.span.end - anchor.span.first for anchor in anchors)
         current.gaps[visit] = span.end - span.first - anchored_count
         for anchor in anchors:
@@ -196,9 +198,9 @@ class Backfill:
         self._outbox.after("retry gaps", self._retry_us)
 
     def _drop_anchors_if_complete(self) -> None:
-        past = self._replica.past
-        if past.anchors and not (self.is_running or self._pass.gaps):
-            past.anchors.clear()
+        history = self._replica.pruned_history
+        if history.anchors and not (self.is_running or self._pass.gaps):
+            history.anchors.clear()
             self._checkpoints.save_oldest()
 
     def _retry_gaps(self) -> None:

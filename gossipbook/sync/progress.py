@@ -154,7 +154,7 @@ class CatchUp:
         is_late = self._holds_due(self._outbox.clock.skew_us)
         if has_everything and self._has_own_log and not (is_waiting or is_late):
             self._apply_scheduler.apply_pending()
-            if not self._replica.needs_settling:
+            if not self._replica.has_pending_work:
                 self.is_done = True
                 self._outbox.emit(CaughtUp())
                 return

@@ -228,7 +228,7 @@ class TradeTotals:
     @property
     def is_awaited(self) -> bool:
         """Whether the totals are missing, and catching up should still wait for them."""
-        if self._replica.past.is_agreed:
+        if self._replica.pruned_history.is_certified:
             return False
         since_us = self._lacking_since_us
         return since_us is None or self._outbox.now_us < since_us + AWAIT_US + self._slack_us
@@ -243,7 +243,7 @@ class TradeTotals:
     def greet(self, link: Link) -> None:
         """Register a new link, and request its votes if any are needed."""
         self._links[link.id] = None
-        if self._recheck_us or not self._replica.past.is_agreed:
+        if self._recheck_us or not self._replica.pruned_history.is_certified:
             self._recheck_us = RECHECK_US
             self._outbox.after("sums", 0)
 
@@ -251,7 +251,7 @@ class TradeTotals:
         """Schedule a check if the totals are missing, or the certified checkpoints have changed.
         Runs after each step.
         """
-        if not self._replica.past.is_agreed and self._outbox.due_us("sums") is None:
+        if not self._replica.pruned_history.is_certified and self._outbox.due_us("sums") is None:
             self._outbox.after("sums", POLL_US if self._lacking_since_us else 0)
         if self._checkpoints.vouched is not self._seen:
             self._seen = self._checkpoints.vouched
@@ -261,7 +261,7 @@ class TradeTotals:
 
     def _advance(self) -> None:
         """Sign our totals, count the votes, and request the votes or totals that are missing."""
-        past, number = self._replica.past, self._checkpoints.number
+        history, number = self._replica.pruned_history, self._checkpoints.number
         if self._replica.is_upgraded:
             self._download = self._required = None
             return
@@ -269,7 +269,7 @@ class TradeTotals:
             self._download = self._download or _Download(*self._required, link=-1, until_us=0)
             self._request_parts(self._download)
             return
-        if past.is_agreed:
+        if history.is_certified:
             self._lacking_since_us = None
         elif self._lacking_since_us is None:
             self._lacking_since_us = self._outbox.now_us
@@ -278,7 +278,7 @@ class TradeTotals:
             self._count(number)
         if self._download is not None:
             self._request_parts(self._download)
-        elif not past.is_agreed:
+        elif not history.is_certified:
             # Votes are valid for one checkpoint only.
             self._request_votes(number, list(self._links))
             self._outbox.after("sums", POLL_US)
@@ -301,7 +301,7 @@ class TradeTotals:
 
     def obtain(self, seal: UpgradeSeal) -> bool:
         """Return whether we have the totals that this final seal refers to. If not, fetch them."""
-        past, number = self._replica.past, self._replica.checkpoints[-1].number
+        history, number = self._replica.pruned_history, self._replica.checkpoints[-1].number
         required = number, seal.sums_since, seal.sums_digest
         if required == self._required:
             return False
@@ -309,7 +309,7 @@ class TradeTotals:
             self._required, self._download = required, None
             self._outbox.after("sums", 0)
             return False
-        if not past.is_agreed or sums != past.sums_at(number):
+        if not history.is_certified or sums != history.sums_at(number):
             self._adopt(number, sums)
         return True
 
@@ -329,10 +329,10 @@ class TradeTotals:
         """As a witness, vote for our trade totals at this checkpoint. If no totals were certified
         in time, also vote to restart them from zero.
         """
-        past, genesis = self._replica.past, self._replica.genesis
+        history, genesis = self._replica.pruned_history, self._replica.genesis
         if not any(self._own_id in group for group in self._groups(number)):
             return
-        known = past.sums_at(number) if past.is_agreed else None
+        known = history.sums_at(number) if history.is_certified else None
         for sums in (known, self._empty_totals(number) if self._should_vote_for_reset() else None):
             if sums is not None:
                 digest = self._encode(number, sums)[1]
@@ -344,7 +344,7 @@ class TradeTotals:
         now_us, since_us = self._outbox.now_us, self._lacking_since_us
         if self._is_decided_by_seal:
             return False
-        if self._replica.past.is_agreed:
+        if self._replica.pruned_history.is_certified:
             return self._recheck_us > 0 and now_us >= self._checking_since_us + 3 * RESET_AFTER_US
         if len(self._peering.address_book) == 0:
             return True  # there is no other peer to ask
@@ -409,11 +409,11 @@ class TradeTotals:
     def _count(self, number: int) -> None:
         """Count the votes, and adopt or fetch the certified totals if they differ from ours."""
         found = self._signed_by_enough(number)
-        ours, past = self._replica.past.sums_at(number), self._replica.past
+        ours, history = self._replica.pruned_history.sums_at(number), self._replica.pruned_history
         if not found or ours is None or self._is_decided_by_seal:
             return
         known = ours.since, self._encode(number, ours)[1]
-        if past.is_agreed and (known in found or known[0] < found[0][0]):
+        if history.is_certified and (known in found or known[0] < found[0][0]):
             self._recheck_us = 0
             return
         if known in found:
@@ -451,11 +451,11 @@ class TradeTotals:
         return sorted(set(found))
 
     def _adopt(self, number: int, sums: TradeSums | None) -> None:
-        past = self._replica.past
-        current = past.sums_at(number)
+        history = self._replica.pruned_history
+        current = history.sums_at(number)
         if sums is None or current is None:
             return  # a later checkpoint has been installed meanwhile
-        if past.is_agreed and current.since == sums.since:
+        if history.is_certified and current.since == sums.since:
             detail = "the local trade totals were wrong, and were replaced by the certified ones"
             ours, theirs = (self._encode(number, totals)[1] for totals in (current, sums))
             self._outbox.emit(
@@ -505,8 +505,8 @@ class TradeTotals:
         self._outbox.after("sums", POLL_US)
 
     def on_get_sums(self, link: Link, request: GetSums) -> None:
-        sums = self._replica.past.sums_at(request.number)
-        if sums is None or not self._replica.past.is_agreed:
+        sums = self._replica.pruned_history.sums_at(request.number)
+        if sums is None or not self._replica.pruned_history.is_certified:
             return
         encoded, digest = self._encode(request.number, sums)
         data = encoded[request.place * PART_BYTES : (request.place + 1) * PART_BYTES]

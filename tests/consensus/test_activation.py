@@ -117,10 +117,10 @@ class LateCluster(Cluster):
 
 def falsify_positions(peer: SimulatedPeer) -> None:
     """Swap the buyer and the seller of the pruned trade, so that the totals still balance."""
-    past, number = peer.replica.past, peer.replica.checkpoints[-1].number
-    sums = past.sums_at(number)
+    history, number = peer.replica.pruned_history, peer.replica.checkpoints[-1].number
+    sums = history.sums_at(number)
     swapped = dict(zip(sums.markets[0], reversed(sums.markets[0].values()), strict=True))
-    past.adopt(number, replace(sums, markets=(swapped, *sums.markets[1:])))
+    history.adopt(number, replace(sums, markets=(swapped, *sums.markets[1:])))
     peer.running.checkpoints.save_oldest()
 
 
@@ -388,7 +388,7 @@ def test_activation_with_ten_thousand_author_market_pairs() -> None:
     cluster.lost_kinds = {"SumVotes"}
     downloader = cluster.peers[cluster.join()]
     cluster.run_for(2)
-    assert not downloader.replica.past.is_agreed
+    assert not downloader.replica.pruned_history.is_certified
     cluster.request_upgrade(range(3))
     cluster.run_until_active()
     assert cluster.sent[downloader.index, "GetSums"] >= 10_000 * 128 // trade_totals.PART_BYTES

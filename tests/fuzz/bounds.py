@@ -185,7 +185,7 @@ def check_timers(protocol: GossipProtocol) -> None:
     if protocol._outbox._due_us:
         announced_us = protocol._outbox._announced_us
         assert announced_us is not None and announced_us <= min(protocol._outbox._due_us.values())
-    if protocol.replica.needs_settling and not protocol._peering.has_left:
+    if protocol.replica.has_pending_work and not protocol._peering.has_left:
         assert "apply" in protocol._outbox._due_us, "pending entries have no apply timer"
     if protocol.replica.delivery.next_release_ms is not None and not protocol._peering.has_left:
         assert "release" in protocol._outbox._due_us, "held entries have no release timer"

@@ -229,7 +229,7 @@ class Grammar:
         """Draw a vote on correct or incorrect trade totals, sometimes under another peer's id."""
         replica = self.side.replica
         number = self.random.choice(replica.checkpoints).number
-        sums = replica.past.sums_at(number)
+        sums = replica.pruned_history.sums_at(number)
         if sums is None or self._coin():
             sums = TradeSums.beginning(replica.genesis, number, 0)
         digest = digest_of(replica.genesis, number, sums.encode())

@@ -214,7 +214,7 @@ class Side(PeerView):
         return self.protocol
 
     def _current_replica(self) -> Replica:
-        self.settle()
+        self.apply_pending()
         return self.protocol.replica
 
     # ---------------------------------------------------------------- lifecycle
@@ -238,7 +238,7 @@ class Side(PeerView):
         self.timer_us = 1 << 62
         self._carry_out(self.protocol.start(self.now()))
         if self.watched:
-            self.settle()
+            self.apply_pending()
             self.protocol.replica.watched = True
             snapshot = self.protocol.replica.queries.snapshot()
             self.readers = {update.market: Reader(update) for update in snapshot}
@@ -306,8 +306,8 @@ class Side(PeerView):
         self._carry_out(self.protocol.handle(event, self.now()))
         check_state(self.protocol, bootstrap=len(self.contacts))
 
-    def settle(self) -> None:
-        self._carry_out(self.protocol.settle_now(self.now()))
+    def apply_pending(self) -> None:
+        self._carry_out(self.protocol.apply_now(self.now()))
 
     def fire(self) -> None:
         self.firings += 1

@@ -135,7 +135,7 @@ def _use(found: Checkpoint) -> bool:
         assert end.advance() is None and end.page.next == totals.trades, "wrong ledger length"
         roots = replica.queries.ledger(market.symbol).roots
         assert not roots or roots[-1].span.end == totals.trades, "wrong ledger length"
-    replica.past.note_trades(Rows.decode(ROWS))
+    replica.pruned_history.note_trades(Rows.decode(ROWS))
     stored = Checkpoint.decode(replica.to_store(found).encode())
     again = Replica(SEALED, checkpoint=stored, owner=OWNER).to_store(stored)
     assert again.beside == stored.beside, "the stored form does not round-trip"

@@ -401,7 +401,7 @@ class Script:
             case 0:
                 self.side.leave_and_return()
             case 5:
-                self.side.settle()
+                self.side.apply_pending()
             case 1 if self.side.submits:
                 self.side.withdraw(self.draws.choice(list(self.side.submits)))
             case 2:

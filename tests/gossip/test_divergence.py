@@ -53,7 +53,7 @@ class Harness:
 
     def apply(self, entries: list[Entry]) -> None:
         self.replica.add(map(fresh, entries), local_ms=NOW_MS)
-        self.replica.settle(now_us=0, local_ms=NOW_MS, at_once=True)
+        self.replica.apply_pending(now_us=0, local_ms=NOW_MS, at_once=True)
 
     def cuts(self, after_s: int = 0) -> list[Cut]:
         return self.replica.cuts.recent(local_ms=NOW_MS + 1_000 * after_s, count=4)

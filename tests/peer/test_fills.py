@@ -58,7 +58,7 @@ async def test_fills_can_be_filtered_by_count_cursor_and_finality() -> None:
 async def test_fills_survive_a_checkpoint_and_a_pruned_cursor_raises() -> None:
     async with linked_peers(1, genesis=network_of(20)) as (peer,):
         made = 0
-        while not peer.replica.market("ONE").past:
+        while not peer.replica.market("ONE").pruned_history:
             made += 1
             await peer.submit([limit("sell", 10, made), limit("buy", 10, made)])
             await trio.sleep(0.5)

@@ -117,7 +117,7 @@ async def test_result_is_correct_if_the_peer_closes_during_a_rate_limited_replay
     monkeypatch,
 ) -> None:
     monkeypatch.setattr(
-        "gossipbook.replica.market.MarketReplica.earliest_settle_us", lambda _: 10**8
+        "gossipbook.replica.market.MarketReplica.earliest_apply_us", lambda _: 10**8
     )
     async with linked_peers(3, genesis=ALL_MUST_SIGN) as (alice, *_):
         receipt = await alice.submit(limit())

@@ -404,7 +404,7 @@ def test_replay_pause_in_one_market_does_not_delay_another() -> None:
     for number in (2, 1):  # each rolls back the whole first market
         deliver(peer, 1, News((encode_run([TestAuthor(60 + number).write(hlc=at(number))]),)))
         peer.wait(10_000)
-    paused_us, before = replica.next_settle_us(), replica.applied_count
+    paused_us, before = replica.next_apply_us(), replica.applied_count
     assert paused_us is not None and paused_us > peer.now_us + 20_000
     deliver(peer, 1, News((encode_run([TestAuthor(70).write(buy(5, market=1), hlc=at(99_000))]),)))
     peer.wait(2 * CONFIG.settle_us)

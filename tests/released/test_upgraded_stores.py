@@ -99,7 +99,7 @@ async def test_witnesses_upgrade_after_a_listing_by_the_old_version(
 async def list_and_trade(witnesses: Sequence[gb.Peer]) -> None:
     """List ``TEA`` and refine BTC-USD, trade in both, and check the result after it is pruned."""
     maker, taker = witnesses[0], witnesses[-1]
-    await until(lambda: maker.replica.past.is_agreed, "positions are known")
+    await until(lambda: maker.replica.pruned_history.is_certified, "positions are known")
     await maker.place(gb.MarketOrder("QUIET", "buy", quantity=1))
     network_id, resting = maker.genesis.network_id, maker.book("BTC-USD").orders
     trade_count = maker.replica.market("BTC-USD").final_trade_count

@@ -77,9 +77,9 @@ class Scenario:
             replica.seal(seal)
             self.seals.append(seal)
 
-    def settle(self) -> None:
+    def apply_pending(self) -> None:
         self.replica.release(self.now_ms)
-        self.replica.settle(now_us=0, local_ms=self.now_ms, at_once=True)
+        self.replica.apply_pending(now_us=0, local_ms=self.now_ms, at_once=True)
 
     def check(self) -> None:
         """Compare the replica with the reference model, which replays all entries in order."""
@@ -107,11 +107,11 @@ def test_expiry_with_late_entries_matches_the_reference_model(seed: int, sealed:
         scenario.now_ms += scenario.random.choice((1, 20, 300, 300, 2_500))
         scenario.write()
         if scenario.random.chance(20_000):
-            scenario.settle()
+            scenario.apply_pending()
         if sealed and scenario.random.chance(16_000):
-            scenario.settle()
+            scenario.apply_pending()
             scenario.seal()
-            scenario.settle()
+            scenario.apply_pending()
             sealed_ms = scenario.seals[-1].time_ms if scenario.seals else 0
             for trade in scenario.replica.queries.trades("TEA", final=True):
                 trades.setdefault(trade.identity, sealed_ms)
@@ -120,9 +120,9 @@ def test_expiry_with_late_entries_matches_the_reference_model(seed: int, sealed:
                     is_expired = fill.expires and fill.expires.timestamp() * 1000 <= at_ms - 2_000
                     assert not is_expired, "an order traded long after its expiry"
         if scenario.random.chance(3_000):
-            scenario.settle()
+            scenario.apply_pending()
             scenario.check()
     scenario.now_ms += 60_000
-    scenario.settle()
+    scenario.apply_pending()
     scenario.check()
     assert scenario.replica.trade_count() > 5

@@ -194,7 +194,7 @@ def test_newer_closed_orders_do_not_evict_an_order_closed_in_skipped_history(mon
     for _ in range(4):
         member.place(FILLER)
     assert member.order(order_id).filled == 3
-    assert len(member.replica.past.closed(member.replica.checkpoints[-1].number)) == 8 + 1
+    assert len(member.replica.pruned_history.closed(member.replica.checkpoints[-1].number)) == 8 + 1
 
 
 # ---------------------------------------------------------------- funds and hours
@@ -245,4 +245,4 @@ def test_order_gets_no_wrong_state_if_its_replacement_was_rejected_in_skipped_hi
     member = restart_member(cluster)
     seen = member.order(order_id)
     assert (seen and seen.state) == seen_state
-    assert not member.replica.past.missed
+    assert not member.replica.pruned_history.missed

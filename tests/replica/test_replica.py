@@ -48,7 +48,7 @@ def second(seconds: int) -> int:
 def settled(replica: Replica, *, local_ms: int = LATER_MS) -> list[Update]:
     """Apply all due entries, at a time when no replay is rate-limited."""
     replica.release(local_ms)
-    return replica.settle(now_us=next(INCREASING_TIMES_US), local_ms=local_ms)
+    return replica.apply_pending(now_us=next(INCREASING_TIMES_US), local_ms=local_ms)
 
 
 def filled(entries: Iterable[Entry]) -> Replica:
@@ -400,7 +400,7 @@ def long_log(length: int) -> tuple[Replica, TestAuthor]:
     replica = Replica(GENESIS, ReplicaSettings(free_undo=10))
     entries = [author.write(*[buy(5)] * 10, hlc=at(100 + n)) for n in range(length)]
     replica.add(entries, local_ms=LATER_MS)
-    replica.settle(now_us=0, local_ms=LATER_MS)
+    replica.apply_pending(now_us=0, local_ms=LATER_MS)
     return replica, author
 
 
@@ -408,25 +408,25 @@ def test_expensive_replay_delays_the_next_replay_by_three_times_its_cost() -> No
     replica, _ = long_log(20)
     now_us = 5_000_000
     replica.add([TestAuthor(2).write(buy(5), hlc=at(50))], local_ms=LATER_MS)
-    replica.settle(now_us=now_us, local_ms=LATER_MS)
+    replica.apply_pending(now_us=now_us, local_ms=LATER_MS)
     cost_us = (200 + 201) * REPLAY_COST_US
     replica.add([TestAuthor(3).write(buy(5), hlc=at(50))], local_ms=LATER_MS)
-    assert replica.next_settle_us() == now_us + REPLAY_PAUSE_FACTOR * cost_us
-    due_us = replica.next_settle_us()
+    assert replica.next_apply_us() == now_us + REPLAY_PAUSE_FACTOR * cost_us
+    due_us = replica.next_apply_us()
     assert due_us is not None
-    replica.settle(now_us=due_us - 1, local_ms=LATER_MS)
-    assert len(replica.queries.commands("AAA")) == 201 and replica.needs_settling
-    replica.settle(now_us=due_us, local_ms=LATER_MS)
-    assert len(replica.queries.commands("AAA")) == 202 and not replica.needs_settling
+    replica.apply_pending(now_us=due_us - 1, local_ms=LATER_MS)
+    assert len(replica.queries.commands("AAA")) == 201 and replica.has_pending_work
+    replica.apply_pending(now_us=due_us, local_ms=LATER_MS)
+    assert len(replica.queries.commands("AAA")) == 202 and not replica.has_pending_work
 
 
 def test_flood_of_backdated_entries_causes_bounded_replay_work() -> None:
-    """A thousand backdated entries in a second, with a call of ``settle`` after each."""
+    """A thousand backdated entries in a second, with a call of ``apply_pending`` after each."""
     replica, _ = long_log(100)
     attacker = TestAuthor(2)
     for index in range(1_000):
         replica.add([attacker.write(buy(4), hlc=at(50))], local_ms=LATER_MS)
-        replica.settle(now_us=1_000_000 + 1_000 * index, local_ms=LATER_MS)
+        replica.apply_pending(now_us=1_000_000 + 1_000 * index, local_ms=LATER_MS)
     work_us = 2 * replica.undone_count * REPLAY_COST_US
     assert 0 < work_us < 1_000_000 // 3
     settled(replica)
@@ -436,11 +436,11 @@ def test_flood_of_backdated_entries_causes_bounded_replay_work() -> None:
 def test_cheap_rollback_is_not_rate_limited() -> None:
     replica, author = long_log(20)
     replica.add([TestAuthor(2).write(buy(5), hlc=at(50))], local_ms=LATER_MS)
-    replica.settle(now_us=5_000_000, local_ms=LATER_MS)
+    replica.apply_pending(now_us=5_000_000, local_ms=LATER_MS)
     replica.add([author.write(buy(5), hlc=at(500))], local_ms=LATER_MS)
-    assert replica.next_settle_us() == 0
-    replica.settle(now_us=5_000_001, local_ms=LATER_MS)
-    assert not replica.needs_settling
+    assert replica.next_apply_us() == 0
+    replica.apply_pending(now_us=5_000_001, local_ms=LATER_MS)
+    assert not replica.has_pending_work
 
 
 # ---------------------------------------------------------------- faulty clocks
@@ -450,7 +450,7 @@ def test_clock_reset_to_1970_does_not_change_the_state() -> None:
     entries = random_history(1)
     replica = Replica(GENESIS)
     replica.add(map(fresh, entries), local_ms=LATER_MS)  # applied before the clock was lost
-    replica.settle(now_us=0, local_ms=100_000)
+    replica.apply_pending(now_us=0, local_ms=100_000)
     assert observable_state(replica) == observable_state(filled(entries))
     cuts = replica.cuts.recent(local_ms=100_000, count=16)
     assert {cut.book_root for cut in cuts} == {Replica(GENESIS).book_root()}, "every entry is later"

@@ -82,7 +82,7 @@ class RollingUpgrade(Cluster):
 
     def _note_lost_positions(self, membership: Any) -> None:
         witnesses = [peer for peer in self.correct_peers if peer.peer_id in membership.witnesses]
-        lacking = sum(not peer.replica.past.is_agreed for peer in witnesses)
+        lacking = sum(not peer.replica.pruned_history.is_certified for peer in witnesses)
         self.has_lost_positions |= lacking >= membership.quorum
 
     def _use_ledger(self, peer: SimulatedPeer, request: Any) -> gossip.Input:

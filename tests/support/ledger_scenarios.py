@@ -298,7 +298,7 @@ class LedgerScenario(ChangingScenario):
         if cluster.has_lost_positions:  # as in 0.3, they may restart at zero, at all peers alike
             self.tally["positions lost before activation"] += 1
             number = members[0].replica.checkpoints[-1].number
-            assert len({peer.replica.past.digest_at(number) for peer in members}) == 1
+            assert len({peer.replica.pruned_history.digest_at(number) for peer in members}) == 1
         for peer in members:
             check_against_replay(peer, replay, positions=not cluster.has_lost_positions)
             if not peer.rolled_back:

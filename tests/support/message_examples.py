@@ -106,7 +106,7 @@ def first_checkpoint() -> Checkpoint:
     replica, later_ms = Replica(SEALED), START_MS + 3_000
     replica.add([entry for author in WITNESSES for entry in author.entries], local_ms=later_ms)
     replica.seal(SEAL, CERTIFICATE)
-    replica.settle(now_us=0, local_ms=later_ms)
+    replica.apply_pending(now_us=0, local_ms=later_ms)
     return replica.checkpoints[-1]
 
 
@@ -143,11 +143,11 @@ def upgraded() -> Replica:
 
     def apply_seal(seal: Seal) -> None:
         replica.seal(seal)
-        replica.settle(now_us=0, local_ms=later_ms)
+        replica.apply_pending(now_us=0, local_ms=later_ms)
 
     apply_seal(SEAL)
     plain = next_seal(START_MS + 5_000, 4, _ALICE, _BOB)
-    apply_seal(UpgradeSeal.of(plain, SEALED.network_id, *replica.past.digest_at(1)))
+    apply_seal(UpgradeSeal.of(plain, SEALED.network_id, *replica.pruned_history.digest_at(1)))
     apply_seal(next_seal(START_MS + 7_000, 5, _BOB))
     return replica
 

@@ -333,7 +333,7 @@ class ChangingScenario(WitnessScenario):
                 self.cluster.restart(index)  # as an operator would, with new bootstrap addresses
         super().end()
         self._wait(
-            lambda: all(peer.replica.past.is_agreed for peer in members),
+            lambda: all(peer.replica.pruned_history.is_certified for peer in members),
             "a peer lacks the certified trade totals of its pruned history",
         )
         self._check_against_reference(members)

@@ -168,4 +168,7 @@ def test_archive_serves_trades_it_holds_while_later_trades_are_unavailable():
     witness.store.blocks |= blocks
     cluster.run_for(30)
     assert archive.ledger("ONE") == witness.ledger("ONE")
-    assert (archive.running.backfill.missing_count, archive.replica.past.anchors) == (0, {})
+    assert (archive.running.backfill.missing_count, archive.replica.pruned_history.anchors) == (
+        0,
+        {},
+    )

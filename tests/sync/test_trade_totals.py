@@ -66,7 +66,7 @@ def traded(cluster: gb.sim.Cluster, index: int) -> Counter[object]:
 
 def wait_until_agreed(cluster: gb.sim.Cluster, within_s: float = 30) -> None:
     until_s = cluster.now + within_s
-    while not all(peer.replica.past.is_agreed for peer in cluster.correct_peers):
+    while not all(peer.replica.pruned_history.is_certified for peer in cluster.correct_peers):
         assert cluster.now < until_s, "some peer has no certified totals"
         cluster.run_for(0.1)
 
@@ -164,7 +164,9 @@ def test_totals_restart_from_later_checkpoint_if_only_one_witness_signs_them() -
     cluster.peers[3].outgoing = is_not_sum_vote
     restart_without_totals(cluster, 1, 2)
     cluster.run_for(15)
-    assert not cluster.peers[1].replica.past.is_agreed, "one signature must not suffice"
+    assert not cluster.peers[1].replica.pruned_history.is_certified, (
+        "one signature must not suffice"
+    )
     wait_until_agreed(cluster, within_s=60)
     assert cluster.peers[1].position_since("ONE") > cluster.peers[0].position_since("ONE")
 
@@ -285,7 +287,9 @@ def test_peer_keeps_asking_all_links_for_missing_votes_on_totals() -> None:
     newcomer = cluster.peers[cluster.join()]
     cluster.partition(range(8), {4, newcomer.index})
     cluster.run_for(3)
-    assert newcomer.replica.checkpoints[0].number > 0 and newcomer.replica.past.is_agreed
+    assert (
+        newcomer.replica.checkpoints[0].number > 0 and newcomer.replica.pruned_history.is_certified
+    )
     assert positions(newcomer) == positions(cluster.peers[0])
 
 

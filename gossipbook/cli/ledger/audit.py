@@ -113,7 +113,7 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
     replica = ledger.peer.replica
     checkpoint, markets = replica.checkpoints[-1], []
     ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
-    sums = replica.past.sums_at(checkpoint.number)
+    sums = replica.pruned_history.sums_at(checkpoint.number)
     assert sums is not None, "a retained checkpoint has no trade totals"
     for index, market in enumerate(replica.genesis.markets):
         audit = MarketAudit(replica.queries.ledger(market.symbol))

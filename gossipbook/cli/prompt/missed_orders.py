@@ -34,6 +34,6 @@ class MissedOrderWatch:
     def _being_recovered(self) -> set[gb.OrderId]:
         return {
             gb.OrderId(missed.market.symbol, missed.owner, order.seq, order.place)
-            for missed in self._peer.replica.past.missed
+            for missed in self._peer.replica.pruned_history.missed
             for order in missed.orders
         }

@@ -194,7 +194,7 @@ class MarketFeed:
         if self._units != (units := replica.market(market).revision.market):
             self._units = units
             self._touched |= dict.fromkeys(order.order_id for order in peer.orders(market))
-        missed = [gap for gap in replica.past.missed if gap.market.symbol == market]
+        missed = [gap for gap in replica.pruned_history.missed if gap.market.symbol == market]
         for gap in self._missed:
             for order in () if gap in missed else gap.orders:
                 self._touched[OrderId(market, peer.peer_id, order.seq, order.place)] = None

@@ -175,7 +175,7 @@ async def test_unavailable_history_gives_status_410_or_503(
         assert reply.error == (410, "HistoryForgotten") and "since=7" in reply.json["message"]
         assert await api.ok("GET /api/ledger?market=TEA") == {"trades": [], "next": 7, "first": 7}
 
-        monkeypatch.setattr(peer.replica.past, "is_agreed", False)
+        monkeypatch.setattr(peer.replica.pruned_history, "is_certified", False)
         assert (await api.request("GET /api/position")).error == (503, "PositionUnknown")
 
 
