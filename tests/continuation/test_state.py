@@ -186,6 +186,6 @@ def test_continuation_with_unknown_witnesses_needs_a_trusted_checkpoint(ended: C
     new = continued(ended, gb.Genesis("club", [TEA], witnesses=unknown_keys)).genesis
     with pytest.raises(StoreError, match="unknown to this store would form a quorum"):
         follow(peer.network, peer.store, peer.peer_id, new)
-    assert follow(peer.network, peer.store, peer.peer_id, new, is_vouched=True)
+    assert follow(peer.network, peer.store, peer.peer_id, new, has_certificate=True)
     empty = gb.sim.Cluster(ended.genesis, peers=4, witnesses=4).peers[2].store
     assert follow(peer.network, empty, peer.peer_id, new), "an empty store trusts the network file"

@@ -79,9 +79,9 @@ def serve() -> None:
     """Run the tasks from standard input until it is closed."""
     import gc
 
-    from crash import child, ledger, next_network
+    from crash import child, continuation, ledger
 
-    programs = dict.fromkeys(next_network.SCENARIOS, next_network)
+    programs = dict.fromkeys(continuation.SCENARIOS, continuation)
     programs |= dict.fromkeys(ledger.SCENARIOS, ledger)
     gc.collect()
     gc.freeze()  # keeps the collector from touching, and so copying, shared pages

@@ -13,7 +13,7 @@ loses power. A process on a healthy disk then checks all invariants. The scripts
     returning      a witness that was offline installs a checkpoint from the others
     joining        a new peer installs a checkpoint from the others
 
-More scripts are in ``next_network`` (continuations and listings) and in ``ledger``.
+More scripts are in ``continuation`` (continuations and listings) and in ``ledger``.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from crash import ledger, next_network
+from crash import continuation, ledger
 from crash.child import CHECKPOINT_EVERY, WITNESS
 from crash.faulty_io import BROKEN, NO_SPACE, SYNC, WRITE, Fault
 from crash.fork_server import ForkServer
@@ -78,7 +78,7 @@ class Script:
     corrupted: bool = False
     checkpoint_every: int = 0
     scenario: str = "script"
-    """The name of a scenario in the module ``child``, ``next_network`` or ``ledger``."""
+    """The name of a scenario in the module ``child``, ``continuation`` or ``ledger``."""
     calls: Sequence[Record] = ()
     places: Sequence[int] = ()
     """The numbers of the disk calls at which to inject faults, counted from 1."""
@@ -106,10 +106,10 @@ class Script:
                 yield Case(self.name, Fault("kill-before", at), shown=True, power_loss=True)
 
     def failures(self) -> Iterator[Case]:
-        """Yield the cases in which each disk call fails, once or persistently. The ``next_network``
+        """Yield the cases in which each disk call fails, once or persistently. The ``continuation``
         scenarios are tested with kills only.
         """
-        for at in () if self.scenario in next_network.SCENARIOS else self.places:
+        for at in () if self.scenario in continuation.SCENARIOS else self.places:
             for failure in FAILURES:
                 if self.calls[at - 1].kind & failure.kinds:
                     earlier = [call for call in self.calls[:at] if call.kind & failure.kinds]
@@ -241,7 +241,7 @@ class ScriptRunner:
     def network_change(self, name: str) -> Script:
         def prepared(trial: Trial) -> None:
             trial.start("prepare")
-            next_network.prepare_others(trial.folder, name)
+            continuation.prepare_others(trial.folder, name)
 
         template = self._template(f"{name}-from", prepared, checkpoint_every=CHECKPOINT_EVERY)
         every = CHECKPOINT_EVERY

@@ -160,7 +160,11 @@ class OpenSqliteStore:
             for problem in stored.damage:
                 log.warning("%s: %s", self._path, problem)
             moved = follow(
-                held, stored, self._peer_id, self.genesis, has_certificate=self._has_trusted_checkpoint
+                held,
+                stored,
+                self._peer_id,
+                self.genesis,
+                has_certificate=self._has_trusted_checkpoint,
             )
             with closing(self.ledger.file) as ledger:
                 ledger.put(moved.blocks)
