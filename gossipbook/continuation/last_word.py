@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from gossipbook.replica.replica import Replica
 
 LAST_WORD_SIGNED: Final = NEVER + 1
-"""The value of ``StoredState.votes_from`` once a witness has signed its last word, and so never
-votes again. In contrast, a witness that has lost its votes has the value ``NEVER``, and resumes
-voting once it has caught up with the others.
+"""The value of ``StoredState.votes_from`` once a witness has signed its last word (its final vote
+state). Such a witness never votes again. In contrast, the value is ``NEVER`` for a witness that has
+lost its votes, and that witness resumes voting once it has caught up.
 """
 
 LAST_WORD_SIGNED_VOTES_LOST: Final = NEVER + 2
-"""The value of ``StoredState.votes_from`` if a witness has signed its last word, and its store may
-have lost votes. The witness cannot issue its last word again, since that might now omit a seal that
-is final elsewhere.
+"""The value of ``StoredState.votes_from`` if a witness has signed its last word (its final vote
+state), and its store may have lost votes. The witness cannot issue a last word again, because the
+new one might omit a seal that is final elsewhere.
 """
 
 _WORD = Struct(">32sQ32sI32s64s")
@@ -48,8 +48,8 @@ class LastWord(NamedTuple):
     seal_id: SealId
     view: int
     value: SealId
-    """The id of the proposal for seal ``number + 1`` that got the witness's latest "final" vote,
-    cast in ``view``; ``NO_SEAL`` if there is no such vote.
+    """The id of the proposal for seal ``number + 1`` that got the witness's latest "final" vote.
+    The vote was cast in ``view``. The id is ``NO_SEAL`` if there is no such vote.
     """
     signature: bytes = b""
 
@@ -109,8 +109,8 @@ def last_word(replica: Replica, stored: StoredState, witness: PeerId) -> LastWor
 
 
 def latest_final(votes: Iterable[Vote], word: LastWord) -> LastWord:
-    """Return ``word`` with ``view`` and ``value`` taken from its witness's latest "final" vote for
-    the next seal, looked up in ``votes``.
+    """Return ``word`` with its ``view`` and ``value`` filled in from ``votes``. Both fields come
+    from the witness's latest "final" vote for the next seal.
     """
     finals = [
         (vote.view, vote.value)
@@ -122,5 +122,5 @@ def latest_final(votes: Iterable[Vote], word: LastWord) -> LastWord:
 
 
 def last_words_needed(membership: Membership) -> int:
-    """Return how many witnesses' last words are needed to include a member of every quorum."""
+    """Return how many last words are needed so that they include a witness from every quorum."""
     return len(membership.witnesses) - membership.quorum + 1

@@ -37,7 +37,9 @@ class NextNetwork(NamedTuple):
     genesis: Genesis
     write: Write
     blocks: tuple[LedgerBlock, ...] = ()
-    """Ledger blocks to persist before ``write``, which drops the logs that they derive from."""
+    """Ledger blocks to persist before ``write``. That write drops the logs from which the blocks
+    were derived.
+    """
 
 
 def is_same_lineage(first: Genesis, second: Genesis) -> bool:
@@ -58,7 +60,9 @@ def replica_of(genesis: Genesis, stored: StoredState, owner: PeerId) -> Replica:
 
 
 def last_word_in(genesis: Genesis, stored: StoredState, owner: PeerId) -> LastWord:
-    """Return the unsigned last word of a store's owner. Raises UsageError."""
+    """Return the unsigned last word (final vote state) of the witness ``owner``, read from its
+    store. Raises UsageError.
+    """
     return last_word(replica_of(genesis, stored, owner), stored, owner)
 
 
@@ -71,12 +75,12 @@ def continue_store(
     *,
     accept_loss: bool = False,
 ) -> NextNetwork:
-    """Create a continuation of the network from this store. ``terms`` has its markets, members and
-    witnesses; by default they stay the same.
+    """Create a continuation of the network from the store of the peer ``owner``. ``terms`` gives
+    the continuation's markets, members and witnesses; by default they stay the same.
 
-    ``words`` are the last words of other witnesses; the owner's is derived from the store. Raises
-    UsageError for invalid or insufficient last words, for invalid terms, and if another store must
-    be used.
+    ``words`` are the last words of other witnesses. The last word of ``owner`` is derived from the
+    store. Raises UsageError if the last words are invalid or too few, if the terms are invalid, or
+    if another store must be used.
     """
     replica = replica_of(genesis, stored, owner)
     damage, length = [*stored.damage], replica.head(owner).length
@@ -109,12 +113,13 @@ def follow(
     *,
     has_certificate: bool = False,
 ) -> NextNetwork:
-    """Return the write that switches the owner's store to the continuation ``following``. The
-    initial state is recomputed locally if possible, and otherwise fetched from peers later.
+    """Return the write that switches the store of the peer ``owner`` to the continuation
+    ``following``. The initial state is recomputed locally if possible, and otherwise fetched from
+    peers later.
 
     ``has_certificate`` means that the user has the first checkpoint from a trusted source. Raises
     StoreError if the continuation lacks trades that are final in this store, or if unknown
-    witnesses could control it.
+    witnesses could control the continuation.
     """
     replica = replica_of(genesis, stored, owner)
     _check_nothing_is_lost(replica, following)
@@ -148,9 +153,9 @@ def first_checkpoint(
 def _recompute_initial_state(
     replica: Replica, stored: StoredState, following: Genesis
 ) -> Checkpoint | None:
-    """Return the first checkpoint of the continuation ``following``; None if this store lacks the
-    history to compute it. Unlike fetching the checkpoint, this preserves the outcomes of the
-    owner's latest orders.
+    """Compute the first checkpoint of the continuation ``following``. Returns None if this store
+    lacks the necessary history. A computed checkpoint preserves the outcomes of this peer's latest
+    orders, whereas a fetched one does not.
     """
     end, sealed = following.continues, replica.sealed
     assert end is not None, "the network is not a continuation"
@@ -206,13 +211,13 @@ def _check_witnesses_are_known(replica: Replica, following: Genesis) -> None:
             f"witnesses unknown to this store would form a quorum in {following.name!r}: "
             f"{', '.join(map(short, new))}. If you trust the network file, confirm it with its "
             "first checkpoint (--checkpoint NUMBER:ROOT). `gossipbook continue` and "
-            "`network FILE` print it when they write the file"
+            "`network FILE` print that value when they write the file"
         )
 
 
 def listed_network(replica: Replica, peers: Mapping[PeerId, bytes]) -> NextNetwork:
-    """Return the continuation of a network in which witnesses on release 0.3 listed a market, which
-    ends a network in that release. Every peer derives the same genesis and initial state.
+    """Return the continuation of a network that was ended by a market listing. In release 0.3,
+    every listing ends the network. All peers derive the same genesis and initial state.
 
     ``peers`` are the peer addresses to carry over.
     """

@@ -1,7 +1,7 @@
 """Derives the initial state of a continuation from the final state of the previous network.
 
 If too few witnesses still have their votes, operators end the network with the last words of the
-remaining ones (``end_by_last_words``). Its final state is the new first checkpoint::
+remaining ones (``end_by_last_words``). The final state becomes the new first checkpoint::
 
     old network   ... 811 --- 812 --- 813          812: the latest seal that witnesses finalized
                                        |           813: seals all remaining applied entries
@@ -57,9 +57,9 @@ def end_by_last_words(
     """End the network in this replica: commit any seal that may be final elsewhere, then seal all
     remaining applied entries.
 
-    The signatures of ``words`` must already be verified. Raises UsageError if there are too few
-    last words, unless ``accept_loss`` is set, and if another store has a later seal and must be
-    used.
+    ``words`` are the witnesses' last words, with their signatures already verified. Raises
+    UsageError if there are too few last words and ``accept_loss`` is not set. Also raises
+    UsageError if another store has a later seal, because that store must be used instead.
     """
     sealed, genesis = replica.sealed, replica.genesis
     latest = max(words, key=lambda word: word.rank, default=None)
@@ -87,8 +87,8 @@ def seal_applied_entries(replica: Replica) -> None:
     """Seal all entries that the replica has applied.
 
     Seal times derive from the entries, so peers with the same entries create the same seals. The
-    local clock is not used: if it were fast, the continuation could not seal until the other clocks
-    reached that time.
+    local clock is not used, because a fast clock would date a seal in the future. The continuation
+    could then not seal until the other clocks reached that time.
     """
     sealed, applied = replica.sealed, replica.delivery.applied_length
     heads = [log.begin_at(applied(author)).hlc for author, log in replica.logs.items()]
@@ -118,7 +118,7 @@ def _use_another_store(finding: str, witnesses: Iterable[PeerId]) -> UsageError:
     names = " or ".join(map(short, witnesses))
     return UsageError(
         f"{finding}, and this store lacks its entries: continue the network with the store of "
-        f"{names}, or link this peer to that one until it has caught up"
+        f"{names}; or link this peer to that witness, and wait until this peer has caught up"
     )
 
 
@@ -153,12 +153,13 @@ def current_terms(replica: Replica) -> Genesis:
 def continued(
     replica: Replica, end: End, terms: Genesis, *, commits_to_totals: bool
 ) -> tuple[Genesis, Checkpoint]:
-    """Return the genesis and the first checkpoint of a continuation of this network, with the
-    markets, members and witnesses of ``terms``. Raises UsageError for incompatible terms.
+    """Return the genesis and the first checkpoint of a continuation of this network. The
+    continuation has the markets, members and witnesses of ``terms``. Raises UsageError for
+    incompatible terms.
 
-    With ``commits_to_totals``, the genesis includes a digest of the trade totals. Pass False if
-    every peer derives the genesis independently, since their totals may differ; the witnesses then
-    certify the totals later.
+    With ``commits_to_totals``, the genesis includes a digest of each author's trade totals. Pass
+    False if every peer derives the genesis independently, since the peers' totals may differ. The
+    witnesses then certify the totals later.
     """
     last = last_checkpoint(replica)
     old = replica.genesis
@@ -227,8 +228,8 @@ def _moved_extension(
 
 
 def late_entries(replica: Replica, genesis: Genesis) -> list[CarriedEntry]:
-    """Return the owner's unsealed entries, converted for signing in the continuation. Includes
-    entries carried over into this network that have not been signed yet.
+    """Return this peer's unsealed entries, converted for signing in the continuation ``genesis``.
+    The result includes entries from an earlier network that the peer has not yet signed again.
     """
     owner, pruned_history = replica.pruned_history.owner, replica.pruned_history
     log = None if owner is None else replica.logs.get(owner)

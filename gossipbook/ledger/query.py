@@ -68,8 +68,8 @@ class Snapshot(NamedTuple):
     segments: Sequence[Segment]
     """The trades after the latest checkpoint."""
     anchors: Sequence[Reference] = ()
-    """The ledger's Merkle roots from before a state sync. They keep older blocks reachable when a
-    newer block is missing: see ``anchors_within``.
+    """The Merkle roots that the ledger had before a state sync. These roots keep older blocks
+    reachable when a newer block is missing: see ``anchors_within``.
     """
 
 
@@ -81,8 +81,8 @@ class _Gap(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Query:
-    """The validated arguments of ``Peer.ledger``. ``position`` skips the trades of that many
-    initial commands of the market. Raises UsageError.
+    """The validated arguments of ``Peer.ledger``. With ``position=n``, the query skips the trades
+    of the market's first n commands. Raises UsageError.
     """
 
     start: int | None = None
@@ -107,7 +107,9 @@ class Query:
 
 
 class Reading:
-    """A ledger query in progress. Raises HistoryForgotten if it starts before the ledger does."""
+    """A ledger query in progress. Raises HistoryForgotten if the query asks for trades made before
+    the ledger begins.
+    """
 
     def __init__(self, snapshot: Snapshot, query: Query) -> None:
         self._snapshot = snapshot
@@ -127,8 +129,9 @@ class Reading:
         )
 
     def advance(self) -> Reference | None:
-        """Continue reading, and return the next block to ``supply``; None once the page is
-        complete. Raises HistoryForgotten at a gap.
+        """Continue reading, and return a reference to the next block that the caller must
+        ``supply``. Returns None once the page is complete. Raises HistoryForgotten if a needed
+        block is unavailable.
         """
         while len(self.page) != self._query.limit:
             if not self._stack:
@@ -149,7 +152,9 @@ class Reading:
 
     @property
     def pending(self) -> Span:
-        """The range of trades at which ``advance`` has stopped: the requested block, or a gap."""
+        """The range of trades at which ``advance`` has stopped. The range is that of the requested
+        block, or of unavailable blocks.
+        """
         return self._stack[-1].span
 
     def supply(self, data: bytes | None) -> None:
@@ -207,7 +212,7 @@ class Reading:
             raise HistoryForgotten(
                 f"the ledger of {snapshot.symbol} begins with trade {snapshot.first}, at "
                 f"{_format(snapshot.origin.time_ms)}: trades 0 to {snapshot.first - 1} were made "
-                "before the network's upgrade from 0.3, and are only in archives; read from "
+                "before the network's upgrade from 0.3, and are only in archives. Read from "
                 f"start={snapshot.first}, or from a later time"
             )
 

@@ -32,15 +32,15 @@ MAX_BLOCK_BYTES: Final = MAX_ROWS_BYTES + MAX_RANK * _REFERENCE.size + 16
 
 
 class Span(NamedTuple):
-    """The ranges of trade numbers, command indices and times that consecutive trades cover. A query
-    uses them to skip blocks.
+    """The extent of a run of consecutive trades: its ranges of trade numbers, command indices and
+    times. A query uses these ranges to skip blocks.
     """
 
     first: int
     end: int
     """The number of the last trade, plus one."""
     end_position: int
-    """The number of the market's commands, up to and including the one that made the last trade."""
+    """The index of the command that made the last trade, plus one."""
     earliest_ms: int
     latest_ms: int
 
@@ -53,7 +53,9 @@ class Segment(NamedTuple):
 
 
 class Reference(NamedTuple):
-    """A pointer to a ledger block: its hash, and the trades that it and its descendants cover."""
+    """A pointer to a ledger block. It holds the block's hash, and the range of trades in the block
+    and its descendants.
+    """
 
     id: bytes
     rank: int
@@ -105,11 +107,11 @@ def append(
 
 
 def anchors_within(anchors: Sequence[Reference], missing: Reference) -> list[Reference]:
-    """Return the non-overlapping anchors among the descendants of a missing block, oldest first.
+    """Return the ``anchors`` that are descendants of the block ``missing``, oldest first and
+    without overlaps. An anchor is a Merkle root that the peer's ledger had before a state sync.
 
     A missing block makes all its descendants unreachable, even those on the peer's own disk.
-    *Anchors* are the Merkle roots that the peer had before a state sync; they give another path to
-    those blocks.
+    Anchors give another path to those descendants.
     """
     first, end = missing.span[:2]
     most = end - first - (missing in anchors)  # only smaller anchors replace a missing one

@@ -38,8 +38,8 @@ class Aggregate(ABC, Generic[Change]):
 
     @property
     def changes_at(self) -> datetime | None:
-        """The next time at which the aggregate changes without an event, because an order expires,
-        or None. A subscription calls ``set_time`` and ``changes`` at that time.
+        """The next time at which an order expiry changes the aggregate without any event; None if
+        there is no such time. A subscription calls ``set_time`` and ``changes`` at that time.
         """
         return None
 
@@ -47,7 +47,7 @@ class Aggregate(ABC, Generic[Change]):
         """Set the current time, according to the peer's clock."""
 
     def add_forgotten(self, forgotten: Forgotten) -> None:  # most aggregates ignore it
-        """Add the totals of trades that the peer has pruned."""
+        """Add the per-author totals of the trades that the peer has pruned."""
 
     def feed(self, update: Update) -> Change | None:
         """Apply an update of the market, and return the changes, or None."""

@@ -28,15 +28,15 @@ multiply: Final = _EXACT.multiply
 
 
 def average(total: Decimal, count: Decimal) -> Decimal:
-    """Return ``total`` divided by ``count``: exact if 40 digits suffice, as they do for every
-    price; otherwise rounded to 28 significant digits, half to even.
+    """Return ``total`` divided by ``count``. The result is exact if it fits in 40 digits, as every
+    price does. Otherwise it is rounded to 28 significant digits, half to even.
     """
     quotient = _PRICES.divide(total, count)
     return quotient if multiply(quotient, count) == total else _AVERAGES.divide(total, count)
 
 
 def exact_sums() -> AbstractContextManager[decimal.Context]:
-    """Return a context in which sums and products of prices and quantities are exact, also in user
-    code. Only its precision differs from the caller's decimal context.
+    """Return a decimal context in which sums and products of prices and quantities are exact. It
+    differs from the caller's context only in its precision, and also applies to user code.
     """
     return decimal.localcontext(prec=max(decimal.getcontext().prec, DIGITS))

@@ -1,4 +1,4 @@
-"""Positions: the quantity that each author holds, and its average prices."""
+"""Positions: the quantity that each author holds, and the author's average buy and sell prices."""
 
 from collections.abc import Callable
 from decimal import Decimal
@@ -95,7 +95,7 @@ class Positions(Aggregate[dict[PeerId, Position]]):
         if not self._is_whole:
             raise PositionUnknown(
                 "positions are unknown: the peer does not have the totals of pruned trades yet; "
-                "feed its next updates, or await its wait_until_caught_up() first"
+                "feed the peer's next updates, or await peer.wait_until_caught_up() first"
             )
 
     def add_forgotten(self, forgotten: Forgotten) -> None:

@@ -26,8 +26,8 @@ _WEEK = timedelta(days=7)
 _FIRST_MONDAY = EPOCH + timedelta(days=4)
 
 COPY_EVERY = 1_024
-"""A window's summary is copied after every this many trades. A rollback recomputes the summary from
-the last copy, so this bounds its extra work.
+"""The number of trades between two saved copies of a window's summary. A rollback recomputes the
+summary from the last copy, so this number bounds the extra work of a rollback.
 """
 
 
@@ -160,7 +160,9 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
         return summaries or None
 
     def _find(self, trade: Trade) -> tuple[_Window[S], int] | None:
-        """Return a trade's window and its sorted index in it, or None if the window was dropped.
+        """Return the window of a trade, and the trade's index in the window's sort order. Returns
+        None if the window was dropped.
+
         Also roll the window's summary back to before that index, so that the trade can be inserted
         or removed.
         """
@@ -251,7 +253,9 @@ class Candles(Aggregate[list[Candle]]):
         self._windows = Windows(length, _Prices)
 
     def forget(self, latest: datetime) -> None:
-        """Drop the candle that contains ``latest`` and all earlier ones, as ``Windows.forget``."""
+        """Drop the candle that contains the time ``latest``, and all earlier candles. See
+        ``Windows.forget``.
+        """
         self._windows.forget(latest)
 
     def add_forgotten(self, forgotten: Forgotten) -> None:

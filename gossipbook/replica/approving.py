@@ -1,4 +1,5 @@
-"""Market listings: validates a witness's approval before it is signed, and explains pending ones.
+"""Market listings: validates a witness's approval before signing, and explains why a listing is
+still pending.
 
 Every approval takes effect, remains visibly pending, or is refused here with a reason.
 """

@@ -30,7 +30,9 @@ class Damage(NamedTuple):
 
 
 class Audit:
-    """A check for memory corruption: replays one market up to a cut, in steps, in a new engine."""
+    """A check for memory corruption. It replays a given prefix of one market's entries in a new
+    matching engine, in steps.
+    """
 
     def __init__(
         self, market: MarketReplica, entries: Sequence[Entry], suspect: MarketDigest

@@ -32,8 +32,8 @@ class Call(NamedTuple):
 
 
 class SealedCalls:
-    """The sealed ``submit`` calls that have a ``client_id``, indexed by author and that id: those
-    that the latest checkpoint retains, and all later ones.
+    """An index of the sealed ``submit`` calls, by author and ``client_id``. It holds the calls that
+    the latest checkpoint retains, and all later calls. Calls without a ``client_id`` are omitted.
     """
 
     def __init__(self, calls: Iterable[Call]) -> None:
@@ -70,7 +70,7 @@ class SealedCalls:
 
 
 def calls_in(entry: Entry) -> Iterator[Call]:
-    """Yield the ``submit`` calls in a decoded entry that have a ``client_id``."""
+    """Yield each ``submit`` call that has a ``client_id``, from a decoded entry."""
     first = 0
     for client_id, group in groupby(entry.client_ids):
         count = len(list(group))

@@ -241,8 +241,11 @@ class Vouched(NamedTuple):
 
 
 def proven(known: Iterable[Vouched], genesis: Genesis) -> list[Vouched]:
-    """Return the longest suffix of these certificates that forms a chain of trust, in which each is
-    signed by the witnesses of its predecessor. It starts at the genesis or at a trusted checkpoint.
+    """Return the longest suffix of the checkpoint certificates ``known`` that forms a chain of
+    trust.
+
+    In such a chain, each certificate is signed by the witnesses listed in the previous one. The
+    chain starts at the genesis or at a trusted checkpoint.
     """
     chain: list[Vouched] = []
     for vouched in known:
@@ -378,7 +381,7 @@ class Checkpoint:
 
     @cached_property
     def vouched(self) -> Vouched:
-        """The checkpoint's certificate without votes: the value that ``signers`` sign."""
+        """The checkpoint's certificate without votes. This is the value that the witnesses sign."""
         return Vouched(self.number, self.witnesses, contents_hash(self.contents.encode()))
 
     def chunk(self, index: int) -> bytes | None:

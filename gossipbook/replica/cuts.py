@@ -25,15 +25,16 @@ from gossipbook.util.limits import drop_oldest
 
 SCRUBBED_MARKETS_PER_S = 4
 SCRUBBED_LEVELS = 16
-"""The number of unchanged price levels that one scrub rehashes to detect memory corruption. Only a
-few markets are scrubbed each second, in rotation, so the cost does not grow with the number of
+"""The number of unchanged price levels to rehash in one check for memory corruption (a scrub). Only
+a few markets are scrubbed each second, in rotation, so the cost does not grow with the number of
 markets.
 """
 
 
 class Cut(NamedTuple):
-    """The Merkle roots of the frontier and of the books, which peers compare at a cut. With
-    witnesses, ``frontier_root`` is the seal's id, which identifies the sealed entries.
+    """The Merkle roots that peers compare at a cut (a prefix of history): one for the log heads,
+    and one for the books. With witnesses, ``frontier_root`` is the seal's id, which identifies the
+    sealed entries.
     """
 
     number: int
@@ -51,8 +52,8 @@ class _Recorded(NamedTuple):
 
 @dataclass(eq=False, kw_only=True)
 class Cuts:
-    """The recent cuts, with the book digests at each. One subclass records them for networks with
-    witnesses, and one for networks without.
+    """The recent cuts (prefixes of history), with the book digests at each cut. One subclass
+    records cuts for networks with witnesses, and one for networks without.
     """
 
     _markets: Sequence[MarketReplica]
@@ -83,8 +84,8 @@ class Cuts:
             self._on_scrubbed(market)
 
     def _on_scrubbed(self, market: MarketReplica) -> None:
-        """Handle the rehashing of a market's price levels, which changes its digest if memory is
-        corrupt.
+        """Called after a market's price levels were rehashed. If memory is corrupt, the rehashing
+        has changed the market's digest.
         """
 
     def kept(self, count: int = 0) -> list[Cut]:
@@ -120,7 +121,9 @@ class Cuts:
         """Record a cut if one is due. Called when no market has pending entries."""
 
     def are_up_to_date(self, local_ms: int) -> bool:
-        """Return whether all entries that the next call of `recent` needs have been applied."""
+        """Return whether the markets have applied every entry that ``recent`` needs for its next
+        cuts.
+        """
         return not any(market.order.has_changed for market in self._markets)
 
     def record_from(self, local_ms: int) -> int:
@@ -136,7 +139,9 @@ class Cuts:
     def _retain(
         self, number: int, entries: bytes, digests: list[MarketDigest], counts: list[int]
     ) -> None:
-        """Retain a cut. ``entries`` is the frontier root or seal id that identifies its entries."""
+        """Retain a cut. ``entries`` is a hash that identifies the cut's entries: the frontier root,
+        or a seal id.
+        """
         self._noted.pop(number, None)
         self._noted[number] = _Recorded(Cut(number, entries, book_root(digests)), digests, counts)
         drop_oldest(self._noted, self._settings.cuts_kept)

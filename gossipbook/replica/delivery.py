@@ -94,8 +94,8 @@ class DeliveryQueue:
         return delivered
 
     def retract(self, author: PeerId, voided: Sequence[Entry]) -> list[Entry]:
-        """Withdraw the entries that a fork or the closing of a log has voided, and return those
-        that had been delivered.
+        """Withdraw entries that were voided because their log has forked or was closed. Return the
+        withdrawn entries that had already been delivered.
         """
         if not voided:
             return []
@@ -127,8 +127,8 @@ class DeliveryQueue:
         return True
 
     def _may_reach(self, author: PeerId, length: int) -> bool:
-        """Return whether a log can still grow to ``length``: it is neither closed nor forked before
-        that length.
+        """Return whether an author's log can still grow to ``length``. A log cannot if it is
+        closed, or has forked before that length.
         """
         log = self._logs.get(author)
         if log is None:
@@ -173,7 +173,9 @@ class DeliveryQueue:
         return self._logs[author].between(seq, seq + 1) if author in self._blocked else []
 
     def missing_dependencies(self, entries: Iterable[Entry]) -> dict[PeerId, int]:
-        """Return the log lengths, by author, that these entries depend on and the replica lacks."""
+        """Return the missing causal dependencies of these entries, as the log length needed for
+        each author.
+        """
         missing: dict[PeerId, int] = {}
         for entry in entries if self._is_causal else ():
             for author, length in entry.names:
@@ -183,8 +185,9 @@ class DeliveryQueue:
         return missing
 
     def tips(self, own_id: PeerId, *, forked: Container[PeerId]) -> tuple[Name, ...]:
-        """Return the causal dependencies for a new entry: the newest delivered, unsealed log heads
-        on which no other entry depends. Heads of ``own_id`` and of ``forked`` authors are omitted.
+        """Return the causal dependencies for a new entry. These are the newest log heads that are
+        delivered, unsealed, and not yet a dependency of another entry. Heads of ``own_id`` and of
+        ``forked`` authors are omitted.
         """
         if not self._is_causal:
             return ()

@@ -15,8 +15,8 @@ _COMMANDS = (1 << _EXPIRIES_SHIFT) - 1
 
 
 def pack_position(commands: int, expiries: int) -> int:
-    """Return the cursor of a subscriber that has read this many final commands, and this many order
-    expiries after the last of them.
+    """Encode a subscriber's cursor as one integer. The subscriber has read ``commands`` final
+    commands, followed by ``expiries`` order expiries.
     """
     return -(expiries << _EXPIRIES_SHIFT | commands) if expiries else commands
 

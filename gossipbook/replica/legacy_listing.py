@@ -29,8 +29,8 @@ def with_markets(genesis: Genesis, new: Iterable[Market]) -> Genesis:
 
 
 class LegacyListings:
-    """Counts the listing approvals in the format of release 0.3 that were sealed since the latest
-    checkpoint.
+    """Counts the listing approvals sealed since the latest checkpoint. Only approvals in the format
+    of release 0.3 are counted.
     """
 
     def __init__(self, genesis: Genesis) -> None:

@@ -79,9 +79,9 @@ class ListMarket:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """Activate the ledger and in-band market changes in a network that began with release 0.3,
-    without waiting for peers that still run it. Those peers receive no more seals until they are
-    upgraded.
+    """Activate the ledger and in-band market changes in a network that began with release 0.3. The
+    upgrade does not wait for peers that still run 0.3. Those peers receive no more seals until they
+    are upgraded.
     """
 
     def __str__(self) -> str:
@@ -108,7 +108,9 @@ class SignedListing(NamedTuple):
 
 
 def given_arguments(market: Market) -> dict[str, Any]:
-    """Return the constructor arguments that recreate a market, except those that were omitted."""
+    """Return the constructor arguments that recreate a market. Arguments that the market's creator
+    omitted are left out.
+    """
     names = "symbol", "tick_size", "lot_size", "self_trade", *TERMS
     values = {name: getattr(market, name) for name in names if name not in market._omitted}
     return {name: value for name, value in values.items() if value is not None}

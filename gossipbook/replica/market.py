@@ -42,8 +42,8 @@ from gossipbook.replica.market_table import KeyedCommands, MarketTable, Revision
 from gossipbook.replica.trade_sums import Forgotten
 
 REPLAY_COST_US = 2
-"""The estimated cost of rolling back and replaying one command, or its effect on one order. It is a
-constant so that simulations are deterministic.
+"""The estimated time to roll back and replay one command, or one change that a command made to an
+order. The estimate is a constant so that simulations are deterministic.
 """
 
 CLOCK_STEP_MS = 1_000
@@ -57,8 +57,8 @@ caused by backdated entries thus use at most a quarter of one core.
 """
 
 INDEX_BATCH_COMMANDS = 128
-"""The number of new final commands after which a market updates its trade totals and its index of
-own orders. A checkpoint processes any incomplete batch.
+"""The number of final commands per batch in which a market updates its trade totals and its index
+of this peer's orders. A checkpoint processes any incomplete batch.
 """
 
 T = TypeVar("T")
@@ -101,10 +101,10 @@ class Update:
     that later removes the order from the book adds no event for it. If an earlier order arrives
     late and trades with the expired one, the expiry appears in ``undone``.
 
-    A peer that was offline until all others had pruned what it missed installs a checkpoint (state
-    sync). Only then does an update have ``Carried`` events: ``undone`` has the previously resting
-    orders and the tentative events, and ``events`` has the orders that rest now. The trades in
-    between are not delivered, and ``forgotten`` is set in that same update to signal the gap. A
+    A peer installs a checkpoint (state sync) if all other peers have pruned the history that it
+    missed. Only then does an update have ``Carried`` events: ``undone`` has the previously resting
+    orders and the tentative events, and ``events`` has the orders that rest now. The skipped
+    trades are not delivered, and ``forgotten`` is set in that same update to signal the gap. A
     trade that is rolled back by this update may therefore have become final; ``forgotten.trades``
     locates the gap in the ledger.
     """
@@ -164,8 +164,8 @@ class MarketReplica:
         self._digests: dict[int, MarketDigest] = {}  # taken before each second's first entry
         self._last_unrecorded = -1  # the last second without a recorded digest
         self.closings: dict[EntryId, KeyedCommands] = {}
-        """The commands that cancel the orders of each author whose log was closed, as last applied,
-        by the id of the synthetic entry that closes the log.
+        """The cancel commands last applied for each closed log, which remove the orders of that
+        log's author. The key is the id of the synthetic entry that closes the log.
         """
         self.latest_undo = 0
         """The number of commands that the latest ``apply_pending`` rolled back."""
@@ -229,8 +229,9 @@ class MarketReplica:
     # ---------------------------------------------------------------- applying pending entries
 
     def earliest_apply_us(self) -> int:
-        """Return the earliest time at which pending entries may be applied: 0, unless they need an
-        expensive replay, which is rate-limited.
+        """Return the earliest monotonic time at which pending entries may be applied. The result is
+        0 unless the entries need an expensive replay, since only expensive replays are
+        rate-limited.
         """
         if not self.order.has_changed:
             return 0  # a seal confirmed the existing order
@@ -346,7 +347,9 @@ class MarketReplica:
         return pack_position(self.final_count, self._emitted_expiries)
 
     def _final_expiries(self) -> list[Cancelled]:
-        """Return the order expiries after the last final command that were emitted as final."""
+        """Return the order expiries that follow the last final command. Only expiries already
+        emitted as final are included.
+        """
         if not self._emitted_expiries:
             return []
         return self.as_sealed(lambda engine: engine.expiry_events(self._final_ms))[
@@ -389,12 +392,14 @@ class MarketReplica:
     # ---------------------------------------------------------------- checkpoints
 
     def encode_final_trades(self) -> None:
-        """Encode each full ledger segment of final trades now, to shorten the next checkpoint."""
+        """Encode the final trades for the ledger, in full segments only. Doing so now shortens the
+        next checkpoint.
+        """
         self._builder.advance(self.final_position)
 
     def update_indexes(self, owner: PeerId | None) -> None:
-        """Update the trade totals and the index of the owner's orders now, in batches, to shorten
-        the next checkpoint.
+        """Update the trade totals, and the index of the orders placed by ``owner``, once a batch of
+        commands is final. Doing so now shortens the next checkpoint.
         """
         if self.final_position >= self._indexed + INDEX_BATCH_COMMANDS:
             self._indexed = self.final_position
@@ -480,8 +485,8 @@ class MarketReplica:
         emitted_final: Sequence[Event],
         expired_until_ms: tuple[int, int],
     ) -> Update:
-        """Return the update that takes subscribers from the events already ``emitted`` to the state
-        after a checkpoint was installed.
+        """Return the update to send to subscribers after a checkpoint was installed. The update is
+        the difference between the events already ``emitted`` and the market's new history.
         """
         local_ms, final_ms = expired_until_ms
         self.expire_orders(local_ms=local_ms, final_ms=final_ms, watched=False)
@@ -526,9 +531,9 @@ class MarketReplica:
             )
 
     def _history_from(self, retired: Sequence[_Retired], position: int) -> Update:
-        """Return the events from the market's command ``position`` on, read from the ``retired``
-        engines and the current one. Orders carried over a checkpoint are reported only for the
-        oldest engine.
+        """Return the events of the market's commands from index ``position`` on. The events are
+        read from the ``retired`` matching engines, then from the current engine. Only the oldest
+        engine reports the resting orders that it inherited at a checkpoint.
         """
         old: list[Event] = []
         for place, (_, pruned_history, offset) in enumerate(retired):
@@ -552,7 +557,9 @@ class MarketReplica:
         return trades
 
     def latest_signed_ms(self, until: Key) -> int:
-        """Return the latest signing time of the retained commands, up to command ``until``."""
+        """Return the latest time at which any retained command was signed. Commands after the
+        command ``until`` are ignored.
+        """
         latest_ms = 0
         for engine in [*(pruned_history for _, pruned_history, _ in self._retired), self.engine]:
             signed_ms, is_reached = engine.latest_signed_ms(until)
@@ -693,7 +700,9 @@ class MarketReplica:
     def heal(
         self, engine: MatchingEngine, replayed: Sequence[Entry], *, watched: bool
     ) -> Update | None:
-        """Replace a corrupt engine with one that has applied the entries ``replayed``."""
+        """Replace a corrupt matching engine with ``engine``, which has applied the entries
+        ``replayed``.
+        """
         same = 0
         for ours, theirs in zip(self.order, replayed, strict=False):
             if ours is not theirs:

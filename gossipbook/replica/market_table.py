@@ -35,13 +35,15 @@ KeyedCommands: TypeAlias = tuple[tuple[Key, Instruction], ...]
 """Commands in order, each with its key."""
 
 CommandsByMarket: TypeAlias = tuple[tuple[int, KeyedCommands], ...]
-"""An entry's commands, grouped by revision number as signed, or by market index once resolved."""
+"""An entry's commands, grouped by market. The key is the signed revision number, until
+``MarketTable`` resolves it to a market index.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Revision:
-    """The latest revision of one market, and the factors that convert ticks and lots of its earlier
-    revisions.
+    """The latest revision of one market. ``earlier`` has the factors that convert the ticks and
+    lots of each earlier revision to this one.
     """
 
     market: Market
@@ -182,21 +184,22 @@ class MarketTable:
         return self.genesis is not before or self._transfers_funds
 
     def changes(self, market: Market) -> bool:
-        """Return whether this market's state must be converted at the next checkpoint, because the
-        market was revised, or has funds and a key was replaced.
+        """Return whether this market's state must be converted at the next checkpoint. That is the
+        case if the market was revised. It is also the case if the market has funds and a member's
+        key was replaced.
         """
         return market != self.genesis.market(market.symbol) or bool(market.funds and self._replaced)
 
     def carry_over(self, carried: bytes, market: Market) -> bytes:
-        """Convert a market's encoded state from the revision ``market`` to its latest revision, for
-        the checkpoint after the latest seal.
+        """Convert a market's encoded state from the revision ``market`` to the latest revision. The
+        result goes into the checkpoint after the latest seal.
         """
         latest = self.genesis.market(market.symbol)
         return revised(carried, market, latest, sealed_ms=self._sealed_ms, replaced=self._replaced)
 
     def on_checkpoint(self) -> None:
-        """Drop all pending approvals unless the network is upgraded: a checkpoint in the format of
-        release 0.3 cannot store them.
+        """Drop all pending approvals if the network has not been upgraded from release 0.3.
+        Checkpoints in that release's format cannot store approvals.
         """
         if not self.is_active:
             self.approvals.clear()
@@ -228,9 +231,11 @@ class MarketTable:
     # ---------------------------------------------------------------- pending approvals
 
     def has_taken_effect(self, listing: SignedListing) -> bool:
-        """Return whether the approved market definition is in effect, or has been since the
-        revision that the approval meant to replace. Such a late approval is ignored, so that it
-        cannot revert later changes.
+        """Return whether a listing has already taken effect, even if a later revision has
+        superseded it. Only revisions after ``listing.base`` count as earlier effects.
+
+        A late approval of such a listing is ignored, so that the approval cannot revert later
+        changes.
         """
         if listing.market in self.genesis.markets:
             return True
@@ -275,8 +280,8 @@ class MarketTable:
             )
         if base is not None and (term := _stale_term(base, market, present)):
             return (
-                f"the {term} of {symbol} have changed since this listing was approved, and it "
-                "would revert them; approve it again"
+                f"the {term} of {symbol} have changed since this listing was approved, and the "
+                "listing would revert them; approve it again"
             )
         return None
 
@@ -300,8 +305,8 @@ class MarketTable:
 
 
 def _stale_term(base: Market, approved: Market, present: Market) -> str | None:
-    """Return "hours" or "funds" if the ``approved`` market would revert that term: it kept the
-    value of ``base``, which has changed since. Otherwise return None.
+    """Return which setting a stale approval would revert: "hours", "funds" or None. A setting would
+    be reverted if ``approved`` has the same value as ``base``, but ``present`` has another.
     """
     if (
         base.opens == approved.opens != present.opens

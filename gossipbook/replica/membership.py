@@ -40,7 +40,9 @@ class Admit:
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """Remove a key permanently: it stops being a member and witness; its orders are cancelled."""
+    """Remove a key permanently. The key stops being a member and a witness, and its orders are
+    cancelled.
+    """
 
     key: PeerId
 
@@ -188,8 +190,9 @@ class Membership:
         is_closed: Callable[[PeerId], bool],
         has_estate: Callable[[PeerId], bool] = _nobody,
     ) -> Transition:
-        """Return the membership changes that result from sealing these approvals. ``is_closed``
-        must also be true for the forked logs that the same seal closes.
+        """Return the membership changes that result from sealing these approvals.
+        ``is_closed(author)`` returns whether an author's log is closed. It must also return True
+        for a forked log that this same seal closes.
         """
         kept = dict.fromkeys(self.approvals)
         for witness, data in approvals:
@@ -231,9 +234,11 @@ class Membership:
         is_closed: Callable[[PeerId], bool],
         has_estate: Callable[[PeerId], bool] = _nobody,
     ) -> bool:
-        """Return whether a change would have no effect: it is already applied, or its target is not
-        a member. Replacing a removed key still has an effect if the key has funds to pass on, as
-        reported by ``has_estate``.
+        """Return whether a membership change would have no effect, because it is already applied or
+        concerns a non-member.
+
+        Replacing a removed key still has an effect if the key has funds to pass on.
+        ``has_estate(key)`` returns whether a key has such funds.
         """
         if isinstance(change, Replace) and has_estate(change.old):
             return False
@@ -281,7 +286,9 @@ class Membership:
         return ()
 
     def _without(self, ended: Iterable[PeerId]) -> "Membership":
-        """Return the membership without these witnesses, or unchanged if none would remain."""
+        """Return the membership without the witnesses ``ended``. If no witness would remain, return
+        the membership unchanged.
+        """
         gone = set(ended)
         left = tuple(witness for witness in self.witnesses if witness not in gone)
         return replace(self, witnesses=left or self.witnesses)

@@ -1,9 +1,10 @@
-"""Infers what happened to a peer's own orders during a gap: history that state sync has skipped.
+"""Infers the outcomes of a peer's own orders that closed during a gap. A gap is the history that
+the peer skips when it installs a checkpoint (state sync).
 
-The inputs are the orders that rested before the gap, the commands signed since, and the absence of
-the orders at the checkpoint. The ledger supplies their trades, so the filled quantity is exact. The
-rest follows by elimination: an order that is gone without being filled was cancelled, for one of
-the reasons that are possible for it. If several are possible, the reason is None.
+The inputs are the orders that rested before the gap, the commands signed since, and the orders that
+still rest at the checkpoint. The ledger supplies the trades, so each filled quantity is exact. An
+order that is gone without being filled was cancelled. The reason is found by elimination, and is
+None if several reasons are possible.
 
 The ledger does not show whether a replacement was rejected because of funds or trading hours. If
 that makes it uncertain whether an order was filled, the order gets no status.
@@ -29,7 +30,8 @@ from gossipbook.replica.market import MarketReplica
 from gossipbook.replica.rescale import Units
 
 Position = tuple[int, int]
-"""The seq of an entry in the owner's log, and the index of a command in that entry."""
+"""A command's position in this peer's log: the entry's seq, and the command's index in the entry.
+"""
 
 Outcome = tuple[OrderState, str | None]
 
@@ -42,17 +44,29 @@ class Gap(NamedTuple):
 
     first: int
     end: int
-    """The ledger number of the first trade after the gap; ``first`` is that of the first in it."""
+    """The ledger number of the first trade after the history that state sync skipped. The skipped
+    trades are numbered ``first`` to ``end - 1``.
+    """
     own_lots: int
-    """The total lots that this peer bought and sold in the skipped history; -1 if unknown."""
+    """The total lots that this peer bought and sold in the history that state sync skipped; -1 if
+    unknown.
+    """
     until_ms: int
-    """The end of the skipped history: an order that expires later cannot have expired in it."""
+    """The time at which the history skipped by state sync ends. An order with a later expiry cannot
+    have expired in that history.
+    """
     has_unknown_cancels: int
-    """1 if this peer's log was closed in the skipped history, which cancels its orders; else 0."""
+    """1 if this peer's log was closed in the history that state sync skipped; else 0. Closing a log
+    cancels its author's orders.
+    """
     has_funds: int = 0
-    """1 if the market enforced funds (pre-trade limits) in the skipped history; else 0."""
+    """1 if the market enforced funds (pre-trade limits) in the history that state sync skipped;
+    else 0.
+    """
     has_hours: int = 0
-    """1 if the market may have been outside its trading hours in the skipped history; else 0."""
+    """1 if the market may have been outside its trading hours in the history that state sync
+    skipped; else 0.
+    """
 
 
 class _Order(NamedTuple):
@@ -69,7 +83,7 @@ class _Order(NamedTuple):
 
 
 class _Change(NamedTuple):
-    """A command that replaces an order, or cancels it if the last four fields are 0."""
+    """A command that replaces or cancels an order. In a cancel, the last four fields are 0."""
 
     time_ms: int
     seq: int
@@ -86,16 +100,17 @@ class _Fill(NamedTuple):
     time_ms: int
     seq: int
     place: int
-    """With ``seq``, the log position of the own command that made the trade; ``_LAST`` if the own
-    order was the maker.
+    """The index, in log entry ``seq``, of this peer's command that made the trade. If this peer's
+    order was the maker, (``seq``, ``place``) is ``_LAST`` instead.
     """
     lots: int
 
 
 @dataclass(eq=False)
 class MissedOrders:
-    """A peer's own orders in one market that closed in a gap: history that state sync has skipped.
-    Amounts are in the units of ``market``, which is the revision at the end of the gap.
+    """The orders of the peer ``owner`` that closed in one market during a gap. A gap is history
+    that state sync has skipped. Amounts are in the units of ``market``, which is the market's
+    revision at the end of the gap.
     """
 
     owner: PeerId
@@ -115,10 +130,10 @@ class MissedOrders:
         entries: Iterable[Entry],
         gap: Gap,
     ) -> "MissedOrders":
-        """Find the owner's orders that closed between ``before``, the market before state sync, and
-        ``after``, the market at the installed checkpoint.
+        """Find the orders of the peer ``owner`` that closed in the history that state sync skipped.
 
-        ``before`` must have no pending entries. ``entries`` are the owner's entries that were
+        ``before`` is the market before state sync, and must have no pending entries. ``after`` is
+        the market at the installed checkpoint. ``entries`` are the peer's own entries that were
         sealed in between.
         """
         market = after.revision.market
@@ -136,12 +151,14 @@ class MissedOrders:
         return MissedOrders(owner, market, gap, closed, changes)
 
     def includes(self, order_id: CommandId) -> bool:
-        """Return whether an order is one of those that closed in the skipped history."""
+        """Return whether this is one of the peer's orders that closed in the history that state
+        sync skipped.
+        """
         is_ours = (order_id.market, order_id.author) == (self.market.symbol, self.owner)
         return is_ours and any(order[:2] == order_id[2:] for order in self.orders)
 
     def note(self, rows: Rows) -> None:
-        """Collect the owner's fills from a block of the ledger."""
+        """Collect this peer's fills from a block of the ledger."""
         first, end = max(rows.first, self.gap.first), min(rows.first + rows.count, self.gap.end)
         if rows.market.symbol != self.market.symbol or first >= end or rows.first in self._read:
             return
@@ -168,8 +185,8 @@ class MissedOrders:
 
     @property
     def is_complete(self) -> bool:
-        """Whether all the owner's fills in the skipped history have been found in the ledger. This
-        can be true although some ledger blocks are missing.
+        """Whether the ledger has supplied all of this peer's fills for the history that state sync
+        skipped. This can be true even if some ledger blocks are missing.
         """
         is_read = sum(self._read.values()) == self.gap.end - self.gap.first
         return is_read or self._found_lots == self.gap.own_lots
@@ -247,8 +264,8 @@ class MissedOrders:
         return bool(may_need_funds or (self.gap.has_hours and any(change[5:])))
 
     def _other_outcomes(self, order: _Order, *, may_self_trade: bool) -> Iterator[Outcome]:
-        """Yield the ways in which an unfilled order may have closed, apart from the owner's known
-        cancellations and replacements.
+        """Yield the ways in which an unfilled order may have closed, other than by this peer's
+        known cancel and replace commands.
         """
         may_be_rejected = order.is_placed_in_gap and not order.filled
         if may_be_rejected and 0 < order.expires_ms <= self.gap.until_ms:
@@ -315,8 +332,8 @@ def _outcomes_of_partial_changes(
 
 
 def _least_quantity(order: _Order, changes: Sequence[_Change]) -> int:
-    """Return the smallest filled quantity, in lots, at which an order may be completely filled,
-    given that any of its replacements may have been rejected.
+    """Return the fewest filled lots that could have filled the order completely. Any of the order's
+    replacements may have been rejected, so its exact size is unknown.
     """
     resized = [order.filled + change.quantity for change in changes if change.quantity]
     reduced = min([order.quantity, *resized]) - sum(change.reduce_by for change in changes)
@@ -324,8 +341,9 @@ def _least_quantity(order: _Order, changes: Sequence[_Change]) -> int:
 
 
 def terms_in_gap(revisions: Sequence[Market], *, from_ms: int, until_ms: int) -> tuple[int, int]:
-    """Return the fields ``Gap.has_funds`` and ``Gap.has_hours`` for a market that had these
-    revisions between ``from_ms`` and ``until_ms``.
+    """Return whether a market enforced funds, and whether it may have been closed, between
+    ``from_ms`` and ``until_ms``. Each result is 0 or 1. ``revisions`` are the market's revisions in
+    that period.
     """
     has_hours = any(
         from_ms < market.opens_ms or 0 < market.closes_ms <= until_ms for market in revisions

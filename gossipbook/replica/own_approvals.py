@@ -1,8 +1,8 @@
-"""Tracks a witness's own approvals, to sign them again if the upgrade from release 0.3 loses them.
+"""Tracks a witness's own approvals, so that the witness can sign lost ones again.
 
-Checkpoints before the upgrade drop pending approvals, and approvals signed by release 0.3 do not
-count after it. They are tracked separately from the witness's log, which state sync may prune first
-if the witness was offline.
+Approvals can be lost around the upgrade from release 0.3. Checkpoints before the upgrade drop
+pending approvals, and approvals signed by release 0.3 do not count after the upgrade. The witness's
+log is not a sufficient record, because state sync may prune the log if the witness was offline.
 """
 
 from gossipbook.identity import PeerId
@@ -43,8 +43,8 @@ class OwnApprovals:
         self._read_length = log.length
 
     def dropped(self) -> list[bytes]:
-        """Return the approvals that were dropped and must be signed again. Stop tracking those that
-        have taken effect, or that checkpoints now preserve.
+        """Return the approvals that were dropped and must be signed again. Also stop tracking each
+        approval that has taken effect, or that checkpoints now preserve.
         """
         replica, table = self._replica, self._replica.table
         dropped_length = self._length_at(replica.checkpoints[-1])

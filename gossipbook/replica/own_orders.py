@@ -8,11 +8,11 @@ from gossipbook.replica.replica import Replica
 
 
 def orders_that_may_rest(replica: Replica, author: PeerId, symbol: str) -> list[OrderId]:
-    """Return the author's orders in a market that are not closed in final history, and that the
-    author has not tried to cancel. Some may be absent from the book because of a tentative fill,
-    which can still be rolled back.
+    """Return an author's orders in one market that rest now, or could rest after a rollback. These
+    are the orders that are not closed in final history. Orders that the author has tried to cancel
+    are omitted.
 
-    The network must have witnesses, and the replica no pending entries.
+    The network must have witnesses, and the replica must have no pending entries.
     """
     market = replica.market(symbol)
     keys = dict.fromkeys(market.as_sealed(lambda engine: engine.resting(author)))

@@ -1,9 +1,10 @@
-"""The summary of pruned history: each author's trade totals, and the outcomes of own orders.
+"""The summary of pruned history: each author's trade totals, and the outcomes of this peer's
+orders.
 
-Both are kept for each retained checkpoint, and stored as its local metadata
+Each retained checkpoint has a summary, which is stored as the checkpoint's local metadata
 (``Checkpoint.beside``). Each summary is derived from the previous one and the commands in between.
-Checkpoints of release 0.3 lack the totals, so after state sync to one, they are unknown until
-certified totals are adopted (``sync/trade_totals.py``).
+Checkpoints of release 0.3 lack the trade totals. After state sync to such a checkpoint, the totals
+are unknown until the peer adopts certified ones (``sync/trade_totals.py``).
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ MAX_CLOSED: Final = 1_000
 """How many of a peer's own closed orders survive pruning. They take about 100 kB in the store."""
 
 MAX_RECOVERED: Final = 10_000
-"""How many own closed orders are kept in addition to ``MAX_CLOSED``, if they closed in history that
-state sync has skipped.
+"""The maximum number of this peer's orders to retain from history that state sync has skipped.
+These closed orders do not count towards ``MAX_CLOSED``.
 """
 
 MAX_GAPS: Final = 4_096
@@ -80,25 +81,29 @@ class PrunedHistory:
         totals between two checkpoints is valid.
         """
         self.late: Sequence[CarriedEntry] = ()
-        """The own entries to sign again after a continuation, in log order."""
+        """This peer's entries that must be signed again in a continuation of the network, in log
+        order.
+        """
         self.missed: list[MissedOrders] = []
-        """Own orders that closed in history skipped by state sync, and whose outcomes have yet to
-        be read from the ledger.
+        """This peer's orders that closed in history skipped by state sync. Their outcomes have yet
+        to be read from the ledger.
         """
         self.anchors: dict[str, list[Reference]] = {}
-        """Each market's ledger Merkle roots from before state syncs, by symbol. They are kept until
-        backfill is complete.
+        """The Merkle roots that each market's ledger had before a state sync, by symbol. The roots
+        are kept until the missing ledger blocks have been fetched.
         """
         self._digest: tuple[TradeSums, bytes] | None = None
         self._first: TradeSums | None = None
-        """The stored trade totals, if they start counting at a checkpoint that replay has not
-        reached yet. They are adopted at that checkpoint.
+        """Trade totals from the store that start at a later checkpoint than the replica has
+        reached; otherwise None. The totals are adopted when replay of the stored logs reaches that
+        checkpoint.
         """
         self._correction: Sequence[SumsByAuthor] | None = None
 
     def begin(self, checkpoint: Checkpoint, time_ms: int) -> None:
         """Reset the summary to a checkpoint created at ``time_ms``, and load the checkpoint's local
-        metadata. If it has none, as after state sync, keep the own closed orders recorded so far.
+        metadata. A checkpoint from state sync has no such metadata. In that case, keep this peer's
+        closed orders as recorded so far.
         """
         self._first = None
         self._genesis = genesis = checkpoint.network(self._genesis)
@@ -127,8 +132,8 @@ class PrunedHistory:
     def _still_closed(
         self, closed: tuple[OrderStatus, ...], checkpoint: Checkpoint
     ) -> tuple[OrderStatus, ...]:
-        """Return ``closed`` without the tentatively closed orders that are resting at this
-        checkpoint, or were placed after it.
+        """Return the orders in ``closed`` that are still closed at this checkpoint. A tentatively
+        closed order is omitted if it rests at the checkpoint, or was placed after the checkpoint.
         """
         if all(order.final for order in closed) or self.owner is None:
             return closed
@@ -154,11 +159,11 @@ class PrunedHistory:
         *,
         keeps_tentative: bool = False,
     ) -> TradeSums:
-        """Summarize the local history before state sync replaces it with checkpoint ``number``, and
-        return the trade totals in the units of ``markets``.
+        """Summarize the local history before state sync replaces it with checkpoint ``number``.
+        Return the trade totals, in the units of ``markets``.
 
-        The summary has the final trades and closed orders of ``engines``; with ``keeps_tentative``,
-        also the tentatively closed orders.
+        The summary covers the final trades and closed orders of ``engines``. With
+        ``keeps_tentative``, it also covers the tentatively closed orders.
         """
         closed = [order for order in self._closed_in(engines) if order.final or keeps_tentative]
         self._at[number] = self._next(engines, closed, markets)
@@ -190,7 +195,7 @@ class PrunedHistory:
                 yield from engine.closed_by(self.owner, MAX_CLOSED)
 
     def _newest_closed(self, engines: Sequence[MatchingEngine]) -> list[OrderStatus]:
-        """Return the owner's newest ``MAX_CLOSED`` closed orders across these matching engines."""
+        """Return this peer's newest ``MAX_CLOSED`` closed orders across these matching engines."""
         if self.owner is None:
             return []
         by_market = [
@@ -221,8 +226,8 @@ class PrunedHistory:
         return self._at[number].markets
 
     def digest_at(self, number: int) -> tuple[int, bytes]:
-        """Return (number of the checkpoint from which the trade totals count, digest of the totals)
-        for the retained checkpoint ``number``.
+        """Return (start, digest) for the trade totals at the retained checkpoint ``number``. The
+        start is the number of the checkpoint from which the totals count trades.
         """
         sums = self._at[number].sums
         if self._digest is None or self._digest[0] is not sums:
@@ -235,7 +240,7 @@ class PrunedHistory:
         return self._at[max(self._at)].sums.since_ms
 
     def closed(self, before: int) -> tuple[OrderStatus, ...]:
-        """Return the owner's newest closed orders as of checkpoint ``before``, oldest first."""
+        """Return this peer's newest closed orders as of checkpoint ``before``, oldest first."""
         return self._at[before].closed
 
     def adopt(self, number: int, certified: TradeSums) -> None:
@@ -261,7 +266,7 @@ class PrunedHistory:
     # ---------------------------------------------------------------- orders closed in a gap
 
     def add_missed(self, missed: Iterable[MissedOrders]) -> None:
-        """Record the own orders that closed in history that state sync has skipped."""
+        """Record this peer's orders that closed in history skipped by state sync."""
         self.missed = [*self.missed, *[gap for gap in missed if gap.orders]][-MAX_GAPS:]
         self._close_missed()
 
@@ -271,8 +276,8 @@ class PrunedHistory:
             self.anchors[symbol] = anchors[-MAX_ANCHORS:]
 
     def note_trades(self, rows: Rows) -> bool:
-        """Scan a ledger block for own fills, and return whether they determined the outcome of any
-        order that closed in history skipped by state sync.
+        """Scan a ledger block for this peer's fills in history that state sync has skipped. Return
+        whether the outcomes of any orders from that history can now be determined.
         """
         for missed in self.missed:
             missed.note(rows)
@@ -294,9 +299,9 @@ class PrunedHistory:
     def moved(
         self, genesis: Genesis, sums: TradeSums, *, at: int, is_certified: bool
     ) -> PrunedHistory:
-        """Return the pruned-history summary with which the continuation ``genesis`` starts at
-        checkpoint ``at``: the trade totals ``sums``, and the own orders that closed in this
-        network.
+        """Return the summary of pruned history for the continuation ``genesis``, which starts at
+        checkpoint ``at``. The summary has the trade totals ``sums``, and this peer's closed orders
+        from the current network.
         """
         history = PrunedHistory(genesis, self.owner)
         history._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
@@ -305,8 +310,8 @@ class PrunedHistory:
         return history
 
     def next_late(self, own_length: int) -> CarriedEntry | None:
-        """Return the next own entry to sign again after a continuation, or None. ``own_length`` is
-        the current length of the peer's own log.
+        """Return this peer's next entry to sign again in a continuation of the network, or None.
+        ``own_length`` is the current length of the peer's own log.
         """
         if self.late:
             self.late = [late for late in self.late if late.seq >= own_length]
@@ -386,7 +391,7 @@ class PrunedHistory:
         market, seq, index, state, side, *texts, time_ms = fields
         price, quantity, filled, reason = (text.decode() for text in texts)
         if self.owner is None:
-            raise EncodingError("cannot decode closed orders without an owner")
+            raise EncodingError("cannot decode closed orders: the replica has no peer id")
         return OrderStatus(
             order_id=CommandId(self._genesis.markets[market].symbol, self.owner, seq, index),
             state=_STATES[state % len(_STATES)],
@@ -404,9 +409,10 @@ class PrunedHistory:
 def _retained(
     known: Sequence[OrderStatus], closed: Iterable[OrderStatus], *, is_recovered: bool = False
 ) -> tuple[OrderStatus, ...]:
-    """Return the closed orders to retain: the newest ones, preceded by older ones that closed in
-    history skipped by state sync. The owner never saw the latter close, so newer orders must not
-    evict them.
+    """Return which of this peer's closed orders to retain, oldest first.
+
+    The newest orders are retained. So are older orders that closed in history skipped by state
+    sync: the peer never saw those orders close, so newer ones must not evict them.
     """
     closed = list(closed)
     recovered, recent = known[:-MAX_CLOSED], newest([*known[-MAX_CLOSED:], *closed], MAX_CLOSED)

@@ -1,9 +1,9 @@
-"""Checks a retried ``submit`` whose log entry is pruned against the orders that it first created.
+"""Validates a retried ``submit`` after the log entry of the original call was pruned.
 
-A checkpoint keeps only the id and log position of a pruned call. The remaining evidence is the
-author's orders at that checkpoint: the resting ones and the retained closed ones. An order's
-market, side and type never change. A replacement may change its price, quantity and expiry, so
-these are compared only if no replacement can lie between the call and the checkpoint.
+A checkpoint keeps only the client id and log position of a pruned call. The retry is therefore
+compared with the author's orders at that checkpoint: the resting ones and the retained closed ones.
+An order's market, side and type never change. A replacement may change its price, quantity and
+expiry. Those three are compared only if no replacement can lie between the call and the checkpoint.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,7 +33,9 @@ TYPES_BY_OUTCOME: Mapping[tuple[str, str | None], tuple[int, ...]] = {
     ("cancelled", "reduced-to-zero"): RESTING_TYPES,
     ("cancelled", "expired"): RESTING_TYPES,
 }
-"""The order types that can end with each (state, reason). Any type can have an unlisted outcome."""
+"""The order types that can end with each outcome, given as (state, reason). An outcome that is not
+listed is possible for every order type.
+"""
 
 
 class _Resting(NamedTuple):
@@ -58,8 +60,8 @@ class PrunedOrders:
         }
 
     def could_come_from(self, call: Call, commands: Sequence[Instruction]) -> bool:
-        """Return whether ``commands`` could be those of the pruned ``submit`` call, judging by the
-        orders that remain.
+        """Return whether the pruned ``submit`` call could have consisted of ``commands``. The
+        commands are compared with the author's retained orders.
         """
         has_later_entries = call.seq + 1 < self._log_head.length
         replaced = {
@@ -87,8 +89,8 @@ class PrunedOrders:
         return True
 
     def _survived(self, position: Position, cancellation: Cancellation) -> bool:
-        """Return whether an order is still resting although this cancellation, made at the log
-        position ``position``, would have removed it.
+        """Return whether the target of a cancel is still resting, although the cancel would have
+        removed it. ``position`` is where the cancel would be in the author's log.
         """
         target = cancellation.target_seq, cancellation.target_index
         order = self._resting.get(target)

@@ -55,9 +55,9 @@ class Queries:
 
     @property
     def expected_genesis(self) -> Genesis:
-        """The genesis with the current markets, or the one from the network file if that has market
-        revisions that the replica has not reached yet. Those revisions are never used for signing
-        or matching.
+        """The genesis with the newest known markets. This is the genesis from the network file if
+        the file has market revisions that the replica has not reached yet. Such revisions are never
+        used for signing or matching.
         """
         genesis = self._table.genesis
         known, announced = genesis.revisions, self._announced.revisions
@@ -65,8 +65,8 @@ class Queries:
         return self._announced if is_behind else genesis
 
     def market(self, symbol: str) -> MarketReplica:
-        """Return a market; an empty one if the network file has it but the replica has not reached
-        its listing yet. Raises UnknownMarket.
+        """Return the market with this symbol. The market is empty if the network file lists it, but
+        the replica has not reached the listing yet. Raises UnknownMarket.
         """
         genesis = self._table.genesis
         if genesis.lists(symbol):
@@ -97,7 +97,9 @@ class Queries:
         return [self.history(market.symbol) for market in self.expected_genesis.markets]
 
     def history(self, symbol: str) -> Update:
-        """Return the retained history of a market and its pruned trade totals, as one update."""
+        """Return one update with a market's retained history, and the per-author totals of its
+        pruned trades.
+        """
         market, start = self.market(symbol), self.history_start
         if market.index >= len(start.market_parts) or start.number == 0:
             return market.history()
@@ -127,7 +129,9 @@ class Queries:
         return self.market(order_id.market).status_of(order_id[1:]) or self.closed_order(order_id)
 
     def closed_order(self, order_id: OrderId) -> OrderStatus | None:
-        """Return the status of an own order that closed in pruned history, if it was retained."""
+        """Return the status of one of this peer's orders that closed in pruned history. Returns
+        None if the status was not retained.
+        """
         closed = (
             self._closed_in_pruned_history()
             if order_id.author == self._pruned_history.owner
@@ -136,10 +140,11 @@ class Queries:
         return next((order for order in closed if order.order_id == order_id), None)
 
     def closed_orders(self, symbols: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:
-        """Return the owner's newest ``last`` closed or rejected orders (all if None), oldest
-        first."""
+        """Return this peer's closed or rejected orders, oldest first. If ``last`` is given, return
+        only that many of the newest.
+        """
         assert self._pruned_history.owner is not None, (
-            "a replica without an owner has no own orders"
+            "cannot list own orders: the replica has no peer id"
         )
         markets = {symbol: self.market(symbol) for symbol in symbols}
         closed = [
@@ -171,5 +176,5 @@ class Queries:
         if not self._pruned_history.is_certified:
             raise PositionUnknown(
                 "positions are unknown: this peer started from a checkpoint and lacks the earlier "
-                "trade totals; wait_until_caught_up() waits until it has the certified totals"
+                "trade totals; wait_until_caught_up() waits for the certified totals"
             )

@@ -69,14 +69,14 @@ UNDO_DEPTHS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 10_000, 100_000, 1_000
 
 MAX_HISTORY_INTERVALS = 16
 """The maximum number of checkpoint intervals in retained history. History normally reaches back
-``checkpoint_every`` commands from the latest checkpoint, which takes several intervals if market or
-witness changes have forced early checkpoints.
+``checkpoint_every`` commands from the latest checkpoint. Those commands span several intervals if
+market or witness changes have forced early checkpoints.
 """
 
 ENCODED_AHEAD_PER_COMMAND = 8
 """How many resting orders to encode in advance per sealed command, during the last quarter of a
-checkpoint interval. That adds up to twice the interval's commands, which is the most orders that
-can rest at its end.
+checkpoint interval. At this rate, two orders are encoded for each command of the whole interval. No
+more orders than that can rest at the end of the interval.
 """
 
 
@@ -98,9 +98,9 @@ class Replica:
         checkpoint: Checkpoint | None = None,
         owner: PeerId | None = None,
     ) -> None:
-        """Start from ``checkpoint``, or from the genesis. The closed orders of ``owner`` survive
-        pruning. Market revisions in ``genesis`` take effect only when their seals arrive: see
-        ``expected_genesis``.
+        """Start from ``checkpoint``, or from the genesis. ``owner`` is the local peer, whose closed
+        orders survive pruning. Market revisions in ``genesis`` take effect only when their seals
+        arrive: see ``expected_genesis``.
         """
         self.genesis = genesis.origin
         """The network's definition, with the markets as of the latest seal."""
@@ -145,8 +145,8 @@ class Replica:
         self.frontier = Frontier()
         self.entry_count = 0
         self.wanted: dict[PeerId, int] = {}
-        """For each forked log whose sealed branch this replica lacks, the length to fetch, as given
-        by a final seal.
+        """The log lengths to fetch, by author. An author is listed if its log has forked, and a
+        final seal covers a branch that this replica lacks.
         """
         self._markets = [
             MarketReplica(revision, index, self.settings, begin=begin)
@@ -236,7 +236,7 @@ class Replica:
 
     @property
     def members_may_change(self) -> bool:
-        """Whether seals that this replica lacks may have admitted further members."""
+        """Whether seals that this replica has not received may have admitted new members."""
         return self.has_witnesses and self.genesis.members is not None
 
     def release(self, local_ms: int) -> None:
@@ -333,8 +333,8 @@ class Replica:
         return min(waiting, default=0 if self.sealed.checkpoint_is_due else None)
 
     def take_totals_updates(self) -> list[Update]:
-        """Return updates with the totals of pruned trades, if these have changed since the last
-        call.
+        """Return updates with the per-author totals of pruned trades, if the totals have changed
+        since the last call.
         """
         correction, first = self.pruned_history.take_correction(), self.checkpoints[0]
         if correction is None or not self.watched:
@@ -398,8 +398,8 @@ class Replica:
     # ---------------------------------------------------------------- state and counters
 
     def market(self, symbol: str) -> MarketReplica:
-        """Return a market; an empty one if the network file has it but the replica has not reached
-        its listing yet. Raises UnknownMarket.
+        """Return the market with this symbol. The market is empty if the network file lists it, but
+        the replica has not reached the listing yet. Raises UnknownMarket.
         """
         return self.queries.market(symbol)
 
@@ -481,11 +481,13 @@ class Replica:
         return log is not None and log.is_closed
 
     def has_estate(self, author: PeerId) -> bool:
-        """Return whether a key has individually assigned funds that a replacement would inherit."""
+        """Return whether a key has individually assigned funds, which a replacement key would
+        inherit.
+        """
         return any(market.engine.has_own_endowment(author) for market in self._markets)
 
     def forked_authors(self) -> list[PeerId]:
-        """Return the authors with a proven fork whose logs no seal has closed yet."""
+        """Return each author whose log has a proven fork and is not yet closed by a seal."""
         return list(self._forked) if self.has_witnesses else []
 
     def next_dependencies(self, own_id: PeerId) -> tuple[Name, ...]:
@@ -500,8 +502,8 @@ class Replica:
         )
 
     def lacks_sums_for(self, seal: Seal) -> bool:
-        """Return whether this seal upgrades the network from release 0.3, and commits to trade
-        totals that the replica must fetch first.
+        """Return whether the replica must fetch trade totals before it can commit this seal. Only
+        the seal that upgrades a network from release 0.3 commits to trade totals.
         """
         return isinstance(seal, UpgradeSeal) and self.sums_named_by(seal) is None
 
@@ -527,8 +529,8 @@ class Replica:
         return sums if digest_of(self.genesis, number, sums.encode()) == seal.sums_digest else None
 
     def seal(self, seal: Seal, certificate: tuple[Vote, ...] = ()) -> None:
-        """Commit the next final seal. The replica must have all entries that it covers, and no
-        checkpoint may be due.
+        """Commit the next final seal. The replica must have all entries that the seal covers, and
+        no checkpoint may be due.
         """
         assert not self.sealed.checkpoint_is_due, (
             "a checkpoint is due; call settle() before the next seal"
@@ -583,8 +585,8 @@ class Replica:
             self.change_count += 1  # an upgrade seal may have waited for them
 
     def _follow_table(self) -> None:
-        """Bring the markets in line with the market table: create the newly listed ones, and queue
-        the unsealed entries that refer to new revisions for matching.
+        """Update the markets after a change to the market table. Create the newly listed markets,
+        and queue for matching each unsealed entry that refers to a new revision.
         """
         if self.table.genesis is self.genesis:
             return
@@ -676,9 +678,12 @@ class Replica:
         return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers)
 
     def history_begin(self, checkpoints: Sequence[Checkpoint]) -> Checkpoint:
-        """Return the checkpoint at which retained history starts: the latest of these consecutive
-        checkpoints that is ``checkpoint_every`` commands, or ``MAX_HISTORY_INTERVALS`` intervals,
-        before the last. If there is none, return the first.
+        """Return the checkpoint at which retained history starts, chosen from these consecutive
+        checkpoints.
+
+        History reaches back from the last checkpoint until it spans ``checkpoint_every`` commands
+        or ``MAX_HISTORY_INTERVALS`` intervals. If it reaches neither limit, it starts at the first
+        checkpoint.
         """
         length = 0
         for count, (later, earlier) in enumerate(pairwise(reversed(checkpoints)), 1):
@@ -742,8 +747,8 @@ class Replica:
         )
 
     def metadata_for_continuation(self, genesis: Genesis, late: Sequence[CarriedEntry]) -> bytes:
-        """Return the local metadata to store in the continuation ``genesis`` until its initial
-        state has been fetched.
+        """Return this peer's local checkpoint metadata for the continuation ``genesis``. The peer
+        stores this metadata until it has fetched the continuation's initial state.
         """
         self.pruned_history.late = late
         self._anchor_ledger()
@@ -815,8 +820,8 @@ class Replica:
         return updates
 
     def _anchor_ledger(self) -> None:
-        """Save the ledger's current Merkle roots before state sync, so that the trades that are
-        final here stay readable even if no peer has the later blocks.
+        """Save the ledger's current Merkle roots before state sync. The saved roots keep this
+        replica's final trades readable, even if no peer has the later ledger blocks.
         """
         if not self.is_upgraded:
             return
@@ -828,7 +833,9 @@ class Replica:
             self.pruned_history.add_anchors(market.symbol, roots)
 
     def _skip_to(self, checkpoint: Checkpoint) -> None:
-        """Skip ahead to a later checkpoint, and record the own orders that closed in between."""
+        """Skip ahead to a later checkpoint, and record which of this peer's orders closed in
+        between.
+        """
         owner, markets, logs = self.pruned_history.owner, self._markets, self.logs
         for market in markets:
             self.carried(market.index)  # rebuilds an engine that is too corrupt to read
@@ -922,7 +929,9 @@ class Replica:
             self._unsealed.pop(author, None)
 
     def _advance(self, author: PeerId, arrived: Iterable[Entry] = ()) -> None:
-        """Pass the markets the entries that became deliverable when an author's log changed."""
+        """Deliver to the markets every entry that has become ready through a change to an author's
+        log.
+        """
         self.change_count += 1
         self._merge(self.delivery.advance(author, arrived))
 

@@ -11,8 +11,9 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
 
 MAX_TOTAL_LOTS = 1 << 112
-"""The limit on a market's total volume after conversion to finer units. It is encoded in 128 bits
-(the notional value in 256); the bits above the limit are headroom for later trades.
+"""The maximum total volume of a market, in lots, after conversion to finer units. The volume is
+encoded in 128 bits, and the notional value in 256. The bits above the limit are headroom for later
+trades.
 """
 MAX_NOTIONAL = 1 << 240
 

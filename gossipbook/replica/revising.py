@@ -80,8 +80,8 @@ def _require_covered(state: CarriedMarket, market: Market, *, ended_ms: int) -> 
 
 
 def _commitments(state: CarriedMarket, ended_ms: int) -> Iterator[tuple[PeerId, int, int]]:
-    """Yield (author, side, amount) for each use of funds: the net cash spent and lots sold in
-    trades, and the amount reserved by each unexpired order.
+    """Yield (author, side, amount) for each use of funds. Past trades use the net cash spent and
+    the net lots sold. Each unexpired order uses the amount that it reserves.
     """
     for author, holding in state.holdings.items():
         yield author, BUY, -holding.cash

@@ -11,8 +11,9 @@ from gossipbook.log.seal import MAX_BACKDATING_MS, MAX_LOGS, MAX_PROOFS, Seal, S
 from gossipbook.replica.replica import Replica
 
 MIN_AGE_MS = 50
-"""The minimum age of an entry in a seal proposal, since an entry that sorts earlier may still be in
-transit. The leader uses a lower age if all authors have low latency (``consensus/pace.py``).
+"""The minimum age that an entry must reach before a seal is proposed for it. The delay allows for
+earlier entries that are still in transit. The leader uses a lower age if all authors have low
+latency (``consensus/pace.py``).
 """
 
 MAX_CLOCK_ERROR_MS = 1_000
@@ -28,8 +29,8 @@ class SealBuilder:
         self._replica = replica
 
     def finalizes_expiry_by(self, time_ms: int) -> bool:
-        """Return whether even an empty seal at ``time_ms`` would finalize an order's expiry, so
-        that entries sealed later cannot trade with the order.
+        """Return whether a seal at ``time_ms`` would finalize an order's expiry, even if the seal
+        were empty. Once an expiry is final, entries sealed later cannot trade with the order.
         """
         due_ms = self.next_expiry_due_ms()
         return due_ms is not None and due_ms <= time_ms
@@ -128,7 +129,7 @@ class SealBuilder:
             return "the network has ended"
         earliest_ms = max(local_ms - max_age_ms, sealed.time_ms)
         if not earliest_ms <= seal.time_ms <= local_ms + MAX_CLOCK_ERROR_MS:
-            return "the proposal's time is too far from the local clock, or before its parent"
+            return "the proposal's time is too far from the local clock, or before the latest seal"
         if not seal.logs and not seal.proofs and not may_be_empty:
             return "the proposal is empty"
         logs, closing = self._replica.logs, []

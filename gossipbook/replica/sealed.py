@@ -67,8 +67,8 @@ class SealedHistory:
 
     @property
     def not_before_ms(self) -> int:
-        """The earliest time that an entry sealed from now on can have in matching; an entry dated
-        earlier counts as dated at this time.
+        """The earliest time that matching assigns to entries sealed from now on. An entry with an
+        earlier timestamp is matched as if it had this time.
         """
         return max(0, self.time_ms - MAX_BACKDATING_MS) if self._genesis.witnesses else 0
 
@@ -135,7 +135,9 @@ class SealedHistory:
         calls: Iterable[Call],
         proofs: Iterable[ForkProof],
     ) -> CarriedState:
-        """Return the first part of a checkpoint after the latest seal: all but the markets."""
+        """Return the first part of the checkpoint after the latest seal. That part holds all state
+        except the markets.
+        """
         return CarriedState(
             self.id,
             self.time_ms,

@@ -12,7 +12,8 @@ from gossipbook.replica.listing import ListMarket, given_arguments
 
 
 def peer_key(index: int) -> PeerId:
-    """Return a placeholder for the key of the test peer with this index, to give it funds::
+    """Return a placeholder for the key of the test peer with this index. Use the placeholder to
+    give that peer funds::
 
         gb.Market("X", funds={peer_key(0): gb.Funds(quantity=5), peer_key(1): gb.Funds(cash=500)})
 
@@ -32,9 +33,10 @@ def _placeholder(index: int) -> PeerId:
 def joined_by(
     genesis: Genesis, keys: Sequence[Keypair], witnesses: int, *, stand_in: bool
 ) -> Genesis:
-    """Return the genesis with the first ``witnesses`` of the test peers' ``keys`` as its witnesses.
-    With ``stand_in``, the test peers also replace the original members and witnesses, and receive
-    their funds.
+    """Return the genesis adapted to the test peers that have these ``keys``.
+
+    ``witnesses`` is how many of the first test peers become the witnesses. With ``stand_in``, the
+    test peers also replace the original members and witnesses, and receive their funds.
     """
     ids = tuple([keypair.peer_id for keypair in keys])
     members, chosen, markets = genesis.members, genesis.witnesses, genesis.markets

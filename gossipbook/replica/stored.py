@@ -31,8 +31,8 @@ class Write(NamedTuple):
     peers: Mapping[PeerId, bytes] = {}
     """The advertised addresses of peers that this peer has been linked to."""
     signed: bool = False
-    """Whether the write contains an entry that this peer has just signed. That implies that the
-    head of its own log has been confirmed.
+    """Whether the write contains an entry that this peer has just signed. A peer signs only after
+    the head of its own log is confirmed, so the write also implies that confirmation.
     """
     asides: Sequence[Entry] = ()
     """Sealed entries of a forked log that are on another branch than the stored one."""
@@ -47,7 +47,9 @@ class Write(NamedTuple):
     first, and then prunes the history before it.
     """
     is_anew: bool = False
-    """Whether the checkpoint came from other peers: it and ``entries`` replace all logs."""
+    """Whether the checkpoint came from other peers. If so, the checkpoint and ``entries`` replace
+    all stored logs.
+    """
     votes_from: int = 0
     """The seal number from which the store has all of this peer's votes; 0 if unchanged."""
 

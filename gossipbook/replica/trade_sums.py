@@ -75,7 +75,7 @@ class TradeSums:
         return TradeSums(number, began_ms, ({},) * len(genesis.markets))
 
     def not_begun(self) -> "TradeSums":
-        """Return empty totals that count from the same checkpoint as these."""
+        """Return empty trade totals with the same starting checkpoint as this object."""
         return replace(self, markets=({},) * len(self.markets))
 
     def in_units(
@@ -117,8 +117,9 @@ class TradeSums:
         return tuple(_added(table, less, -1) for table, less in markets)
 
     def adds_up_to(self, totals: Iterable[tuple[int, int]]) -> bool:
-        """Return whether, in each market, the authors' buys and their sells each add up to the
-        market's volume in ``totals``, given as (lots, price x lots).
+        """Return whether the authors' trade totals match the volume of each market. Both the sum of
+        all buys and the sum of all sells must equal that volume. ``totals`` has each market's
+        volume, as (lots, price x lots).
         """
         return all(
             [sum(column) for column in zip(NOTHING, *table.values(), strict=True)]
@@ -128,8 +129,8 @@ class TradeSums:
 
     @property
     def is_encodable(self) -> bool:
-        """Whether all totals are non-negative. Totals can be negative at a checkpoint before the
-        one from which they count (``since``).
+        """Whether all trade totals are non-negative. The totals count from checkpoint ``since``, so
+        they can be negative at an earlier checkpoint.
         """
         return all(min(sums) >= 0 for table in self.markets for sums in table.values())
 

@@ -142,7 +142,7 @@ def test_parse_rejects_malformed_last_word(text: str) -> None:
         LastWord.parse(text)
 
 
-def test_last_word_is_refused_for_a_non_witness_and_after_lost_votes(ended: Cluster) -> None:
+def test_non_witness_or_witness_with_lost_votes_has_no_last_word(ended: Cluster) -> None:
     peer = ended.peers[0]
     non_member = gb.Keypair.from_seed(bytes(32)).peer_id
     with pytest.raises(UsageError, match="is not a witness of 'club'"):

@@ -96,7 +96,7 @@ def test_reading_any_trade_loads_a_logarithmic_number_of_blocks(count):
         assert len(loaded) <= count.bit_length()
 
 
-def test_every_block_is_reachable_by_hash_and_not_older_than_its_children():
+def test_blocks_are_reachable_by_hash_and_no_older_than_their_children():
     snapshot, blocks, _ = ledger(13)
     references = list(snapshot.roots)
     for reference in references:
@@ -107,7 +107,7 @@ def test_every_block_is_reachable_by_hash_and_not_older_than_its_children():
     assert sorted(reference.id for reference in references) == sorted(blocks)
 
 
-def test_query_that_needs_a_missing_block_raises_and_names_the_missing_trades():
+def test_error_for_a_missing_block_reports_the_missing_trades():
     snapshot, blocks, trades = ledger(7)
     holed = {id: data for id, data in blocks.items() if id != snapshot.roots[1].id}
     with pytest.raises(gb.HistoryForgotten, match=r"TEA lacks trades 12 to 17 .* start=18"):
@@ -146,6 +146,6 @@ def test_ledger_of_an_upgraded_network_reports_where_it_begins():
         {"before": "2026-01-01"},
     ],
 )
-def test_error_names_the_invalid_query_argument(arguments):
+def test_invalid_query_argument_is_named_in_the_error(arguments):
     with pytest.raises(gb.UsageError, match=f"invalid {next(iter(arguments))}="):
         Query(**arguments)

@@ -72,7 +72,7 @@ def test_segments_exclude_tentative_trades():
     assert SegmentBuilder(engine, first=0, offset=0).segments(engine.position - 1) == []
 
 
-def test_one_command_can_fill_several_segments_and_largest_segment_fits_the_size_limit():
+def test_trades_of_one_command_are_split_into_segments_of_bounded_size():
     engine = sweep(MAX_ROWS + 1)
     segments = SegmentBuilder(engine, first=0, offset=0).segments(engine.position)
     assert trades_in(segments) == engine.trades()

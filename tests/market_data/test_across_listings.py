@@ -1,5 +1,5 @@
-"""Aggregates stay correct when a market changes to finer tick and lot sizes: while subscribed, when
-resumed from a pickle, and across state sync.
+"""Aggregates stay correct when a market changes to finer tick and lot sizes. The tests cover a live
+subscription, an aggregate resumed from a pickle, and state sync.
 """
 
 import pickle
@@ -66,7 +66,7 @@ async def following(
 
 
 @pytest.mark.parametrize("final", [False, True])
-async def test_subscribed_aggregates_stay_correct_after_a_change_to_finer_units(
+async def test_subscribed_aggregates_stay_correct_after_units_become_finer(
     final: bool,
 ) -> None:
     candles, depth, positions = aggregates = [Candles(CENTURY), Depth(), Positions()]
@@ -92,7 +92,7 @@ async def test_pickled_aggregates_resume_in_finer_units_at_another_peer() -> Non
     assert positions[member.peer_id] == POSITION
 
 
-async def test_aggregates_created_after_pruning_count_trades_in_old_and_new_units() -> None:
+async def test_new_aggregates_include_pruned_trades_in_old_and_new_units() -> None:
     candles, depth, positions = aggregates = [Candles(CENTURY), Depth(), Positions()]
     async with after_first_round() as (witness, member):
         await second_round(witness, member)
@@ -104,7 +104,7 @@ async def test_aggregates_created_after_pruning_count_trades_in_old_and_new_unit
     assert positions[member.peer_id] == POSITION
 
 
-async def test_aggregates_catch_up_from_the_ledger_after_their_resume_point_is_pruned() -> None:
+async def test_resumed_aggregates_read_pruned_trades_from_the_ledger() -> None:
     candles, positions = aggregates = [Candles(CENTURY), Positions()]
     async with after_first_round() as (witness, member):
         async with following(member, aggregates, final=True) as subscriptions:
@@ -123,7 +123,7 @@ async def test_aggregates_catch_up_from_the_ledger_after_their_resume_point_is_p
 
 
 @pytest.mark.parametrize("final", [False, True])
-async def test_aggregates_stay_correct_when_state_sync_skips_a_change_to_finer_units(
+async def test_aggregates_stay_correct_if_state_sync_skips_a_unit_change(
     final: bool,
 ) -> None:
     network, completed = gb.MemoryNetwork(), Candles(CENTURY)

@@ -54,7 +54,9 @@ def naive_holdings(trades: list[gb.Trade]) -> dict[gb.PeerId, tuple[Decimal, Dec
 
 
 def check_followed(peer: gb.sim.SimulatedPeer) -> int:
-    """Check aggregates fed with a peer's updates; return how many trades were busted."""
+    """Check the aggregates that result from a peer's updates. Return how many trades were rolled
+    back.
+    """
     candles, depth, positions = Candles(LENGTH), Depth(), Positions()
     shown: dict[int, Candle] = {}
     ladder: tuple[dict[Decimal, Decimal], dict[Decimal, Decimal]] = {}, {}
@@ -138,7 +140,7 @@ def test_candle_is_corrected_when_its_trade_is_rolled_back() -> None:
     assert candles.feed(update()) is None
 
 
-def test_rollback_recomputes_a_large_window_from_the_last_saved_summary() -> None:
+def test_rollback_in_a_large_window_resumes_from_a_saved_summary() -> None:
     read = 0
 
     class Count:
@@ -159,7 +161,7 @@ def test_rollback_recomputes_a_large_window_from_the_last_saved_summary() -> Non
     assert read < 6_000
 
 
-def test_function_can_define_window_starts() -> None:
+def test_custom_function_can_define_the_time_windows() -> None:
     months = Candles(lambda time: time.replace(day=1, hour=0, minute=0, second=0, microsecond=0))
     months.feed(
         update(trade(1, 10), trade(2, 11, after_s=20 * 86_400), trade(3, 9, after_s=31 * 86_400))
@@ -226,7 +228,7 @@ def test_no_sum_depends_on_the_decimal_context(digits: int) -> None:
     assert candles.rows[0].volume == float(volume.quantity) == sum(lots) / 10**18
 
 
-def test_candle_of_a_multi_level_sweep_opens_at_the_best_price_in_any_decimal_context() -> None:
+def test_candle_of_a_sweep_opens_at_the_best_price_at_any_precision() -> None:
     best, worse = Decimal("64000.00000002"), Decimal("64000.00000001")
     sale = replace(trade(1, 1), taker_side="sell", price=best)
     second = replace(sale, price=worse, maker=gb.OrderId("TEA", ALICE, 0, 0))
@@ -292,9 +294,7 @@ async def test_subscription_streams_the_changes_of_an_aggregate() -> None:
 
 
 @virtual_time
-async def test_expired_order_leaves_depth_immediately_but_stays_in_book_until_next_command() -> (
-    None
-):
+async def test_depth_drops_an_expired_order_before_the_book_does() -> None:
     genesis = gb.Genesis("tea", [gb.Market("TEA")])
     async with (
         gb.open_peer(genesis, gb.Keypair.generate()) as peer,

@@ -89,7 +89,7 @@ def test_genesis_checkpoint_is_empty() -> None:
     assert (checkpoint.number, checkpoint.begins) == (0, {})
 
 
-def test_checkpoint_round_trips_and_exposes_log_heads_and_client_ids() -> None:
+def test_checkpoint_survives_encoding_and_has_log_heads_and_client_ids() -> None:
     assert Checkpoint.decode(CHECKPOINT.encode()) == CHECKPOINT
     assert CHECKPOINT.begins == {log.author: log.begin for log in LOGS}
     assert CHECKPOINT.calls == CALLS
@@ -107,7 +107,7 @@ def test_chunks_reassemble_into_the_original_parts(parts: tuple[bytes, ...]) -> 
     assert contents.joined(chunks) == parts
 
 
-def test_checkpoint_root_hash_commits_to_number_witnesses_contents_and_network() -> None:
+def test_root_hash_depends_on_number_witnesses_contents_and_network() -> None:
     parts, keys = (b"state", b"market"), GENESIS.witnesses
     others = [
         Checkpoint(2, keys, parts),
@@ -227,7 +227,9 @@ def test_certificates_form_a_chain_of_trust_from_the_genesis() -> None:
 
 
 def test_chain_of_trust_restarts_at_a_trusted_checkpoint() -> None:
-    """The witness set changed in skipped history, so unknown witnesses signed the checkpoint."""
+    """The witness set changed in history that state sync skipped, so unknown witnesses signed the
+    checkpoint.
+    """
     genesis = Checkpoint.of(GENESIS).vouched
     trusted, latest = signed(9, DAVE, ALICE, by=[DAVE]), signed(12, ALICE, by=[DAVE, ALICE])
     assert proven([genesis, trusted], GENESIS) == [trusted]

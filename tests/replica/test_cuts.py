@@ -1,5 +1,5 @@
-"""The periodic rehashing (scrubbing) that detects memory corruption has a constant cost per second:
-markets take turns.
+"""Peers rehash (scrub) their books periodically to detect memory corruption. Markets are scrubbed
+in rotation, so the cost per second is constant.
 """
 
 from collections import Counter
@@ -34,7 +34,7 @@ def count_calls(monkeypatch: pytest.MonkeyPatch, method: str) -> Counter[str]:
 
 
 @pytest.mark.parametrize("witnesses", [0, 2])
-def test_four_non_empty_markets_are_scrubbed_per_second_in_rotation(
+def test_four_non_empty_markets_are_rehashed_per_second_in_rotation(
     witnesses: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     used = range(0, 30, 3)
@@ -46,7 +46,7 @@ def test_four_non_empty_markets_are_scrubbed_per_second_in_rotation(
     assert scrubs == {f"M{index}": 2 for index in used}
 
 
-def test_idle_peer_with_witnesses_recomputes_digests_only_for_scrubbed_markets(
+def test_idle_peer_recomputes_digests_only_for_rehashed_markets(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = idle_cluster(markets=30, used=range(30), witnesses=2)

@@ -71,7 +71,7 @@ def test_listing_under_load_delivers_each_final_trade_once(market):
     assert cluster.peers[4].place(finer).state == "open"
 
 
-def test_new_symbol_forces_no_checkpoint_and_a_revision_forces_one():
+def test_only_revising_an_existing_market_forces_a_checkpoint():
     cluster = cluster_of(2, witnesses=1)
     approve(cluster, SOL)
     assert cluster.peers[1].checkpoint is None
@@ -134,7 +134,7 @@ def test_unsealed_entry_is_matched_once_its_market_revision_is_known(market):
         assert [order.price for order in peer.book(market.symbol).orders] == [5 * market.tick_size]
 
 
-def test_pending_approvals_survive_checkpoints_and_state_sync_without_being_signed_again():
+def test_pending_approvals_survive_checkpoints_and_state_sync():
     cluster = cluster_of(every=20)
     approve(cluster, SOL, (0, 1))
     cluster.crash(0)
@@ -190,7 +190,7 @@ def test_late_approval_does_not_undo_a_later_change():
     assert (cluster.genesis.revisions, cluster.peers[0].listings) == ((ONE, guarded, ONE), [])
 
 
-def test_revision_blocked_by_a_resting_order_waits_and_forces_no_checkpoint():
+def test_revision_blocked_by_a_resting_order_forces_no_checkpoint():
     cluster = cluster_of(2, witnesses=1)
     huge = cluster.submit(1, limit("sell", HUGE))
     approve(cluster, FINER)
@@ -243,7 +243,7 @@ def test_removing_a_witness_drops_its_approvals_and_may_complete_a_quorum():
     check_replay(cluster)
 
 
-def test_checkpoints_forced_by_revisions_keep_history_for_up_to_max_history_intervals():
+def test_history_is_retained_for_a_bounded_number_of_forced_checkpoints():
     cluster = cluster_of(1, witnesses=1)
     (peer,) = cluster.peers
     _, taker = peer.place([limit("sell", 5), limit("buy", 5)])

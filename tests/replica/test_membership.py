@@ -95,7 +95,7 @@ def test_admit_remove_and_replace_update_members_and_witnesses() -> None:
     assert (replaced.witnesses, removed) == (tuple(sorted([A, B, NEWER])), [C])
 
 
-def test_proposals_list_approvers_and_missing_approvals() -> None:
+def test_proposal_reports_its_approvers_and_missing_approvals() -> None:
     waiting, _ = sealed(club(*FOUR), approved(Remove(D), B), approved(Admit(NEW), C, B))
     assert waiting.proposals == [(Remove(D), (B,), 2), (Admit(NEW, True), (C, B), 1)]
 
@@ -122,7 +122,7 @@ def test_late_approval_of_an_applied_change_is_dropped() -> None:
     assert sealed(gone, approved(Remove(D), A), closed=[D]) == (gone, [])
 
 
-def test_forked_witness_loses_its_seat_and_its_approvals() -> None:
+def test_witness_that_forks_loses_its_role_and_its_approvals() -> None:
     waiting, _ = sealed(club(*FOUR), approved(Admit(NEW), A, D))
     after, removed = sealed(waiting, closed=[D])
     assert after.witnesses == tuple(sorted([A, B, C])) and removed == []
@@ -184,7 +184,7 @@ def test_changes_of_different_keys_may_be_approved_in_any_order(
     assert sorted(removed) == sorted(also_removed)
 
 
-def test_admit_defaults_to_witness_unless_only_some_members_are_witnesses() -> None:
+def test_default_role_of_an_admitted_key_depends_on_the_genesis() -> None:
     some_witnesses = Genesis("some", MARKETS, FOUR, witnesses=[A])
     everybody_writes = Genesis("open", MARKETS, witnesses=[A])
     for genesis, is_witness in (
@@ -198,7 +198,7 @@ def test_admit_defaults_to_witness_unless_only_some_members_are_witnesses() -> N
 @pytest.mark.parametrize(
     "change", [Admit(NEW, True), Admit(NEW, False), Remove(NEW), Replace(A, NEW)]
 )
-def test_change_round_trips(change: MemberChange) -> None:
+def test_membership_change_survives_encoding(change: MemberChange) -> None:
     assert decode_change(encode_change(change, Genesis("club", MARKETS, FOUR))) == change
 
 

@@ -24,8 +24,8 @@ def cluster_of(self_trade="allow"):
 
 
 def leave_after_signing(cluster, commands):
-    """Submit these commands at the member, and crash it after the witness has received them but
-    before it sees them sealed.
+    """Submit these commands at the member, then crash the member. The witness has received the
+    commands by then, but the member has not seen them sealed.
     """
     receipts = cluster.submit(MEMBER, commands) if commands else []
     while cluster.peers[WITNESS].entry_count < cluster.peers[MEMBER].entry_count:
@@ -108,7 +108,7 @@ def test_outcomes_equal_those_at_a_peer_that_stayed_online(self_trade, rounds, c
             assert replace(seen, state=true.state, reason=true.reason) == true
 
 
-def test_orders_closed_in_skipped_history_get_their_state_and_reason():
+def test_state_sync_recovers_the_state_and_reason_of_closed_orders():
     cluster = cluster_of()
     witness = cluster.peers[WITNESS]
     expiring = gb.LimitOrder("ONE", "buy", price=1, quantity=1, expires=timedelta(seconds=1))
@@ -157,7 +157,7 @@ def test_order_outcome_inferred_after_state_sync_survives_a_restart(filled_while
     assert member.order(order_id).state == "filled"
 
 
-def test_outcome_is_unknown_until_missing_ledger_blocks_arrive_even_across_a_restart(
+def test_order_outcome_stays_unknown_until_the_ledger_blocks_arrive(
     filled_while_offline,
 ):
     cluster, order_id = filled_while_offline
@@ -170,7 +170,7 @@ def test_outcome_is_unknown_until_missing_ledger_blocks_arrive_even_across_a_res
     assert restart_member(cluster).order(order_id).filled == 3
 
 
-def test_outcome_needs_no_ledger_blocks_if_skipped_history_has_no_own_trades():
+def test_order_outcome_needs_no_ledger_if_the_peer_did_not_trade():
     cluster = cluster_of()
     witness = cluster.peers[WITNESS]
     order_id = cluster.peers[MEMBER].place(limit("buy", 1)).order.order_id
@@ -181,7 +181,7 @@ def test_outcome_needs_no_ledger_blocks_if_skipped_history_has_no_own_trades():
     assert restart_member(cluster).order(order_id).reason == "requested"
 
 
-def test_newer_closed_orders_do_not_evict_an_order_closed_in_skipped_history(monkeypatch):
+def test_order_recovered_after_state_sync_is_not_evicted_by_newer_ones(monkeypatch):
     monkeypatch.setattr(pruned, "MAX_CLOSED", 8)
     cluster = cluster_of()
     order_id = cluster.peers[MEMBER].place(limit("buy", 5, 3)).order.order_id
@@ -208,7 +208,7 @@ def funded_cluster():
     return cluster
 
 
-def test_order_rejected_for_funds_in_skipped_history_is_reported_without_a_reason():
+def test_rejection_for_funds_has_no_known_reason_after_state_sync():
     cluster = funded_cluster()
     ioc = gb.LimitOrder("ONE", "sell", price=100, quantity=6, time_in_force="ioc")
     (receipt,) = leave_after_signing(cluster, [ioc])
@@ -227,7 +227,7 @@ def test_order_rejected_for_funds_in_skipped_history_is_reported_without_a_reaso
         ({"quantity": 1, "price": 900}, 1, True, "cancelled", None),
     ],
 )
-def test_order_gets_no_wrong_state_if_its_replacement_was_rejected_in_skipped_history(
+def test_rejected_replacement_causes_no_wrong_status_after_state_sync(
     change, sold, is_halted, true_state, seen_state
 ):
     cluster = funded_cluster()

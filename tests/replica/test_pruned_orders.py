@@ -1,5 +1,5 @@
-"""After pruning, a ``submit`` that reuses a client id is refused if the retained orders show that
-its commands differ from the original ones.
+"""A ``submit`` can be retried with the same client id after the original call was pruned. The retry
+is refused if the retained orders show that its commands differ from the original ones.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def is_refused(cluster: Cluster, commands: gb.Command | list[gb.Command]) -> boo
     "drop_history",
     [prune, list_finer_units, prune_then_list, list_then_prune, continue_in_finer_units],
 )
-def test_retry_must_match_every_field_of_an_order_from_the_last_pruned_entry(
+def test_retry_of_the_last_pruned_order_must_match_every_field(
     cluster: Cluster, drop_history: Any
 ) -> None:
     receipt = cluster.submit(BOT, order(expires=HOUR), 7)
@@ -130,7 +130,7 @@ def test_submission_that_replaces_its_own_order_can_be_retried(cluster: Cluster)
 
 
 @pytest.mark.parametrize("time_in_force", ["ioc", "fok"])
-def test_retry_of_an_order_that_never_rested_must_match_even_after_later_entries(
+def test_retry_of_an_ioc_or_fok_order_must_match_despite_later_entries(
     cluster: Cluster, time_in_force: str
 ) -> None:
     cluster.submit(BOT, order(time_in_force=time_in_force), 7)
@@ -145,7 +145,7 @@ def test_retry_of_an_order_that_never_rested_must_match_even_after_later_entries
         assert is_refused(cluster, other), other
 
 
-def test_reused_client_id_is_refused_for_a_cancel_whose_target_still_rests(
+def test_retried_cancel_is_refused_if_its_target_is_still_resting(
     cluster: Cluster,
 ) -> None:
     cancelled, resting = cluster.submit(BOT, [order(), order()])
@@ -156,7 +156,7 @@ def test_reused_client_id_is_refused_for_a_cancel_whose_target_still_rests(
 
 
 @pytest.mark.parametrize("is_pruned", [False, True])
-def test_order_with_relative_expiry_can_be_retried_after_its_entry_was_signed_again(
+def test_order_with_relative_expiry_can_be_retried_in_a_continuation(
     cluster: Cluster, is_pruned: bool
 ) -> None:
     cluster.peers[WITNESS].place(order(market="TWO"))
@@ -173,7 +173,7 @@ def test_order_with_relative_expiry_can_be_retried_after_its_entry_was_signed_ag
 
 @pytest.mark.parametrize("expires", [None, 2 * HOUR])
 @pytest.mark.parametrize("is_halted", [False, True])
-def test_order_can_be_retried_after_a_market_close_shortened_its_expiry(
+def test_order_can_be_retried_after_trading_hours_shortened_its_expiry(
     cluster: Cluster, expires: timedelta | None, is_halted: bool
 ) -> None:
     cluster.submit(BOT, order(expires=expires), 7)
@@ -188,10 +188,12 @@ def test_order_can_be_retried_after_a_market_close_shortened_its_expiry(
     assert is_refused(cluster, order(expires=expires, price=11))
 
 
-def test_retry_is_accepted_while_its_recovered_entry_refers_to_an_unknown_revision(
+def test_retry_is_accepted_while_its_market_revision_is_unknown(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A peer that lost its store may recover its entries before their market's listing."""
+    """A peer that lost its store may recover its own entries before it receives the listing of
+    their market.
+    """
     list_finer_units(cluster)
     cluster.submit(BOT, order(), 7)
     bot = cluster.peers[BOT]

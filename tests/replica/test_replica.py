@@ -234,7 +234,7 @@ def test_applying_all_updates_yields_the_snapshot() -> None:
             assert held[snapshot.market] == {event.identity: event for event in snapshot.events}
 
 
-def test_update_position_is_the_first_command_rolled_back_or_applied() -> None:
+def test_update_reports_the_index_of_the_first_changed_command() -> None:
     author = TestAuthor(1)
     early, late = author.write(buy(10), hlc=at(10)), author.write(sell(12), hlc=at(30))
     between = TestAuthor(2).write(sell(10), hlc=at(20))
@@ -251,7 +251,7 @@ def test_update_position_is_the_first_command_rolled_back_or_applied() -> None:
     assert settled(replica) == []
 
 
-def test_displaced_trade_is_rolled_back_and_counted_as_busted() -> None:
+def test_trade_displaced_by_a_late_entry_is_counted_as_busted() -> None:
     maker, taker, late_taker = (TestAuthor(number) for number in (1, 2, 3))
     replica = Replica(GENESIS)
     replica.watched = True
@@ -309,7 +309,7 @@ def test_future_dated_entry_is_held_back_until_within_clock_tolerance() -> None:
     assert replica.clock.high_water == at(5_000)
 
 
-def test_entry_with_the_maximum_timestamp_is_in_the_frontier_but_not_applied() -> None:
+def test_entry_with_the_maximum_timestamp_is_logged_but_not_applied() -> None:
     entry = TestAuthor(1).write(buy(10), hlc=(1 << 63) - 1)
     replica = filled([entry])
     assert replica.entry_count == 1 and not replica.queries.commands("AAA")
@@ -404,7 +404,7 @@ def long_log(length: int) -> tuple[Replica, TestAuthor]:
     return replica, author
 
 
-def test_expensive_replay_delays_the_next_replay_by_three_times_its_cost() -> None:
+def test_pause_after_an_expensive_replay_is_three_times_its_cost() -> None:
     replica, _ = long_log(20)
     now_us = 5_000_000
     replica.add([TestAuthor(2).write(buy(5), hlc=at(50))], local_ms=LATER_MS)
@@ -456,7 +456,7 @@ def test_clock_reset_to_1970_does_not_change_the_state() -> None:
     assert {cut.book_root for cut in cuts} == {Replica(GENESIS).book_root()}, "every entry is later"
 
 
-def test_cut_is_not_reported_while_an_entry_before_it_is_held_back() -> None:
+def test_cut_is_not_reported_while_an_earlier_entry_is_held_back() -> None:
     """After the clock steps back, an entry dated before a recorded cut may be held back."""
     early, late = TestAuthor(1).write(buy(10), hlc=at(100)), TestAuthor(2).write(hlc=at(30_000))
     replica = Replica(GENESIS)
@@ -553,7 +553,7 @@ def test_corruption_that_crashes_the_engine_rebuilds_the_market(
     assert observable_state(replica) == observable_state(filled([*entries, late]))
 
 
-def test_scrubbing_detects_corruption_in_an_idle_market() -> None:
+def test_rehashing_detects_corruption_in_an_idle_market() -> None:
     replica = filled([TestAuthor(1).write(buy(10, 5), hlc=at(0))])
     intact = filled([TestAuthor(1).write(buy(10, 5), hlc=at(0))])
     replica.book_root()
@@ -564,7 +564,7 @@ def test_scrubbing_detects_corruption_in_an_idle_market() -> None:
 
 
 @pytest.mark.parametrize("has_witnesses", [False, True])
-def test_entry_waits_for_its_dependencies_only_in_a_network_with_witnesses(
+def test_entry_waits_for_dependencies_only_if_there_are_witnesses(
     has_witnesses: bool,
 ) -> None:
     keys = [TestAuthor(number).author for number in (1, 2)]

@@ -47,7 +47,7 @@ def test_peer_key_refuses_anything_but_an_index():
         peer_key(-1)
 
 
-def test_printed_schedule_replays_listings_with_peer_key_placeholders_and_omitted_sizes():
+def test_printed_schedule_reproduces_its_market_listings():
     steps = Begin(KeyLoss(2)), End(0), RunFor(2000)
     steps += (
         Begin(MarketListing(gb.Market("X", funds={peer_key(2): THREE}, closes=gb.HALTED))),
@@ -64,7 +64,7 @@ def test_printed_schedule_replays_listings_with_peer_key_placeholders_and_omitte
     testing.run_programs(names["schedule"], genesis_with(ONE), {}, check=check, grace=0)
 
 
-def test_transcript_with_market_revisions_replays():
+def test_cluster_transcript_reproduces_market_revisions():
     cluster = Cluster(genesis_with({peer_key(1): TWO}), peers=2)
     cluster.run_for(1)
     cluster.propose(gb.ListMarket(gb.Market("X", funds={peer_key(0): ONE}, closes=gb.HALTED)))
@@ -76,7 +76,7 @@ def test_transcript_with_market_revisions_replays():
     assert [peer.available("X") for peer in again.peers] == [ONE, TWO]
 
 
-def test_proposed_reopening_applies_after_the_halt_even_if_a_peer_missed_the_halt():
+def test_market_reopens_even_if_a_peer_missed_its_halt():
     cluster = Cluster(genesis_with(ONE), peers=3)
     cluster.run_for(1)
     cluster.partition({2})
@@ -86,7 +86,7 @@ def test_proposed_reopening_applies_after_the_halt_even_if_a_peer_missed_the_hal
     assert [market.closes for market in cluster.genesis.revisions] == [None, gb.HALTED, None]
 
 
-def test_not_converged_reports_a_proposal_that_would_overdraw_a_member():
+def test_convergence_error_explains_why_a_listing_is_pending():
     cluster = Cluster(genesis_with(TWO), peers=1)
     cluster.peers[0].place(gb.LimitOrder("X", "sell", price=1, quantity=2))
     cluster.propose(gb.ListMarket(gb.Market("X", funds=ONE)))
