@@ -66,7 +66,9 @@ def run(options: argparse.Namespace) -> bool:
     _report(f"{selected.name}: {len(distinct)} runs, {len(distinct) - len(todo)} already stored")
     for code in codes[1:]:
         if code.digest == codes[0].digest:
-            _report(f"{code.commit} has the same package as the checkout, so its runs are reused")
+            _report(
+                f"{code.commit} has the same package as the checkout, so both use the same runs"
+            )
     problems: list[str] = []
 
     def done(item: Run, result: dict[str, Any]) -> None:
@@ -161,8 +163,8 @@ def run_all(options: argparse.Namespace) -> bool:
 
 
 def stored_rows(options: argparse.Namespace) -> Rows:
-    """Return a scenario's stored rows: by default in ``bench/results``, or next to a custom
-    scenario file.
+    """Return a scenario's stored rows. The default folder is ``bench/results`` for a built-in
+    scenario, and the scenario file's folder for a custom one.
     """
     path = Path(options.scenario)
     folder = options.results or (path.parent if path.suffix == ".toml" else RESULTS)
@@ -170,8 +172,8 @@ def stored_rows(options: argparse.Namespace) -> Rows:
 
 
 def _figure_name(options: argparse.Namespace, name: str) -> str:
-    """Return a file name for the figure that depends on the options, so that figures drawn with
-    different options do not overwrite each other.
+    """Return the figure's file name. The name includes the command-line options, so that figures
+    drawn with different options do not overwrite each other.
     """
     changes = [*options.set, *(f"against {commit}" for commit in options.against)]
     changes += [f"{key} {getattr(options, key)}" for key in ("seeds", "x", "y", "by")]

@@ -64,7 +64,7 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
 
 
 def _add_legend(panel: Any, shown: set[str], width_in: float) -> float:
-    """Add a legend above the panel, where it covers no data, and return its height in inches.
+    """Add a legend above the panel, and return the legend's height in inches.
 
     Labels in ``shown`` are omitted, because an earlier panel's legend already lists them.
     """
@@ -169,8 +169,8 @@ def _draw_stack(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -
 
 
 def _label_bars(panel: Any, bars: list[list[str]]) -> None:
-    """Label the x axis of a bar chart: each bar with the value of its last setting, and each group
-    of bars once with the setting values that they share.
+    """Label the x axis of a bar chart. Each bar is labelled with the value of its last setting. A
+    setting value that adjacent bars share is printed once, below the group.
     """
     depth = len(bars[0])
     ticks: dict[float, list[str]] = {}

@@ -263,15 +263,15 @@ HEADLINES = (
     "peer_bytes_per_s",
     "settled_s",
 )
-"""The main measures of the simulator harness, which are shown if a scenario selects no measures."""
+"""The main measures of the simulator harness. They are shown if a scenario selects no measures."""
 REFERENCES: dict[str, Callable[[float, int], float]] = {
     "push model": lambda peers, fanout: log(peers, fanout + 1) + log(peers) / fanout,
     "log2 N + ln N": lambda peers, _: log2(peers) + log(peers),
     "log3 N": lambda peers, _: log(peers, 3),
 }
-"""Theoretical models of the number of gossip rounds until a message reaches all peers, as functions
-of network size and fan-out. The last two ignore the fan-out: one assumes a single push per round,
-the other a push and a pull.
+"""Theoretical models of the number of gossip rounds until a message reaches all peers. Each is a
+function of network size and fan-out. The last two models ignore the fan-out: one assumes a single
+push per round, the other a push and a pull.
 """
 
 

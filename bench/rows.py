@@ -61,8 +61,8 @@ class Run(NamedTuple):
 
 
 def archive_codes(against: Iterable[str], *, own: Path | None = None) -> list[Code]:
-    """Return code archives of the checkout and of each commit in ``against``, in that order and
-    with distinct names.
+    """Return a code archive of the checkout, followed by one for each commit in ``against``. The
+    archives have distinct names.
     """
     others = {code.commit: code for code in (archive_code(commit, own=own) for commit in against)}
     ours = archive_code(own=own)
@@ -115,9 +115,10 @@ def _files(folder: Path) -> dict[str, bytes]:
 
 
 def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
-    """Unpack the code, execute the request in a new process, and return its result.
+    """Unpack the code, execute the request in a new process, and return the result.
 
-    This also runs on Dask workers, so it may use only the standard library and this module.
+    This function also runs on Dask workers, so it may use only the standard library and this
+    module.
     """
     folder = _unpacked(archive, digest)
     path = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
@@ -141,7 +142,9 @@ def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
 
 
 def _unpacked(archive: bytes, digest: str) -> Path:
-    """Return a temporary directory with the code. Later runs reuse it and its bytecode."""
+    """Return a temporary directory with the unpacked code. Later runs reuse the directory,
+    including the compiled bytecode.
+    """
     # Windows has no user ids, but each user has a separate temporary directory.
     user = os.getuid() if hasattr(os, "getuid") else None
     name = f"gossipbook-bench-{user}-"
@@ -174,8 +177,8 @@ class Rows:
         self.by_run: dict[str, Row] = {row["run"]: row for row in _lines(path)}
 
     def add(self, scenario: str, run: Run, measures: dict[str, Any]) -> None:
-        """Persist a run's measures. List-valued measures are written before the row, so they are
-        complete whenever the row exists.
+        """Persist a run's measures. List-valued measures go to a separate file first, so they are
+        complete whenever the run's result row exists.
         """
         clash = run.settings.keys() & measures.keys()
         assert not clash, f"{run.world} has measures with the names of settings: {clash}"
@@ -190,8 +193,8 @@ class Rows:
     def record_query(self, runs: Iterable[Run]) -> None:
         """Record which runs the current command selects, so that ``latest`` can return their rows.
 
-        The commit of each run is recorded too, because one stored run serves all commits whose
-        packages are identical.
+        Each run's commit is recorded too, because commits with identical packages share one stored
+        run.
         """
         self.path.parent.mkdir(parents=True, exist_ok=True)
         query = [{"run": run.id, "commit": run.code.commit} for run in runs]

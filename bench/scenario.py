@@ -54,8 +54,8 @@ class Scenario:
     """The user's Python file with custom events and measures, relative to the scenario file."""
 
     def combinations(self) -> list[Settings]:
-        """Return the settings for every combination of one of the ``cases`` with the ``sweep``
-        values.
+        """Return the settings of each run. Each of the ``cases`` is paired with every combination
+        of the ``sweep`` values.
         """
         return [
             {**self.settings, **case, **dict(zip(self.sweep, values, strict=True))}
@@ -195,7 +195,9 @@ def is_setting(world: str, name: str) -> bool:
 
 
 def _checked(world: str, name: str, value: Any) -> Any:
-    """Return the value. Raises ScenarioError if the setting is unknown or the type is wrong."""
+    """Validate a setting and return its value. Raises ScenarioError if the setting is unknown or
+    the value has the wrong type.
+    """
     known = known_settings(world)
     if not is_setting(world, name):
         hint = _suggestion(name, known) or f"; use one of {', '.join(defaults(world))}"

@@ -119,8 +119,8 @@ def _settings(rows: Iterable[Row]) -> list[str]:
 def print_table(view: View, rows: Sequence[Row]) -> None:
     """Print the median of each measure, with the range over the seeds.
 
-    With several commits, each cell of the first commit ends in its ratio to each of the others,
-    such as "x0.80".
+    If several commits are compared, the first commit's cells also show the ratio to each other
+    commit, such as "x0.80".
     """
     keys = [*view.by, *([view.x] if view.x and not is_list(rows, view.x) else [])]
     lines = []
@@ -157,9 +157,9 @@ def _cell(name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
 
 
 def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) -> str:
-    """Format the ratio of measure ``name`` in the runs of ``group`` to the runs of ``commit``.
+    """Format a ratio for measure ``name``: the runs of ``group`` divided by the runs of ``commit``.
 
-    Runs are paired by settings and seed, and the result is the median of the pairs' ratios.
+    Runs are paired by settings and seed. The result is the median of the pairs' ratios.
     """
     same = ["seed", *(setting for setting in _settings(rows) if setting != "commit")]
 

@@ -76,7 +76,9 @@ def adjust_signature(
     arguments: str | None,
     returned: str | None,
 ) -> tuple[str | None, str | None] | None:
-    """Hide private constructors, and show async context managers as such, not as iterators."""
+    """Adjust the signatures in the reference: hide private constructors, and show the return type
+    of async context managers as ``AsyncContextManager`` instead of ``AsyncIterator``.
+    """
     if what == "class" and (name in PRIVATE_CONSTRUCTORS or getattr(obj, "_is_protocol", False)):
         return "", None
     is_context_manager = isasyncgenfunction(unwrap(obj)) and not isasyncgenfunction(obj)
@@ -88,8 +90,8 @@ def adjust_signature(
 def skip_fields_of_named_tuples(
     app: Sphinx, what: str, name: str, obj: object, skip: bool, options: object
 ) -> bool | None:
-    """Skip the fields of named tuples: the signature shows them, and each would be documented only
-    as "Alias for field number 0".
+    """Omit the fields of named tuples from the reference. The class signature already shows the
+    fields, and their only documentation would be "Alias for field number 0".
     """
     return True if type(obj).__name__ == "_tuplegetter" else None
 
@@ -115,8 +117,8 @@ def mark_literal_blocks(
 def resolve_public_name(
     app: Sphinx, env: BuildEnvironment, node: pending_xref, contents: TextElement
 ) -> Element | None:
-    """Link a type alias to the documentation of its public name. Annotations refer to it by the
-    module that defines it.
+    """Link a type alias in an annotation to the alias's public name. Annotations name the module
+    that defines the alias, whereas the reference lists only the public name.
     """
     name = node["reftarget"].rpartition(".")[2]
     if node["refdomain"] != "py" or name not in gossipbook.__all__:

@@ -66,7 +66,9 @@ def to_sphinx_source(text: str) -> str:
 
 
 class ListGenerator:
-    """The generator of one page's lists. It tracks the current module from top to bottom."""
+    """The generator of the API lists on one reference page. While it reads the page, it tracks
+    which module is being documented.
+    """
 
     def __init__(self, package: griffe.Module) -> None:
         self._package = package
@@ -96,7 +98,9 @@ class ListGenerator:
 
 
 def items_of(obj: griffe.Object, path: str, *, options: str = "") -> Iterator[str]:
-    """Yield the bullets of an object and its members. ``options`` are those of its directive."""
+    """Yield the Markdown bullets for an object and its members. ``options`` are the options of the
+    object's Sphinx directive.
+    """
     if not obj.is_class:
         yield item(code_of(obj), text_of(obj))
         return
@@ -130,7 +134,9 @@ def is_field(obj: griffe.Object) -> bool:
 
 
 def code_of(obj: griffe.Object) -> str:
-    """Return the signature of a function or class, or an attribute with its type and default."""
+    """Return the code to show for an object: the signature of a function or class, or the name,
+    type and default of an attribute.
+    """
     if obj.is_attribute:
         code = obj.name + (f": {obj.annotation}" if obj.annotation else "")
         is_in_class_body = "class-attribute" in obj.labels or (
@@ -150,9 +156,10 @@ def code_of(obj: griffe.Object) -> str:
 
 
 def signature_of(obj: griffe.Object) -> str:
-    """Return the signature, also for an inherited constructor or ``__new__``.
+    """Return the signature of a function or class, even if the class inherits its constructor or
+    defines ``__new__``.
 
-    griffe 2.4 omits both.
+    griffe 2.4 omits the parameters in both cases.
     """
     if obj.is_class and "__new__" in obj.members:
         constructor = obj.members["__new__"]

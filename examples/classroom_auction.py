@@ -40,8 +40,8 @@ async def change_terms(peers: dict[str, gb.Peer], terms: gb.Market) -> None:
 
 
 async def quote(name: str, peer: gb.Peer, margin: int) -> None:
-    """Replace a bot's order with one for a single mug, if its funds allow. The price is ``margin``
-    below a buyer's value, or above a seller's cost.
+    """Replace a bot's order with a new order for one mug, if the bot's funds allow. A buyer bids
+    ``margin`` below its private value, and a seller asks ``margin`` above its cost.
     """
     await peer.cancel_orders("MUG")
     left = peer.available("MUG")

@@ -29,7 +29,7 @@ CREATE TABLE IF NOT EXISTS payments (trade TEXT PRIMARY KEY, buyer TEXT, seller 
 
 
 async def settle(peer: gb.Peer, books: sqlite3.Connection) -> None:
-    """Record a payment for each final trade that has none yet."""
+    """Record a payment for each final trade that has no payment yet."""
     cursors = dict(books.execute("SELECT market, next FROM cursors"))
     for market in [market.symbol for market in peer.genesis.markets]:  # including new listings
         while page := await peer.ledger(market, cursors.get(market), limit=1_000):

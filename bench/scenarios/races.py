@@ -10,7 +10,9 @@ OFFERS = 30
 
 
 def play(cluster: Any, random: SeededRandom) -> Measures:
-    """Return the number of tentative fills that the bots see, and the share that is rolled back."""
+    """Run the experiment. Return the number of tentative fills that the bots see, and the share of
+    these fills that is rolled back.
+    """
     seen = []
     for _ in range(OFFERS):
         cluster.submit(0, gb.LimitOrder("BTC-USD", "sell", price=100, quantity=1))

@@ -26,7 +26,9 @@ def main() -> None:
 
 
 def execute(request: dict[str, Any]) -> dict[str, Any]:
-    """Return the run's "measures", the feature that the package "lacks", or an "error"."""
+    """Run the requested harness, and return a dict with one key. The key is "measures" on success,
+    "lacks" if a required feature is missing, and "error" otherwise.
+    """
     try:
         world = import_module(f"bench.worlds.{request['world']}")
         return {"measures": _without_nan(world.run(request["settings"], request["seed"]))}
@@ -35,13 +37,15 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
 
 
 def _without_nan(measures: Measures) -> Measures:
-    """Replace each NaN, which marks a measure that is unavailable on this platform, with None."""
+    """Replace each NaN with None. NaN marks a measure that is unavailable on this platform."""
     absent = [name for name, value in measures.items() if isinstance(value, float) and isnan(value)]
     return measures | dict.fromkeys(absent)
 
 
 def _failure(error: BaseException) -> dict[str, str]:
-    """Describe an expected failure in a sentence, and any other by its traceback."""
+    """Describe a run's failure: an expected error in one sentence, and any other error by its
+    traceback.
+    """
     cause = error
     while isinstance(cause, BaseExceptionGroup):  # raised by a nursery
         cause = cause.exceptions[0]

@@ -38,7 +38,7 @@ def alias_moved_modules() -> None:
 
 
 class _Alias(ModuleType):
-    """A module that forwards attribute lookups to its former path."""
+    """A stand-in for a moved module. It forwards attribute lookups to the module's former path."""
 
     def __init__(self, path: str) -> None:
         super().__init__(f"gossipbook.{path}")
@@ -52,7 +52,7 @@ class _Alias(ModuleType):
 
 
 def alias_renamed_members() -> None:
-    """Give the ``Replica`` of an older package the current names of its renamed members."""
+    """Add the current names of renamed members to the ``Replica`` class of an older package."""
     replica = import_module("gossipbook.replica.replica").Replica
     for name, former in FORMER_MEMBERS.items():
         if not hasattr(replica, name):

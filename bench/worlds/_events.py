@@ -50,8 +50,8 @@ def leave(cluster: Any, random: SeededRandom, *, count: int = 1, share: float = 
 
 
 def restart(cluster: Any, random: SeededRandom, *, store: str = "kept") -> None:
-    """Restart all peers that are down. ``store`` is the state of their stores: "kept", "lost" or
-    "stale".
+    """Restart all peers that are down. ``store`` selects the store that each peer restarts with:
+    "kept", "lost" or "stale".
     """
     for peer in cluster.peers:
         if not peer.alive:
@@ -67,7 +67,7 @@ def join(cluster: Any, random: SeededRandom, *, count: int = 1) -> None:
 def clock(
     cluster: Any, random: SeededRandom, *, ms: float, count: int = 1, share: float = 0.0
 ) -> None:
-    """Offset the clocks of some peers by ``ms``; a negative value sets them back."""
+    """Offset the clocks of some peers by ``ms``; a negative value sets the clocks back."""
     for index in _sample_live_peers(cluster, random, count, share):
         cluster.set_clock_offset(index, ms / 1_000)
 
@@ -84,7 +84,9 @@ def slow(
 
 
 def fork(cluster: Any, random: SeededRandom, *, branches: int = 2) -> None:
-    """Make one peer equivocate: it signs several logs, and sends each to different peers."""
+    """Make one peer equivocate: it signs several conflicting logs, and sends each log to different
+    peers.
+    """
     cluster.equivocate(*_sample_live_peers(cluster, random, 1, 0.0), branches)
 
 

@@ -19,8 +19,8 @@ from gossipbook.transport.certificate import dialler_context, listener_context
 
 
 def floor_us(peers: int, batch: int) -> float:
-    """Return the CPU time that signatures, hashing and TLS alone need, in microseconds per order
-    and peer, with ``batch`` orders per entry.
+    """Return the CPU time of signatures, hashing and TLS alone, in microseconds per order and peer.
+    Each entry is assumed to hold ``batch`` orders.
     """
     payload = encode_payload([Placement(0, BUY, 64_000, 100 + n, GTC) for n in range(batch)])
     header, others, keypair = bytes(150), peers - 1, Keypair.generate()

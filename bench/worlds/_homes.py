@@ -1,4 +1,6 @@
-"""Real peers on a memory network in virtual time: a server, and members optionally behind NAT."""
+"""Runs real peers on a memory network in virtual time. One peer is a server, and the others may be
+behind NAT.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,9 @@ def link_of(round_trip_ms: float, kbit_per_s: float | None = None) -> gb.Link:
 async def open_group(
     peers: int, witnesses: int, link: gb.Link, seed: int, *, nat: bool, absent: int = 0
 ) -> AsyncIterator[Group]:
-    """Start all but the last ``absent`` members, and wait until the first order is final."""
+    """Start the members, except for the last ``absent`` ones. Then place an order, and wait until
+    it is final.
+    """
     keys = [gb.Keypair.from_seed(f"{seed} {index}".encode().ljust(32)) for index in range(peers)]
     ids = [key.peer_id for key in keys]
     genesis = gb.Genesis("homes", [gb.Market("TEA")], members=ids, witnesses=ids[:witnesses])

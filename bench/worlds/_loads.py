@@ -1,4 +1,4 @@
-"""Load definitions and measures of the ``live`` harness, shared by all compared systems."""
+"""The workloads and measures of the ``live`` harness, shared by all compared systems."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from bench.worlds import Measures
 from bench.worlds._requests import Answer, percentile
 
 START_DELAY_S = 0.1
-"""The delay before all processes start their load together, so that each receives the start time in
-advance.
+"""The delay before all processes start their load together. It gives every process time to receive
+the start time.
 """
 KEPT_LATENCIES = 1_000
 
@@ -38,8 +38,8 @@ class Flood(NamedTuple):
 def flood_measures(load: Flood, answers: Sequence[Answer]) -> Measures:
     """Return the throughput, latency and CPU measures of a closed-loop load.
 
-    Each node's answer has its request latencies, the end time of its last request, and its CPU
-    time.
+    ``answers`` has one item per node: the request latencies, the end time of the last request, and
+    the CPU time.
     """
     latencies_ms = sorted(
         1_000 * delay_s for answer in answers for delay_s in answer["latencies_s"]

@@ -53,11 +53,11 @@ def _order(side: int, beyond: int, size: int, time_in_force: Any) -> gb.LimitOrd
 
 
 def order_flow(count: int, batch: int, seed: int) -> Iterator[tuple[Key, Instruction]]:
-    """Yield the commands of 16 randomly interleaved authors, each with its (author, seq, index)
-    key. The keys assume ``batch`` commands per entry.
+    """Yield the commands of 16 randomly interleaved authors. Each command comes with its (author,
+    seq, index) key, which assumes ``batch`` commands per entry.
 
-    The commands are also applied to an engine, so that the authors can keep about 3,000 orders
-    resting.
+    The commands are also applied to a matching engine, so that the authors can keep about 3,000
+    orders resting.
     """
     random, engine = SeededRandom(seed).child("flow"), MatchingEngine(MARKET)
     ids = [keypair.peer_id for keypair in AUTHORS]

@@ -1,6 +1,7 @@
 """A backport of ``Cluster.arrivals`` for older packages (``--against``).
 
-It overrides private methods of their simulator, which is safe because those versions are fixed.
+The backport overrides private methods of the older simulator. This is safe because old versions no
+longer change.
 """
 
 from __future__ import annotations

@@ -79,7 +79,9 @@ class PeerProcesses:
         self._nursery = nursery
 
     async def start(self, name: str) -> PeerProcess:
-        """Start a process, and return when it accepts requests. It has not opened a peer yet."""
+        """Start a process, and return once it accepts requests. The process has no peer until it
+        receives an ``open`` request.
+        """
         settings = {
             "name": name,
             "genesis": self.genesis.encode().hex(),

@@ -58,7 +58,7 @@ class PeerRequests:
         return await getattr(self, operation)(**arguments)
 
     async def ready(self) -> Answer:
-        """Return immediately, which shows that the process serves requests."""
+        """Return immediately. The reply shows the parent that this process is serving requests."""
         return {}
 
     async def open(
@@ -95,7 +95,7 @@ class PeerRequests:
     async def call(self, *, function: str, **arguments: Any) -> Any:
         """Call a harness's coroutine function: ``history:place`` is ``place`` in ``history.py``.
 
-        Its first argument is the peer, or None if no peer is open.
+        The function receives the peer as its first argument, or None if no peer is open.
         """
         module, _, name = function.partition(":")
         called = getattr(import_module(f"bench.worlds.{module}"), name)
@@ -144,12 +144,14 @@ class PeerRequests:
         return _Submitter(self.peer, random_orders(self.peer, seed), batch, **options)
 
     async def watch(self) -> Answer:
-        """Start recording the time at which a subscription delivers each command's first event."""
+        """Start recording when each command's first event reaches a subscriber."""
         await self._nursery.start(self._watch)
         return {}
 
     async def wait_until_seen(self, *, count: int) -> Answer:
-        """Wait until ``watch`` has recorded ``count`` commands. Return the time of each."""
+        """Wait until ``watch`` has recorded ``count`` commands, and return the time at which each
+        command was seen.
+        """
         while len(self._seen_s) < count:
             await trio.sleep(POLL_S)
         return {"seen_s": self._seen_s}
@@ -159,9 +161,9 @@ class PeerRequests:
     ) -> Answer:
         """Wait until the peer has received and applied the given entries.
 
-        ``entries`` is a total, and ``frontier`` a log length per author. The answer has the time of
-        receipt (``held_s``), the time when all were applied (``settled_s``), and the CPU time so
-        far.
+        ``entries`` is the total number of entries to wait for, and ``frontier`` is the log length
+        to wait for per author. The answer has the time when all were received (``held_s``), the
+        time when all were applied (``settled_s``), and the CPU time so far.
         """
         replica = self.peer.replica
         lengths = {

@@ -48,7 +48,9 @@ PYSYNCOBJ: dict[str, dict[str, Any]] = {
 
 
 class Steady(NamedTuple):
-    """An open-loop load: the nodes take turns writing at a fixed rate, ``share`` records each."""
+    """An open-loop load: the nodes take turns writing at a fixed rate. Each node writes ``share``
+    records.
+    """
 
     nodes: int
     share: int
@@ -300,9 +302,8 @@ class _Node:
 class GroupCommit:
     """Group commit for PySyncObj: delays a follower's acknowledgements until its journal is synced.
 
-    ``sync`` runs in every tick, after the leader appends commands and before it reads
-    acknowledgements. The leader's copy is therefore also durable before it counts towards a
-    majority.
+    ``sync`` runs in every tick, between appending commands and reading acknowledgements. So the
+    leader's own copy is also durable before that copy counts towards a majority.
     """
 
     def __init__(self, journal: Any, transport: Any) -> None:

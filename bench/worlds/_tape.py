@@ -78,7 +78,9 @@ def read_tape(data: bytes) -> list[Record]:
 
 
 def to_instructions(records: Sequence[Record]) -> Iterator[Instruction]:
-    """Yield one instruction per record. Orders are identified by the record that placed them."""
+    """Convert each tape record to a matching engine instruction. A cancel or modify refers to its
+    order by the index of the record that placed the order.
+    """
     placed: dict[int, int] = {}
     for index, (kind, side, ioc, quantity, _, order, price) in enumerate(records):
         # Unknown order: a self-reference, which the engine rejects.

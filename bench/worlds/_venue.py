@@ -56,8 +56,8 @@ def genesis_of(settings: dict[str, Any]) -> gb.Genesis:
 def fill_store(folder: Path, settings: dict[str, Any], seed: int) -> int:
     """Write ``witness.db`` and its ledger file, and return the number of trades in the ledger file.
 
-    Trading stops halfway between two checkpoints, so that a peer replays the same number of
-    commands at startup whatever the ledger's size.
+    Trading stops halfway between two checkpoints. A peer therefore replays the same number of
+    commands at startup for every ledger size.
     """
     if not hasattr(gb.Peer, "ledger"):
         raise MissingFeature("a ledger")
@@ -114,8 +114,8 @@ def _rounds(genesis: gb.Genesis, settings: dict[str, Any], seed: int) -> Iterato
 
 
 def _orders(settings: dict[str, Any], random: SeededRandom) -> Iterator[Placement]:
-    """Yield maker orders within 300 ticks of the mid price, and taker orders, of which a tenth are
-    market orders.
+    """Yield a random mix of maker and taker orders. Maker orders are priced within 300 ticks of the
+    mid price. A tenth of the taker orders are market orders.
     """
     size, below = settings["sweep_size"], random.below
     while True:

@@ -76,8 +76,8 @@ CURVES = "second", "roots", "roots_at_cut", "lacking", "overdue"
 
 @dataclass
 class Roots(Watcher):
-    """Measures convergence: how many distinct book Merkle roots the peers have, and how many
-    entries they lack.
+    """Measures convergence: the number of distinct book Merkle roots among the peers, and the
+    number of entries that peers still lack.
     """
 
     curves: dict[str, list[Any]] = field(default_factory=lambda: {name: [] for name in CURVES})
@@ -116,8 +116,8 @@ class Roots(Watcher):
         return {peer.peer_id: peer.replica.head(peer.peer_id).length for peer in peers}
 
     def _most_lacking(self, written: dict[Any, int]) -> int:
-        """Return the largest number of entries that any correct peer lacks, given the log length of
-        each author in ``written``.
+        """Return the largest number of entries that any correct peer lacks. ``written`` maps each
+        author to the length of its log.
         """
         replicas: list[Replica] = [peer.replica for peer in self.cluster.correct_peers]
         return max(
@@ -127,7 +127,9 @@ class Roots(Watcher):
 
 
 def roots_at_newest_cut(cluster: gb.sim.Cluster) -> int | None:
-    """Return the number of distinct book roots at the newest cut that all correct peers have."""
+    """Return the number of distinct book Merkle roots among the correct peers. The roots are
+    compared at the newest cut (log prefix) that all these peers share.
+    """
     cuts = []
     for peer in cluster.correct_peers:
         recent = peer.replica.cuts.recent(local_ms=peer.running.local_ms, count=16)
@@ -139,8 +141,8 @@ def roots_at_newest_cut(cluster: gb.sim.Cluster) -> int | None:
 def time_to_stabilize_s(
     curves: dict[str, list[Any]], name: str, wanted: int, *, since_s: float
 ) -> float | None:
-    """Return the seconds from ``since_s`` until the time series ``name`` reaches ``wanted`` and
-    stays there, or None if it never does.
+    """Return how long the time series ``name`` takes to settle at the value ``wanted``, in seconds
+    after ``since_s``. Return None if the series ends at another value.
     """
     pairs = list(zip(curves["second"], curves[name], strict=True))
     other_s = max((second for second, value in pairs if value != wanted), default=-1.0)
@@ -249,7 +251,9 @@ class Joins(Watcher):
 
 @dataclass
 class Trades(Watcher):
-    """Measures how many trades peers emit to subscribers, and how many they roll back."""
+    """Measures how many trades the peers emit to subscribers, and how many of these trades are
+    rolled back.
+    """
 
     read: dict[int, int] = field(default_factory=dict)
     emitted_us: dict[tuple[int, gb.Trade], int] = field(default_factory=dict)
@@ -276,9 +280,9 @@ class Trades(Watcher):
 
 @dataclass
 class Finality(Watcher):
-    """Measures the time until an order is final at its author, which is how long ``place`` waits.
+    """Measures the time until an order is final at its author. This is how long ``place`` waits.
 
-    Pending orders of authors that are down are not counted.
+    A pending order is not counted if its author is down.
     """
 
     seen_count: int = 0
@@ -406,8 +410,8 @@ class Pauses(Watcher):
 
 
 class Priority(Watcher):
-    """Measures time-priority inversions: how often two consecutive orders by different authors
-    appear in the opposite order in the merged log.
+    """Measures time-priority inversions. An inversion is a pair of consecutive orders by different
+    authors that the merged log puts in the opposite order.
     """
 
     def measures(self) -> Measures:

@@ -49,8 +49,8 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 def _cost_of_terms(flow: Sequence[Any]) -> Measures:
-    """Return the CPU time of matching with funds, and with funds and a closing time, relative to a
-    market with neither.
+    """Return the CPU cost of market terms, as two ratios to matching in a market without terms. The
+    first ratio is for a market with funds, and the second for one with funds and a closing time.
 
     The three markets match the same commands in interleaved turns, and produce the same trades.
     """

@@ -1,5 +1,5 @@
-"""How processing time grows with input size, for order tables, matching test cases, network files
-and prompt commands.
+"""Measures how processing time grows with input size. The inputs are order tables, matching test
+cases, network files and prompt commands.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ SETTINGS: dict[str, Any] = {"lines": 10_000}
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """For each kind of input, measure the factor by which CPU time grows for 10 times the size."""
+    """For each kind of input, measure how much the CPU time grows when the input is 10 times
+    larger.
+    """
     require_fine_clock(process_time)
     random, lines = Random(seed), settings["lines"]
     kinds: dict[str, tuple[Callable[[int], str], Callable[[Path], object]]] = {
@@ -71,8 +73,8 @@ def _markets(count: int) -> str:
 
 
 async def _cancel(path: Path) -> None:
-    """Place as many orders as the file specifies, 50 per entry, and cancel them with one prompt
-    command that lists their numbers.
+    """Place orders, 50 per entry, and then cancel them by number in a single prompt command. The
+    file at ``path`` holds the number of orders.
     """
     entries = int(path.read_text()) // 50
     order = gb.LimitOrder("A", "buy", price=1, quantity=1)

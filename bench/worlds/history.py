@@ -51,14 +51,14 @@ SETTINGS: dict[str, Any] = {
 TURN = 256  # minimum number of commands in a peer's turn
 SLOWEST_PER_S = 1_000  # commands per second; a slower run times out
 LEAST_JOIN_S = 1.0
-"""The minimum time after a new peer joins during which submission latency counts as "during join".
-It covers the burst of data that all peers send to the new peer.
+"""The minimum length of the "during join" period, in which submission latency is measured after a
+new peer joins. The period covers the burst of data that all peers send to the new peer.
 """
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Build a long trading history, then measure memory, store size, and the times to restart a
-    peer and to sync a new one.
+    """Build a long trading history. Then measure memory, store size, restart time, and the time
+    that a new peer needs to sync.
     """
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         return trio.run(_measure, settings, seed, Path(name))
@@ -100,7 +100,9 @@ async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measure
 
 
 async def _make_history(peers: Sequence[PeerProcess], settings: dict[str, Any], seed: int) -> None:
-    """Place the orders. With witnesses, continue until halfway through a checkpoint interval."""
+    """Build the trading history by placing the configured number of orders. If the network has
+    witnesses, keep trading until halfway between two checkpoints.
+    """
     every, wanted = settings["checkpoint_every"], settings["orders"]
     latest = min(wanted, 5 * every // 2 if settings["witnesses"] else wanted)
     parts = [(wanted - latest, settings["batch"]), (latest, settings["latest_batch"])]
@@ -196,7 +198,9 @@ async def place(
 
 
 def _resting_orders(peer: gb.Peer) -> list[Any]:
-    """Return the peer's resting orders. Each checkpoint replaces the engine, so look it up anew."""
+    """Return the peer's resting orders. The matching engine is looked up on every call, because
+    each checkpoint replaces the engine object.
+    """
     return peer.replica.market(SYMBOL).engine.resting(peer.peer_id)
 
 

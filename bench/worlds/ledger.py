@@ -41,7 +41,9 @@ RATIOS = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Return the measures of the long ledger, and their ratios to one a tenth as long."""
+    """Measure a long ledger and one a tenth as long. Return the long ledger's measures, and their
+    ratios to the short ledger's.
+    """
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         stores = {}
         for divisor in (10, 1):
@@ -105,8 +107,8 @@ async def _call(process: PeerProcess, function: str, **arguments: Any) -> Answer
 async def read_pages(peer: gb.Peer) -> Answer:
     """Time page reads from the ledger file, taking the minimum of several reads.
 
-    The number of blocks visited depends on a page's position, so the middle page is a mean over
-    nine positions.
+    A page's position determines how many blocks the read visits. So the time for the middle page is
+    a mean over nine positions.
     """
     symbol = peer.genesis.markets[0].symbol
     count = peer.replica.checkpoints[-1].totals[0].trades

@@ -41,8 +41,8 @@ from bench.worlds._rivals import measure_rival
 OURS = "gossipbook"
 STALL_WARNING = "no trade becomes final"
 PREPARED_ORDERS = 16_384
-"""The number of orders that the closed-loop load generates in advance and cycles through, so that
-generating them is not measured.
+"""The number of orders that are generated before the closed-loop load starts. The load cycles
+through these orders, so generating them is not part of the measurement.
 """
 
 SETTINGS: dict[str, Any] = {
@@ -107,8 +107,9 @@ async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> M
 
 
 async def _steady(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> Measures:
-    """Run the open-loop load. Measure the time from each order's scheduled submission until all
-    other peers emit it, and until it is final at its author.
+    """Run the open-loop load, and measure two latencies from each order's scheduled submission. One
+    ends when all other peers have emitted the order, the other when the order is final at its
+    author.
     """
     count = round(settings["steady.seconds"] * settings["steady.orders_per_s"])
     each_s = len(peers) / settings["steady.orders_per_s"]

@@ -1,7 +1,7 @@
-"""The cost of web clients to a peer: its CPU time, and the latency of its own submits.
+"""The effect of web clients on a peer's CPU time and submission latency.
 
-The peer runs in its own process, and submits orders at a steady rate. This process opens the
-connections that read its event stream. Periods with and without readers alternate.
+The peer runs in its own process, and submits orders at a steady rate. The benchmark process opens
+the connections that read the peer's event stream. Periods with and without readers alternate.
 """
 
 import sys

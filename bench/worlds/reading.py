@@ -1,8 +1,9 @@
 """Latency of reads directly after a write, on a peer with many resting orders or trades.
 
-The peer starts from a store with ``resting`` orders of another author, and ``given`` orders of its
-own that have all traded. Before each read, a new order trades with the best bid, and the read must
-match it first. Only the read is timed. Reads alternate with those of a small peer.
+The peer's store starts with ``resting`` orders of another author, and ``given`` filled orders of
+the peer itself. Before each read, a new order is submitted that crosses the best bid, so the read
+must first run the matching engine. Only the read is timed. The same reads are timed in turn on a
+peer with few orders.
 """
 
 from __future__ import annotations
@@ -70,7 +71,9 @@ async def _measure(settings: dict[str, Any]) -> Measures:
 
 @asynccontextmanager
 async def _peer_with(resting: int, given: int) -> AsyncIterator[gb.Peer]:
-    """Open a peer whose store has ``resting`` resting orders and ``given`` filled own orders."""
+    """Open a peer with a prefilled store. The store has ``resting`` open orders of another author,
+    and ``given`` filled orders of the peer itself.
+    """
     keypair, store = gb.Keypair.generate(), gb.MemoryStore()
     entries = [
         *_entries(gb.Keypair.generate(), resting, _resting_order),

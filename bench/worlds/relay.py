@@ -17,7 +17,9 @@ MONTH_S = 30 * 86_400
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the network traffic of an idle market, and then of one with an order each second."""
+    """Measure the network traffic, first while the market is idle, and then at one order per
+    second.
+    """
     return in_virtual_time(_measure, settings, seed)
 
 

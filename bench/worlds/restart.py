@@ -38,8 +38,8 @@ ORDERS_PER_TASK = 200  # submitted sequentially
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure a restart twice: with default garbage collector settings, and with those that
-    docs/operations/running.md recommends.
+    """Measure a restart twice: with the default garbage collector settings, and with the settings
+    recommended in docs/operations/running.md.
     """
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         path = Path(name) / "long.db"
@@ -104,8 +104,8 @@ async def _submit(peer: gb.Peer, orders: list[gb.LimitOrder]) -> None:
 
 
 def _record_pause(pauses_s: list[float], phase: str) -> None:
-    """Record the duration of a garbage collection: store the negated start time, then add the end
-    time.
+    """Record the duration of each garbage collection in ``pauses_s``. The "start" phase appends the
+    negated current time, and the "stop" phase adds the current time to that item.
     """
     if phase == "start":
         pauses_s.append(-perf_counter())

@@ -38,8 +38,8 @@ from gossipbook.randomness import SeededRandom
 
 SYMBOL = "BTC-USD"
 DEADLINE_S = 1_200.0
-"""The limit on any wait for the cluster, in simulated seconds. It is generous because, with 50 %
-message loss, the last of 32 peers may wait for a minute or two.
+"""The timeout of any wait for the cluster, in simulated seconds. The value is generous: with 50 %
+message loss, the slowest of 32 peers may need a minute or two.
 """
 POISSON_SUBMITS = 20
 RESTING_LEVELS = 1_000
@@ -290,11 +290,12 @@ class Flow:
             self.traffic["entry_bytes"] = mean(len(encode_run([entry])) for entry in entries)
 
     def _count(self) -> dict[str, int]:
-        """Return the bytes sent so far by category, and the numbers of entries received.
+        """Return the bytes sent so far by category, and the numbers of new and duplicate entries
+        received.
 
-        The bytes of ``News`` messages are attributed either to entries or to log heads and framing,
-        according to the receivers' counters. Lost entries therefore count as log heads, but the
-        total is correct.
+        The bytes of ``News`` messages are split between two categories: entries, and log heads with
+        framing. The split uses the receivers' counters. Entries lost in transit therefore count as
+        log heads, but the total is correct.
         """
         names = "first", "again", *PURPOSES, "upkeep"
         total = dict.fromkeys((*names, "novel_entries", "duplicate_entries"), 0)
@@ -355,7 +356,9 @@ def make_cluster(
 
 
 def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
-    """Return the markets with ample funds and a closing time at ``after_s`` simulated seconds."""
+    """Return copies of the markets that have ample funds and close at ``after_s`` simulated
+    seconds.
+    """
     if not hasattr(gb, "Funds"):
         raise MissingFeature("funds and trading hours")
     closes = datetime.fromtimestamp(EPOCH_MS / 1_000 + after_s, UTC)
@@ -364,7 +367,9 @@ def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
 
 
 def fill_books(cluster: Any, symbols: list[str], count: int) -> None:
-    """Submit ``count`` offers per market from peer 0, above all prices of ``random_order``."""
+    """Submit ``count`` offers per market from peer 0. The offers are priced above every order that
+    ``random_order`` returns.
+    """
     offers = (
         gb.LimitOrder(symbol, "sell", price=200 + number % RESTING_LEVELS, quantity=1)
         for symbol in symbols

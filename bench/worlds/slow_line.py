@@ -16,7 +16,9 @@ OFFERS = [gb.LimitOrder("TEA", "sell", price=100 + step, quantity=1) for step in
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Compare the new peer's bytes and time with the checkpoint size and the link's bandwidth."""
+    """Measure the state sync of a new peer. Compare the bytes transferred with the checkpoint size,
+    and the time with the minimum that the link's bandwidth allows.
+    """
     return in_virtual_time(_measure, settings, seed)
 
 

@@ -1,7 +1,8 @@
 """CPU time per order for each stage of a replica's pipeline.
 
-Chunks of 1,024 orders, with one run of entries per author, pass through all stages in merge order,
-so nothing is rolled back. Signing, storage, links and gossip are excluded.
+Orders pass through all stages in chunks of 1,024. A chunk has one run of consecutive entries per
+author. The chunks arrive in merge order, so nothing is rolled back. Signing, storage, links and
+gossip are excluded.
 """
 
 from __future__ import annotations

@@ -98,10 +98,10 @@ async def _open_witnesses(
 def _baskets(
     peers: Sequence[gb.Peer], settings: dict[str, Any], seed: int
 ) -> list[list[gb.LimitOrder]]:
-    """Return the batches of orders to submit, enough for the configured number of checkpoints.
+    """Return enough batches of orders to reach the configured number of checkpoints.
 
-    A checkpoint is taken only at a seal, so its interval may exceed ``checkpoint_every``. An extra
-    quarter second of orders per checkpoint allows for this.
+    A checkpoint is taken only at a seal, so checkpoints may be more than ``checkpoint_every``
+    commands apart. To allow for this, a quarter second's worth of orders is added per checkpoint.
     """
     batch, share = settings["batch"], settings["expiring"]
     each = settings["checkpoint_every"] // batch + settings["entries_per_s"] // 4

@@ -78,7 +78,7 @@ def test_baseline_records_are_distinct_orders_of_100_bytes() -> None:
     assert len(records) == 800 and {len(record.encode()) for record in records} == {100}
 
 
-def test_closed_loop_throughput_is_measured_until_the_last_node_finishes() -> None:
+def test_closed_loop_measurement_ends_when_the_last_node_finishes() -> None:
     answers = [
         {"latencies_s": [0.1, 0.3], "done_s": 11.5, "processor_s": 0.25},
         {"latencies_s": [0.2], "done_s": 12.0, "processor_s": 0.5},
@@ -92,7 +92,7 @@ def test_closed_loop_throughput_is_measured_until_the_last_node_finishes() -> No
     }
 
 
-def test_durable_pysyncobj_syncs_its_journal_once_before_it_acknowledges() -> None:
+def test_durable_pysyncobj_syncs_its_journal_before_acknowledging() -> None:
     steps: list[str] = []
 
     class Journal(list[str]):

@@ -141,7 +141,7 @@ def test_multi_source_attack_reports_missing_loopback_addresses(
     ("missing", "kind", "message"),
     [("trio", "error", "cannot import trio; install"), ("gossipbook.ledger", "lacks", "ledger")],
 )
-def test_missing_dependency_is_reported_differently_from_a_missing_gossipbook_module(
+def test_missing_dependency_is_distinguished_from_a_missing_feature(
     missing: str, kind: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     error = ModuleNotFoundError(f"No module named {missing!r}", name=missing)

@@ -110,7 +110,7 @@ def test_run_with_a_truncated_row_is_repeated(runner: FakeRunner, tmp_path: Path
 
 
 @pytest.mark.long
-def test_changed_options_run_only_new_settings_and_save_a_separate_figure(
+def test_changing_options_repeats_no_run_and_overwrites_no_figure(
     runner: FakeRunner, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pytest.importorskip("matplotlib")
@@ -190,7 +190,7 @@ def test_against_option_runs_another_commit_with_the_current_harnesses(tmp_path:
 
 
 @pytest.mark.long
-def test_released_package_runs_a_simulated_scenario_and_ratios_are_printed(
+def test_comparison_with_an_old_release_prints_ratios(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     try:
@@ -205,7 +205,7 @@ def test_released_package_runs_a_simulated_scenario_and_ratios_are_printed(
 
 
 @pytest.mark.long
-def test_harnesses_import_moved_modules_from_a_released_package(tmp_path: Path) -> None:
+def test_harnesses_can_be_imported_with_an_old_gossipbook_release(tmp_path: Path) -> None:
     try:
         code = archive_code(RELEASE_0_3)
     except ScenarioError:
@@ -221,7 +221,7 @@ def test_harnesses_import_moved_modules_from_a_released_package(tmp_path: Path) 
 
 
 @pytest.mark.long
-def test_commits_with_identical_packages_share_results_under_their_own_names(
+def test_commits_with_identical_packages_reuse_one_run(
     runner: FakeRunner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def equal_code(commit: str | None = None, own: None = None) -> rows.Code:
@@ -236,7 +236,7 @@ def test_commits_with_identical_packages_share_results_under_their_own_names(
 
 
 @pytest.mark.long
-def test_scenario_without_a_show_table_prints_and_draws_its_main_measures(
+def test_scenario_without_display_settings_gets_a_default_figure(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pytest.importorskip("matplotlib")
@@ -250,7 +250,7 @@ def test_scenario_without_a_show_table_prints_and_draws_its_main_measures(
 
 
 @pytest.mark.long
-def test_run_that_raises_is_reported_and_the_others_are_kept(
+def test_failed_run_is_reported_and_other_results_are_kept(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -291,7 +291,7 @@ def test_unusable_dask_cluster_fails_with_the_remedy(
 
 
 @pytest.mark.long
-def test_runs_on_dask_workers_without_a_checkout_match_local_runs(tmp_path: Path) -> None:
+def test_dask_workers_without_a_checkout_give_the_same_results(tmp_path: Path) -> None:
     pytest.importorskip("distributed")
     options = ["--seeds", "1", "--set", "peers=2,3"]
     assert run_scenario(tmp_path / "here", *options) == 0

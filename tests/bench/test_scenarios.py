@@ -32,7 +32,7 @@ def test_scenario_produces_every_measure_that_it_shows(
 
 
 @pytest.mark.parametrize("name", scenario.names())
-def test_simulated_scenario_uses_default_witnesses_or_documents_the_difference(name: str) -> None:
+def test_scenarios_with_non_default_witnesses_mention_them(name: str) -> None:
     loaded = scenario.load(name)
     runs = loaded.combinations() if loaded.world == "simulated" else []
     assert "witness" in loaded.about or all(run["members"] and not run["witnesses"] for run in runs)

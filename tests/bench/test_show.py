@@ -29,7 +29,7 @@ def test_table_has_a_line_for_each_setting_with_median_and_range(
     ]
 
 
-def test_rows_are_grouped_by_each_varying_setting_not_on_the_x_axis() -> None:
+def test_rows_are_grouped_by_all_varied_settings_except_the_x_axis() -> None:
     assert view_of(ROWS, {"x": "peers", "y": ["all_s"]}).by == ["link.loss"]
     assert view_of(ROWS, {"x": "link.loss", "y": ["all_s"]}).by == ["peers"]
     lossless = [run for run in ROWS if not run["link.loss"]]
@@ -61,7 +61,7 @@ def test_table_shows_a_separate_ratio_for_each_compared_commit(
     assert cells(capsys, 5)[0] == ["new", "3", "x0.50", "x0.024", "x-", "1"]
 
 
-def test_median_ratio_includes_seeds_in_which_the_baseline_commit_measured_zero(
+def test_median_ratio_includes_seeds_whose_baseline_is_zero(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     pairs = [(0.0, 0.0), (2.0, 0.0), (3.0, 2.0)]  # ratios of 1, infinity and 1.5
@@ -83,13 +83,13 @@ def test_default_view_shows_custom_measures_before_built_in_ones() -> None:
     assert view_of(rows, {"table": ["orders"]}).y == [["orders"]]
 
 
-def test_default_view_plots_list_valued_measures_against_the_varying_setting() -> None:
+def test_default_view_plots_list_measures_against_the_varied_setting() -> None:
     rows = [row(link__loss=loss, all_s=[0.1, 0.2]) for loss in (0.0, 0.2)]
     assert view_of(rows, {}).x == "link.loss"
     assert view_of(rows[:1], {}).x == "", "a distribution"
 
 
-def test_default_view_of_a_non_simulated_harness_shows_its_first_numeric_measures() -> None:
+def test_default_view_outside_the_simulator_shows_the_first_measures() -> None:
     view = view_of([row(world="disk", submitters=1, durable_per_s=9.0, file_system="ext4")], {})
     assert (view.x, view.y, view.table) == ("commit", [["durable_per_s"]], ["durable_per_s"])
 

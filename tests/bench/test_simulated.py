@@ -36,7 +36,7 @@ KINDS = [(gb.sim.Cluster, {"track_arrivals": True}), (OlderCluster, {})]
 
 
 @pytest.mark.parametrize(("kind", "options"), KINDS, ids=["current", "older"])
-def test_order_in_a_full_mesh_takes_one_hop_and_the_sum_of_its_delays(
+def test_order_in_a_full_mesh_arrives_after_disk_and_link_delays(
     kind: Any, options: dict[str, Any]
 ) -> None:
     cluster = quiet_cluster(kind, 5, latency=(0.01, 0.01), **options)
@@ -95,7 +95,7 @@ def test_partition_yields_two_books_that_converge_after_healing() -> None:
     assert 0 < found["caught_up_s"] < 5 and 0 < found["equal_s"] < 1
 
 
-def test_traffic_categories_cover_each_entry_and_sum_to_the_total() -> None:
+def test_traffic_measures_are_consistent_with_each_other() -> None:
     found = measured(peers=3, load={"lead_s": 1.0, "seconds": 3.0})
     assert 0.97 < found["first_bytes"] / found["entry_bytes"] < 1.1  # some are in flight
     assert found["copies_again"] < 0.1  # the two receivers only announce it to each other
@@ -105,7 +105,7 @@ def test_traffic_categories_cover_each_entry_and_sum_to_the_total() -> None:
 
 
 @pytest.mark.parametrize(("witnesses", "expected"), [(0, 4), (1, 1)])
-def test_all_members_are_witnesses_unless_a_smaller_witness_count_is_set(
+def test_all_members_are_witnesses_unless_configured_otherwise(
     witnesses: int, expected: int
 ) -> None:
     changes = {"peers": 4, "members": True, "witnesses": witnesses, "warm_s": 0.0}
@@ -114,7 +114,7 @@ def test_all_members_are_witnesses_unless_a_smaller_witness_count_is_set(
     assert len(cluster.genesis.witnesses) == expected
 
 
-def test_votes_and_seals_count_as_consensus_traffic_and_not_as_anti_entropy() -> None:
+def test_votes_and_seals_are_counted_as_consensus_traffic() -> None:
     load = {"orders_per_s": 10.0, "seconds": 2.0}
     plain, sealed = (measured(peers=4, members=members, load=load) for members in (False, True))
     assert plain["consensus_bytes"] == 0
@@ -163,7 +163,7 @@ def test_without_witnesses_each_receiver_verifies_one_signature_per_order() -> N
     assert Vote.is_good is is_good
 
 
-def test_author_that_waits_for_receipts_submits_one_batch_per_disk_write() -> None:
+def test_author_awaiting_receipts_sends_one_batch_per_disk_write() -> None:
     load = {"orders_per_s": 1_000.0, "batch": 5, "waits": True, "seconds": 1.0}
     assert measured(peers=1, disk_ms=[250, 250], load=load)["orders"] == 4 * 5
 
@@ -203,7 +203,7 @@ def test_invalid_settings_are_rejected_with_a_remedy(changes: dict[str, Any], me
         measured(**{"peers": 2, "warm_s": 0.1, **changes})
 
 
-def test_time_to_stabilize_ends_at_the_last_change_of_the_time_series() -> None:
+def test_stabilization_time_is_measured_up_to_the_last_change() -> None:
     curves = {"second": [0.0, 0.1, 0.2, 0.3, 0.4], "roots": [1, 3, 1, 2, 1]}
     assert time_to_stabilize_s(curves, "roots", 1, since_s=0.1) == 0.3
     assert time_to_stabilize_s(curves, "roots", 2, since_s=0.1) is None

@@ -47,14 +47,14 @@ def test_subscribers_lose_no_trade_at_a_listing():
 
 
 @pytest.mark.long
-def test_peer_partitioned_during_listing_converges():
+def test_peer_converges_after_missing_listings_in_a_partition():
     steps = RunFor(1500), Begin(Partition((0,))), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(6000)
     counts = check_case(case_of(*steps, End(0)))
     assert counts["orders in later revisions"] and not counts["gaps"]
 
 
 @pytest.mark.long
-def test_member_absent_during_listings_recovers_its_trades_after_crash():
+def test_member_recovers_its_trades_after_missing_listings_and_crashing():
     absence = Begin(Absence(0)), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(3000), End(0)
     counts = check_case(case_of(RunFor(3000), *absence, RunFor(700), Begin(Crash(0)), End(4)))
     assert counts["trades in gaps"]

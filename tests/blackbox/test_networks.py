@@ -22,7 +22,7 @@ def test_guarantees_hold_with_slow_links_nat_and_crashes():
 
 
 @pytest.mark.long
-def test_tunnels_recover_when_sole_relay_loses_its_store_on_slow_links():
+def test_tunnels_on_slow_links_recover_after_the_only_relay_loses_its_store():
     distant = Begin(LinkQuality(gb.Link(latency=(1.0, 1.1))))
     case = case_of(RunFor(3000), distant, Begin(Crash(4, "lost")), End(1), RunFor(30_000))
     counts = check_case(case._replace(schedule=replace(case.schedule, dialable=(4,))))

@@ -23,7 +23,7 @@ async def prune(peer):
         await trio.sleep(filler.ROUND_S)
 
 
-async def test_order_rejected_while_its_author_is_offline_is_not_misreported_later():
+async def test_offline_author_later_sees_no_wrong_status_for_a_rejected_order():
     async with testing.open_cluster(SMALL, 3, witnesses=1) as cluster:
         witness, relay, member = cluster.peers
         cluster.partition({0})
@@ -43,7 +43,7 @@ async def test_order_rejected_while_its_author_is_offline_is_not_misreported_lat
         assert (shown.state, shown.reason) in [("rejected", "expired"), ("cancelled", None)]
 
 
-async def test_place_waits_for_its_result_while_a_partition_interrupts_backfill():
+async def test_place_call_keeps_waiting_if_a_partition_interrupts_backfill():
     results = []
 
     async def buy(peer):
@@ -68,7 +68,7 @@ async def test_place_waits_for_its_result_while_a_partition_interrupts_backfill(
     assert [result.state for result in results] == ["filled"]
 
 
-async def test_order_outcome_is_not_misreported_when_a_stale_store_lacks_its_replacement():
+async def test_peer_with_a_stale_store_does_not_misreport_a_replaced_order():
     async with testing.open_cluster(SMALL, 2, witnesses=1) as cluster:
         witness, member = cluster.peers
         order_id = (await member.place(limit("buy"))).order.order_id

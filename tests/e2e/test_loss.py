@@ -110,7 +110,7 @@ async def test_peer_killed_while_fetching_resumes_from_its_store(
         await club.finish(LIMIT_S)
 
 
-def test_history_detects_duplicate_orders_and_changed_final_results() -> None:
+def test_checker_detects_duplicate_orders_and_altered_final_results() -> None:
     order = {"id": "TEA/alice/1", "state": "open"}
     filled = order | {"state": "filled", "final": True, "filled": "2", "remaining": "0"}
     trade = {"taker": "TEA/bob/1", "maker": order["id"], "time": "noon", "price": "9"}

@@ -39,7 +39,7 @@ EXAMPLES = 200
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", TARGETS)
-def test_seeds_pass_and_fit_size_limit(name: str) -> None:
+def test_seed_inputs_are_valid_and_within_the_size_limit(name: str) -> None:
     found = seeds(name)
     assert len(found) > 2
     assert max(map(len, found)) <= TARGETS[name].max_bytes
@@ -48,7 +48,7 @@ def test_seeds_pass_and_fit_size_limit(name: str) -> None:
 
 
 @pytest.mark.long
-def test_seed_scripts_that_repeat_one_kind_of_step_pass() -> None:
+def test_protocol_invariants_hold_for_repetitive_seed_scripts() -> None:
     for data in openings():
         TARGETS["protocol"].run(data)
 
@@ -65,7 +65,7 @@ def test_scenarios_reach_their_intended_code_paths() -> None:
 
 
 @pytest.mark.long
-def test_ledger_scenarios_serve_fetch_and_throttle_blocks() -> None:
+def test_ledger_scenarios_cover_block_transfer_and_throttling() -> None:
     sides = [play(data).sides["A"] for data in ledger_scenarios()]
     sent = sum((Counter(side.protocol.statistics.sent_count) for side in sides), Counter[str]())
     assert sent["GetBlock"] and sent["Block"]

@@ -99,7 +99,7 @@ def test_trusted_checkpoint_defeats_long_range_attack_by_former_witnesses() -> N
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 60, 12)))
-def test_witness_that_lost_its_votes_does_not_equivocate_after_the_set_grows(first: int) -> None:
+def test_witness_with_lost_votes_does_not_equivocate_after_an_admission(first: int) -> None:
     # Regression: with three witnesses it may vote at once, since every vote is needed. It kept
     # doing so after a fourth was admitted.
     for seed in range(first, first + 12):
@@ -129,7 +129,7 @@ def test_witness_that_lost_its_votes_does_not_equivocate_after_the_set_grows(fir
         cluster.run_for(3)
 
 
-def test_removed_witness_can_sign_pending_checkpoint_after_others_restart() -> None:
+def test_removed_witness_can_sign_a_checkpoint_after_the_others_restart() -> None:
     # Regression: after a restart, the others no longer tracked whose signature was missing.
     cluster = new_cluster(CLUB)
     cluster.peers[3].outgoing = is_not_checkpoint_vote  # so all the others have to sign
@@ -164,7 +164,7 @@ def test_witness_removed_while_offline_still_signs_the_removal_checkpoint() -> N
     assert cluster.peers[0].running.checkpoints.unsigned_count == 0
 
 
-def test_witness_with_lost_store_does_not_resume_voting_on_replaying_its_admission() -> None:
+def test_replaying_its_admission_does_not_let_a_wiped_witness_vote() -> None:
     # Regression: it synced from a peer that had not seen the admission yet, and then voted twice.
     cluster = Cluster(OPEN, peers=6, seed=1, keypairs=KEYS)
     cluster.run_for(0.5)

@@ -166,7 +166,7 @@ def test_clock_sample_of_a_lost_link_is_discarded() -> None:
     assert clock.correction_us == 0
 
 
-def test_clock_samples_from_before_a_system_suspend_do_not_set_the_clock_back() -> None:
+def test_system_suspend_does_not_set_the_peer_clock_back() -> None:
     cluster = cluster_of(4)
     cluster.run_for(3)
     cluster.partition([0])

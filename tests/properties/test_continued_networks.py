@@ -12,13 +12,13 @@ from support.repetition import repeated
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 30, 3)))
-def test_any_witness_group_intersecting_every_quorum_can_continue_the_network(first: int) -> None:
+def test_witnesses_that_overlap_every_quorum_can_continue_the_network(first: int) -> None:
     assert sum(play_with_last_words(seed) for seed in range(first, first + 3)) > 50
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(0, 24, 6))
-def test_listings_and_continuation_preserve_orders_ledger_markets_and_approvals(first: int) -> None:
+def test_state_is_preserved_across_listings_and_a_continuation(first: int) -> None:
     tally: Counter[str] = Counter()
     for seed in range(first, first + 6):
         tally += play_listing_scenario(seed)

@@ -29,12 +29,12 @@ from gossipbook.sync.checkpoints import Checkpoints
 
 
 @pytest.mark.parametrize("seed", [1, 2, pytest.param(1039, marks=pytest.mark.long)])
-def test_ledger_and_positions_equal_the_replay(seed: int) -> None:
+def test_ledger_and_positions_agree_with_a_replay_of_the_logs(seed: int) -> None:
     assert play_ledger_scenario(seed)["trades"] > 0
 
 
 @pytest.mark.long
-def test_ledger_and_positions_equal_the_replay_under_every_kind_of_fault() -> None:
+def test_ledger_and_positions_agree_with_a_log_replay_under_all_faults() -> None:
     tally: Counter[str] = Counter()
     for seed in range(24):
         tally += play_ledger_scenario(seed)
@@ -59,7 +59,7 @@ def test_history_is_not_pruned_while_the_ledger_cannot_be_written() -> None:
     assert [trade.price for trade in cluster.peers[0].ledger("ONE")] == [*range(1, 9)]
 
 
-def test_one_seal_lists_a_market_and_removes_an_author_with_an_unsealed_order_in_it() -> None:
+def test_new_market_ignores_an_unsealed_order_from_a_removed_author() -> None:
     cluster = gb.sim.Cluster(gb.Genesis("race", [gb.Market("ONE")]), peers=2, witnesses=1)
     cluster.run_for(1)
     witness, author = cluster.peers

@@ -42,7 +42,7 @@ def played(
     return run
 
 
-def test_peer_with_a_stored_proof_of_its_own_fork_does_not_sign_after_restart() -> None:
+def test_forked_peer_still_refuses_to_sign_after_a_restart() -> None:
     # It signed an entry at a void seq, and failed an assertion once that was persisted.
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     cluster.run_for(1.0)
@@ -73,7 +73,7 @@ def test_memory_corruption_is_detected_after_the_clock_steps_back() -> None:
     assert statuses == ["claimed", "healed"]
 
 
-def test_sole_correct_peer_repairs_its_memory_after_comparing_roots_with_equivocators() -> None:
+def test_only_correct_peer_among_equivocators_repairs_its_corrupt_book() -> None:
     # With no second correct peer, the final checks ran before any roots were compared.
     steps = (
         *(Submit(0, (TEA,)) for _ in range(10)),
@@ -118,7 +118,7 @@ def test_entries_received_before_their_ancestors_are_not_refetched_in_a_loop() -
     assert 1 <= len(requests) <= 4
 
 
-def test_peer_with_stale_store_does_not_adopt_the_time_of_a_far_future_entry() -> None:
+def test_peer_with_a_stale_store_ignores_a_far_future_timestamp() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     cluster.run_for(1.0)
     adversaries.FarFuture(cluster, 0).begin()
@@ -133,7 +133,7 @@ def test_peer_with_stale_store_does_not_adopt_the_time_of_a_far_future_entry() -
     cluster.submit(2, TEA)
 
 
-def test_corrupt_order_cancelled_before_detection_leaves_books_and_trades_correct() -> None:
+def test_cancelling_a_corrupt_order_leaves_books_and_trades_correct() -> None:
     # Cancelling a corrupt order reports a wrong quantity, which no digest covers.
     run = played(
         RunFor(1_000),
@@ -148,7 +148,7 @@ def test_corrupt_order_cancelled_before_detection_leaves_books_and_trades_correc
     check_run(run)
 
 
-def test_future_dated_entries_are_applied_once_a_byzantine_clock_sample_expires() -> None:
+def test_held_back_entries_are_applied_once_a_false_clock_sample_expires() -> None:
     # The only correct peer joins late, and an adversary pulls its clock back by 15 s. The others'
     # new entries are held back until later pings have corrected the clock.
     run = played(

@@ -184,7 +184,7 @@ class Scenario:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(30))
-def test_retries_are_accepted_and_provably_different_calls_refused(seed: int) -> None:
+def test_client_id_is_accepted_for_a_retry_but_not_for_a_different_call(seed: int) -> None:
     Scenario(seed).run(steps=50)
 
 

@@ -37,7 +37,7 @@ async def test_continued_store_opens_with_the_original_network_file(
 
 
 @pytest.mark.parametrize("packed", CONTINUED_STORES, ids=named)
-def test_audit_and_replay_find_the_recorded_book_and_all_recorded_trades(
+def test_audit_and_replay_reproduce_the_results_of_the_old_release(
     packed: Path, tmp_path: Path
 ) -> None:
     """Release 0339918 reads only the latest entries of a continued store, so it may have recorded
@@ -90,7 +90,7 @@ def record_and_replay(store: Path) -> tuple[dict[str, Any], list[str]]:
 @virtual_time
 @pytest.mark.parametrize("owner", WITNESSES)
 @pytest.mark.parametrize("folder", ENDINGS, ids=named)
-async def test_peer_completes_the_listing_and_keeps_its_holdings(
+async def test_peer_completes_an_interrupted_listing_and_keeps_its_holdings(
     folder: Path, owner: str, tmp_path: Path
 ) -> None:
     expected = json.loads((folder / f"{owner}.json").read_text())

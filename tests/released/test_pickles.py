@@ -45,7 +45,7 @@ def test_values_can_be_printed_compared_and_pickled_again(folder: Path, group: s
         assert pickle.loads(pickle.dumps(value)) == value, name
 
 
-def test_aggregates_resume_in_the_middle_of_a_stream(folder: Path) -> None:
+def test_unpickled_aggregates_resume_in_the_middle_of_a_stream(folder: Path) -> None:
     saved, expected = load(folder, "aggregates")
     found = {name: resume(aggregate, updates) for name, (aggregate, updates) in saved.items()}
     assert differences(expected, found) == []
@@ -63,7 +63,7 @@ def test_resumed_aggregates_agree_with_the_pickled_book_and_position(folder: Pat
     assert depth.asks == {level.price: level.quantity for level in book.asks}
 
 
-def test_genesis_equals_the_one_in_its_network_file(folder: Path) -> None:
+def test_unpickled_genesis_equals_the_genesis_in_the_network_file(folder: Path) -> None:
     values, _ = load(folder, "definitions")
     from_file = gb.Genesis.load(folder.parent / "club.network")
     assert values["genesis"] == from_file and hash(values["genesis"]) == hash(from_file)

@@ -29,7 +29,7 @@ QUANTITY = Decimal("0.0003")
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
-async def test_network_with_released_stores_activates_the_upgrade(
+async def test_network_with_stores_of_an_old_release_activates_the_upgrade(
     release: Path, tmp_path: Path
 ) -> None:
     """The stores are those of the only witness, of an archive node, and of a member whose custom

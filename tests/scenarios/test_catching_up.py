@@ -66,7 +66,7 @@ def test_lone_peer_is_caught_up_at_once_and_partitioned_peer_falls_behind() -> N
 
 
 @pytest.mark.long
-def test_peer_reports_falling_behind_while_fetching_a_backlog_after_a_partition() -> None:
+def test_peer_reports_falling_behind_while_it_fetches_a_backlog() -> None:
     """The link carries 20 kB a second, and the other side has written 200 kB."""
     slow = gb.sim.Link(latency=(0.01, 0.02), bandwidth=20_000)
     cluster = cluster_of(4, settled_s=3, link=slow)

@@ -72,7 +72,7 @@ def test_lone_witness_heals_a_corrupt_structure_at_the_checkpoint(name: str) -> 
 
 
 @pytest.mark.parametrize("is_encoded_first", [False, True])
-def test_corrupt_price_level_is_repaired_during_advance_encoding_or_at_next_checkpoint(
+def test_corrupt_price_level_is_repaired_without_affecting_checkpoints(
     is_encoded_first: bool,
 ) -> None:
     def run(corruption: Corruption) -> tuple[list[int], list[Checkpoint]]:
@@ -96,7 +96,7 @@ def test_corrupt_price_level_is_repaired_during_advance_encoding_or_at_next_chec
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", [*ENCODED, *INHERITED])
-def test_witness_repairs_corrupt_order_or_merkle_tree_and_stores_certified_checkpoint(
+def test_witness_with_corrupt_state_stores_only_certified_checkpoints(
     name: str,
 ) -> None:
     cluster = corrupted_cluster(4, (ENCODED | INHERITED)[name])

@@ -114,7 +114,7 @@ def test_healthy_cluster_on_a_lossy_network_reports_no_divergence() -> None:
 
 
 @pytest.mark.long
-def test_false_merkle_root_causes_one_audit_and_is_attributed_to_its_sender() -> None:
+def test_false_merkle_root_is_attributed_to_its_sender_after_one_audit() -> None:
     cluster = cluster_of(4)
     trade(cluster, 100, at=[0, 1, 2, 3])
     adversary = Claimer(cluster, 3, frontiers=False)

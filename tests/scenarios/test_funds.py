@@ -97,7 +97,7 @@ def test_market_without_funds_reports_no_available_funds():
 # ---------------------------------------------------------------- changes of terms
 
 
-def test_listing_sets_total_endowments_and_leaves_omitted_members_unchanged():
+def test_listing_overwrites_only_the_endowments_that_it_specifies():
     cluster, _ = traded()
     relist(cluster, funds={IDS[BUYER]: gb.Funds(5, 900)})
     assert (available(cluster, SELLER), available(cluster, BUYER)) == ((2, 700), (7, 700))
@@ -119,7 +119,7 @@ def test_refining_tick_and_lot_sizes_preserves_funds_holdings_and_hours():
     finish(cluster)
 
 
-def test_change_of_terms_keeps_tick_lot_and_self_trade_policy_if_omitted():
+def test_changing_terms_preserves_omitted_market_settings():
     cluster = network(gb.Market("X", "0.01", "0.1", "cancel-both"))
     relist(cluster, closes=gb.HALTED)
     assert cluster.genesis.market("X") == gb.Market(
@@ -138,7 +138,7 @@ def test_change_that_would_overdraw_a_member_is_refused(funds, needed):
     assert (available(cluster, SELLER), available(cluster, BUYER)) == ((0, 400), (5, 0))
 
 
-def test_funds_change_stays_pending_if_an_order_before_its_seal_would_overdraw():
+def test_change_of_funds_stays_pending_if_a_concurrent_order_would_overdraw():
     cluster = network(FUNDED)
     order = cluster.submit(0, gb.LimitOrder("X", "sell", price=100, quantity=5))
     cluster.approve(0, gb.ListMarket(gb.Market("X", funds=gb.Funds(1, 500))))
@@ -153,7 +153,7 @@ def test_funds_change_stays_pending_if_an_order_before_its_seal_would_overdraw()
     finish(cluster)
 
 
-def test_funds_added_to_a_running_market_ignore_past_trades_but_must_cover_open_orders():
+def test_funds_added_later_must_cover_open_orders_but_not_past_trades():
     cluster = network(gb.Market("X"))
     place(cluster, SELLER, "sell", 80)
     place(cluster, BUYER, "buy", 50)
@@ -185,7 +185,7 @@ def test_halt_expires_orders_and_reopening_does_not_revive_them():
     finish(cluster)
 
 
-def test_market_close_expires_orders_with_finality_and_then_causes_no_more_seals():
+def test_market_goes_idle_after_its_orders_expire_at_closing_time():
     cluster, offer = traded()
     closes = after(cluster, 3)
     relist(cluster, closes=closes)
@@ -249,7 +249,7 @@ def test_endowment_survives_repeated_key_replacement_and_can_then_be_raised():
     assert available(cluster, 6) == (8, 700)
 
 
-def test_member_that_replaces_another_keeps_its_own_funds_too():
+def test_member_replacing_another_gets_the_funds_of_both():
     cluster, _ = traded()
     cluster.crash(SELLER)
     approve(cluster, gb.Replace(IDS[SELLER], IDS[BUYER]))

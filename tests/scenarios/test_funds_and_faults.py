@@ -77,7 +77,7 @@ def finish(cluster):
 
 
 @pytest.mark.parametrize("pause_s", [0, 3])
-def test_readers_get_each_final_event_once_across_halt_close_and_reopening(pause_s):
+def test_final_events_arrive_once_when_a_market_closes_and_reopens(pause_s):
     cluster = network()
     cluster.on_step(readers := Readers(cluster, seed=1))
     cluster.on_step(FinalOrders(seed=1))
@@ -100,7 +100,7 @@ def test_readers_get_each_final_event_once_across_halt_close_and_reopening(pause
 
 
 @pytest.mark.parametrize("has_forked", [False, True])
-def test_tape_replays_changes_of_terms_and_a_replacement_key(tmp_path, has_forked):
+def test_tape_with_changed_terms_and_a_replaced_key_can_be_replayed(tmp_path, has_forked):
     cluster = network()
     cluster.run_for(1)
     trade(cluster)
@@ -159,7 +159,7 @@ def test_late_approval_of_a_halt_does_not_count_after_the_reopening():
     assert not cluster.peers[0].listings
 
 
-def test_consensus_stall_past_closing_time_rolls_back_tentative_trades_and_frees_funds():
+def test_tentative_trades_are_busted_if_consensus_stalls_past_closing_time():
     cluster = network(4, 4)
     cluster.run_for(1)
     relist(cluster, closes=after(cluster, 3))
@@ -194,7 +194,7 @@ def test_checker_finds_an_overdrawn_member():
 
 @pytest.mark.parametrize("victim", [0, 4])
 @pytest.mark.parametrize("symptom", ["order", "checkpoint"])
-def test_corrupt_balance_is_healed_once_it_changes_an_outcome_or_a_checkpoint(symptom, victim):
+def test_corrupt_balance_is_repaired_once_it_affects_an_order_or_checkpoint(symptom, victim):
     cluster = network(5, 4, checkpoint_every=32)
     cluster.run_for(1)
     trade(cluster)
@@ -211,7 +211,7 @@ def test_corrupt_balance_is_healed_once_it_changes_an_outcome_or_a_checkpoint(sy
 # ---------------------------------------------------------------- other kinds of networks
 
 
-def test_without_witnesses_order_funded_by_a_busted_trade_is_rejected_after_partition():
+def test_order_funded_by_a_busted_trade_is_rejected():
     cluster = network(witnesses=0)
     cluster.run_for(1)
     cluster.submit(SELLER, order("sell", 5))
@@ -229,7 +229,7 @@ def test_without_witnesses_order_funded_by_a_busted_trade_is_rejected_after_part
     check_all(cluster)
 
 
-def test_terms_approved_before_the_upgrade_take_effect_with_it():
+def test_terms_approved_before_an_upgrade_apply_once_it_activates():
     cluster = RollingUpgrade(gb.Genesis("old", [gb.Market("X")]), peers=3, witnesses=1)
     cluster.begin_outdated()
     cluster.run_for(1)
@@ -245,7 +245,7 @@ def test_terms_approved_before_the_upgrade_take_effect_with_it():
 
 
 @pytest.mark.long
-def test_listing_with_the_maximum_number_of_funded_keys_survives_restart_and_state_sync():
+def test_largest_table_of_funds_survives_restart_and_state_sync():
     cluster = network(4, 4, checkpoint_every=8)
     cluster.run_for(1)
     funds = {peer_key(index): gb.Funds(index, 1_000) for index in range(MAX_FUNDED_KEYS)}

@@ -31,7 +31,7 @@ def test_peers_converge_after_losing_any_single_message(loser: int) -> None:
         check_all(cluster)
 
 
-def test_last_order_before_idle_period_arrives_although_its_gossip_message_is_lost() -> None:
+def test_last_order_arrives_even_if_its_gossip_message_is_lost() -> None:
     for seed in range(10):
         cluster = cluster_of(2, seed=seed, settled_s=1)
         trade(cluster, 6, at=[0, 1])
@@ -45,7 +45,7 @@ def test_last_order_before_idle_period_arrives_although_its_gossip_message_is_lo
         assert cluster.peers[1].entry_count == 7
 
 
-def test_peers_converge_with_half_of_messages_lost_plus_duplication_and_reordering() -> None:
+def test_peers_converge_despite_heavy_loss_duplication_and_reordering() -> None:
     link = gb.sim.Link(loss=0.5, duplication=0.2, reordering=0.5)
     cluster = cluster_of(5, seed=1, link=link)
     trade(cluster, 100, at=[0, 1, 2, 3, 4])

@@ -48,7 +48,7 @@ def member(number: int, network: gb.MemoryNetwork) -> AbstractAsyncContextManage
     )
 
 
-async def test_first_peer_with_a_replaced_disk_resumes_its_log(store: Path) -> None:
+async def test_founding_peer_resumes_its_log_after_a_disk_replacement(store: Path) -> None:
     """It is also the only witness, and votes again once it has recovered its history."""
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.005, 0.02)))
     async with member(2, network) as bob, member(3, network):
@@ -69,7 +69,7 @@ async def test_first_peer_with_a_replaced_disk_resumes_its_log(store: Path) -> N
         assert bob.proofs() == []
 
 
-async def test_first_peer_with_an_intact_store_signs_without_other_peers(store: Path) -> None:
+async def test_founding_peer_with_an_intact_store_can_sign_alone(store: Path) -> None:
     async with first_machine(gb.MemoryNetwork(), store, alone=True) as alice:
         await alice.submit(limit())
     async with first_machine(gb.MemoryNetwork(), store) as alice:

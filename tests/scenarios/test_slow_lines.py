@@ -93,7 +93,7 @@ def longest_delay(cluster, sender, kinds):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("line", "queue_s"), [(SLOW, 1.6), (FAR_AND_SLOW, 3)])
-def test_state_sync_at_256_kbit_adds_little_overhead_to_the_checkpoint_download(line, queue_s):
+def test_state_sync_at_256_kbit_has_little_overhead(line, queue_s):
     cluster = with_book(16_384, every=8_192)
     size_bytes, pong_delay = checkpoint_bytes(cluster), longest_delay(cluster, 0, {"Pong"})
     newcomer = join(cluster, line)
@@ -107,7 +107,7 @@ def test_state_sync_at_256_kbit_adds_little_overhead_to_the_checkpoint_download(
 
 
 @pytest.mark.long
-def test_sudden_four_second_queueing_delay_causes_no_disconnect_or_duplicate_download():
+def test_latency_spike_causes_no_disconnect_or_duplicate_download():
     cluster = with_book(4_096)
     newcomer = join(cluster, SLOW)
     cluster.run_for(4)
@@ -306,7 +306,7 @@ def test_new_peer_is_not_caught_up_while_its_only_neighbour_withholds_data(kind)
     assert newcomer.root == cluster.peers[0].root
 
 
-def test_peer_awaiting_a_checkpoint_is_not_caught_up_by_linking_to_an_empty_peer():
+def test_empty_neighbour_does_not_make_a_syncing_peer_caught_up():
     cluster = with_book(1_024, every=256)
     withhold(cluster, 0, lambda message: isinstance(message, Chunk))
     newcomers = [cluster.peers[cluster.join()] for _ in range(2)]

@@ -279,7 +279,7 @@ async def test_peer_restored_from_old_backup_recovers_its_log_before_signing(
         assert peers.proofs() == []
 
 
-async def test_restored_peer_without_bootstrap_address_waits_for_known_peers_before_signing(
+async def test_restored_peer_waits_for_its_known_peers_before_signing(
     tmp_path: Path,
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob") as peers:
@@ -320,7 +320,7 @@ async def test_peer_with_deleted_store_recovers_its_log_before_signing(
 
 
 @pytest.mark.parametrize("asked", ["before it found anybody", "after"])
-async def test_peer_with_deleted_store_and_late_discovery_recovers_its_log_before_signing(
+async def test_wiped_peer_recovers_its_log_even_if_it_finds_peers_late(
     tmp_path: Path, asked: str
 ) -> None:
     """As with LAN discovery, no peer is known at startup, although the key has signed before."""

@@ -116,7 +116,7 @@ def test_false_log_head_claim_cannot_keep_a_restarted_peer_from_signing() -> Non
     check_all(cluster)
 
 
-def test_fork_is_detected_after_an_empty_peer_wrongly_confirms_a_lost_log_as_empty() -> None:
+def test_fork_is_detected_if_an_empty_peer_confirms_a_wrong_log_head() -> None:
     cluster = cluster_of(4)
     trade(cluster, 16, at=[0, 1, 2, 3])
     cluster.run_until_converged(5)
@@ -209,7 +209,7 @@ def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
     check_all(cluster)
 
 
-def test_peer_with_clock_minutes_behind_holds_back_entries_until_the_clock_is_fixed() -> None:
+def test_peer_holds_back_entries_while_its_clock_is_minutes_behind() -> None:
     cluster = cluster_of(4)
     cluster.set_clock_offset(1, -300)
     cluster.run_for(15)
@@ -231,7 +231,7 @@ def test_peer_with_clock_minutes_behind_holds_back_entries_until_the_clock_is_fi
 @pytest.mark.parametrize(
     ("peers", "offset_s", "is_refused"), [(3, -61, True), (3, -59, False), (2, -61, False)]
 )
-def test_peer_signs_nothing_once_its_clock_lags_the_majority_beyond_the_skew_limit(
+def test_peer_refuses_to_sign_if_its_clock_is_far_behind_the_majority(
     peers: int, offset_s: int, is_refused: bool
 ) -> None:
     """With only two clocks, neither is a majority."""

@@ -150,7 +150,7 @@ async def nothing(_: Harness) -> None:
     pass
 
 
-async def test_cancelled_submission_is_in_no_log_and_completed_submission_is_in_every_log() -> None:
+async def test_submission_is_in_every_log_unless_it_was_cancelled() -> None:
     outcomes = await cancel_submit_at_every_step(nothing, others=1)
     assert outcomes["outside"] == {"cancelled"}
     assert outcomes["in flight"] == {"submitted"}
@@ -260,7 +260,7 @@ async def test_cancelled_submit_raises_write_undecided() -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0.0, 0.5, 0.999, 1.0, 1.001, 1.5, 1.999, 2.0, 2.5])
-async def test_order_is_placed_on_a_slow_disk_exactly_if_submit_does_not_time_out(
+async def test_submit_on_a_slow_disk_either_times_out_or_places_the_order(
     timeout_s: float,
 ) -> None:
     """Each write takes a second, and the order under test is in the second write."""

@@ -216,7 +216,7 @@ async def test_outdated_peer_that_joins_a_new_network_finalizes_nothing(
 # ------------------------------------------------------------------ a listing by 0.3
 
 
-async def test_upgraded_peer_follows_a_listing_by_the_old_version_at_its_next_start(
+async def test_upgraded_peer_must_restart_after_the_old_version_lists_a_market(
     old: ModuleType, tmp_path: Path
 ) -> None:
     async with mixed_network(old, tmp_path) as network:

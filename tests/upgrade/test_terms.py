@@ -11,15 +11,13 @@ ALICE = gb.Keypair.from_seed(b"\1" * 32).peer_id
 FUNDED = gb.Market("X", funds=gb.Funds(5, 500), closes=gb.HALTED)
 
 
-def test_old_release_asks_for_a_newer_version_if_the_genesis_has_market_terms(
-    old: ModuleType, tmp_path: Path
-) -> None:
+def test_old_release_rejects_a_genesis_with_market_terms(old: ModuleType, tmp_path: Path) -> None:
     gb.Genesis("club", [FUNDED], [ALICE]).save(tmp_path / "file")
     with pytest.raises(old.UsageError, match=r"'gossipbook network 3'.* or a newer one"):
         old.Genesis.load(tmp_path / "file")
 
 
-def test_old_release_reads_a_network_file_whose_terms_were_added_after_the_genesis(
+def test_old_release_reads_a_network_file_with_terms_added_later(
     old: ModuleType, tmp_path: Path
 ) -> None:
     genesis = gb.Genesis("club", [gb.Market("X")], [ALICE])
@@ -27,7 +25,7 @@ def test_old_release_reads_a_network_file_whose_terms_were_added_after_the_genes
     assert old.Genesis.load(tmp_path / "file").network_id == genesis.network_id
 
 
-def test_market_without_terms_has_the_same_bytes_repr_and_hash_as_in_the_old_release(
+def test_market_without_terms_is_identical_to_that_of_the_old_release(
     old: ModuleType,
 ) -> None:
     for arguments in (["X"], ["X", "0.010", 5, "cancel-both"]):
