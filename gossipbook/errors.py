@@ -56,8 +56,8 @@ class IdentityForked(GossipbookError):
 class ClockError(GossipbookError):
     """Nothing was signed, because of a clock problem.
 
-    A clock is or was ahead, the local clock is more than 60 s behind most peers, or the network's
-    start time has not been reached.
+    There are three causes: a clock is or was ahead; the local clock is more than 60 s behind most
+    peers; or the network's start time has not been reached.
     """
 
 
@@ -66,14 +66,15 @@ class NoFinality(UsageError):
 
 
 class ClientIdTooOld(GossipbookError):
-    """The client id (idempotency key) is too old to deduplicate: no peer still records whether it
-    was used, or for which commands. This call placed nothing.
+    """The client id (idempotency key) is too old to deduplicate. No peer still records whether the
+    id was used, or for which commands. This call placed nothing.
     """
 
 
 class OrderVoided(GossipbookError):
-    """The order is void: its author's log was closed before the order became final, because the
-    author signed two histories or was removed from the network.
+    """The order is void, because its author's log was closed before the order became final.
+
+    A log is closed when its author signs two conflicting histories or is removed from the network.
     """
 
 
@@ -90,7 +91,9 @@ class HistoryForgotten(GossipbookError):
 
 
 class PositionUnknown(GossipbookError):
-    """This peer does not yet have the trade totals from before the start of its history."""
+    """This peer cannot compute a position yet. The peer's history starts at a checkpoint, and the
+    totals of earlier trades are still missing.
+    """
 
 
 class StoreError(GossipbookError):
@@ -145,8 +148,10 @@ class WrongNetwork(RemoteError):
 
 
 def but_what(data: bytes) -> str:
-    """Return a suffix for the message "... is not a key file" that identifies the actual file type,
-    such as " but a network file". The suffix is empty for unrecognized data.
+    """Return text that names the file type of `data`, such as " but a network file".
+
+    The text is appended to messages such as "... is not a key file". The result is empty if the
+    type is not recognized.
     """
     for beginning, kind in _FILE_KINDS.items():
         if data.startswith(beginning):

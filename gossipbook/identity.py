@@ -27,7 +27,9 @@ _KEY_FILE_HEAD: Final = "gossipbook key 1"
 _MAX_KEY_FILE_BYTES: Final = 4_096
 
 TRUSTED_RELEASE: Final = "1.6.2"
-"""A PyNaCl release that passes `check_library`. Earlier ones accept keys that it rejects."""
+"""A PyNaCl release that passes `check_library`. Earlier releases accept some keys that this release
+rejects.
+"""
 
 PeerId = NewType("PeerId", bytes)
 """A peer's Ed25519 public key: 32 bytes."""
@@ -198,7 +200,9 @@ def check_library() -> None:
 
 
 def short(peer_id: bytes) -> str:
-    """Return a key's first eight hex digits, for display only: collisions can be generated."""
+    """Return a key's first eight hex digits. Use them for display only, because an attacker can
+    generate another key with the same digits.
+    """
     return peer_id[:4].hex()
 
 

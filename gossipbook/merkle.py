@@ -34,11 +34,11 @@ Nibbles: TypeAlias = bytes
 
 
 def hash_bytes(tag: bytes, *parts: bytes) -> bytes:
-    """Return the 32-byte BLAKE3 hash of the tag's length as one byte, the tag, and the parts
-    joined.
+    """Return the 32-byte BLAKE3 hash of: the tag's length (one byte), the tag, and the concatenated
+    parts.
 
-    The parts carry no lengths: give parts of known size, or encode them first. A tag has at most
-    255 bytes.
+    The lengths of the parts are not hashed, so pass parts of known size, or encode them first. A
+    tag has at most 255 bytes.
     """
     return blake3(b"".join((_SINGLE_BYTES[len(tag)], tag, *parts))).digest()
 
@@ -135,9 +135,9 @@ class MerkleTree:
         return copy
 
     def subtree_root(self, prefix: Nibbles) -> bytes:
-        """Return the hash over the keys with this prefix; `EMPTY_ROOT` when there are none.
+        """Return the hash over the keys with this prefix, or `EMPTY_ROOT` if there are none.
 
-        It is the root of a tree that holds these keys only.
+        The result equals the root of a tree that holds only these keys.
         """
         node = self._below(prefix)
         if node is None:
@@ -171,11 +171,12 @@ class MerkleTree:
 
     def _insert_leaf(self, path: "list[_Branch]", reached: "_Node", leaf: "_Leaf") -> None:
         """Insert a leaf for a new key. `path` lists the branches that the search for the key
-        visited, and `reached` is the node at which it stopped.
+        visited, and `reached` is the node at which the search stopped.
 
         All keys below `reached` diverge from the new key at the same nibble. If `reached` is a
-        branch, that nibble is at most its depth, because it lacks the required child. (Its `key`
-        may share a longer prefix with the new key, because that key may have been deleted.)
+        branch, it lacks the required child, so that nibble's index is at most `reached.depth`.
+        (`reached.key` may share a longer prefix with the new key, because `reached.key` may have
+        been deleted.)
         """
         key = leaf.key
         divergence = _first_different_nibble(key, reached.key)
@@ -197,10 +198,10 @@ class MerkleTree:
         self._link(self._own(path, 1), key, branch)
 
     def _own(self, path: "list[_Branch]", growth: int) -> "_Branch | None":
-        """Make the branches on a path from the root writable, by copying those that are shared.
+        """Make the branches in `path` writable, by copying those that a snapshot shares.
 
-        Each branch's size changes by `growth`, and its cached hash is cleared. `path` is updated in
-        place, and its last branch is returned.
+        `path` starts at the root, and is updated in place. Each branch's size changes by `growth`,
+        and its cached hash is cleared. Returns the last branch.
         """
         owner = self._owner
         parent: _Branch | None = None
@@ -262,10 +263,11 @@ class _Leaf:
 
 @final
 class _Branch:
-    """An inner node, whose keys diverge at nibble `depth`.
+    """An inner node of the trie. The keys below the node diverge at nibble `depth`.
 
-    `key` is any key that leads here. Only its first `depth` nibbles are meaningful, because it may
-    have been deleted. `children` holds the occupied slots in nibble order, and `bitmap` marks them.
+    `key` is any key that leads here. That key may have been deleted, so only its first `depth`
+    nibbles are meaningful. `children` holds the occupied slots in nibble order, and `bitmap` marks
+    which slots are occupied.
     """
 
     __slots__ = ("bitmap", "children", "depth", "hash", "key", "owner", "size")

@@ -1,8 +1,8 @@
 """Deterministic random numbers: a seed gives the same draws on every machine and version.
 
-Everything is built on `random.Random.getrandbits`, the one generator call whose results do not
-change between Python versions, and on integers. It is for simulation and for sampling peers, never
-for secrets.
+All draws use integer arithmetic and `random.Random.getrandbits`, the only generator call whose
+results do not change between Python versions. Use this module for simulation and for sampling
+peers, never for secrets.
 """
 
 from collections.abc import Callable, MutableSequence, Sequence

@@ -76,7 +76,7 @@ def test_truncated_or_extended_encoding_is_rejected(item, data) -> None:
         decode(encoded + b"\x00", max_size=10_000)
 
 
-def test_every_single_byte_is_a_small_integer_an_empty_item_or_refused() -> None:
+def test_only_small_integers_and_empty_items_decode_from_one_byte() -> None:
     accepted = {}
     for value in range(256):
         try:

@@ -53,7 +53,7 @@ def test_code_writes_the_formats_listed_for_its_version() -> None:
     ) == FORMATS.get(gb.__version__)
 
 
-def test_current_version_is_the_newest_and_the_only_unreleased_one() -> None:
+def test_no_version_is_newer_than_the_current_one() -> None:
     assert gb.__version__ == max(FORMATS, key=parse_version)
     assert UNRELEASED.keys() == {gb.__version__} - RELEASED.keys()
 

@@ -112,11 +112,11 @@ def test_seed_of_wrong_size_or_type_is_rejected(seed) -> None:
     assert "0" * 32 not in str(caught.value)
 
 
-def test_short_is_the_first_eight_hexadecimal_digits() -> None:
+def test_short_key_form_is_the_first_eight_hex_digits() -> None:
     assert short(bytes(range(0xA0, 0xC0))) == "a0a1a2a3"
 
 
-def test_key_file_round_trips_with_mode_0600_and_is_never_overwritten(tmp_path):
+def test_saved_key_file_is_private_and_never_overwritten(tmp_path):
     keypair = Keypair.generate()
     path = tmp_path / "peer.key"
     keypair.save(path)

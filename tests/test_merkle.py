@@ -50,7 +50,7 @@ def random_items(count: int, seed: int, key_size_bytes: int = 32) -> dict[bytes,
     return {random.randbytes(key_size_bytes): random.randbytes(32) for _ in range(count)}
 
 
-def test_hash_is_blake3_over_the_tag_with_its_length_and_the_parts() -> None:
+def test_hash_is_blake3_of_length_prefixed_tag_and_data() -> None:
     assert hash_bytes(b"tag", b"one", b"", b"two") == blake3(b"\x03tagonetwo").digest()
     assert hash_bytes(b"") == blake3(b"\x00").digest()
     assert hash_bytes(b"t" * 255) == blake3(b"\xff" + b"t" * 255).digest()
@@ -122,7 +122,7 @@ def test_lookups_find_what_was_set_and_nothing_else(items, key, other) -> None:
     assert b"\x00" not in tree
 
 
-def test_no_op_updates_keep_nodes_shared_with_snapshot() -> None:
+def test_updates_that_change_nothing_copy_no_nodes() -> None:
     items = random_items(100, seed=1)
     tree = tree_of(items, 32)
     tree.root()

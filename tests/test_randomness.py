@@ -59,7 +59,7 @@ def test_below_is_uniform() -> None:
     assert all(880 <= count <= 1120 for count in counts)  # 1000 and four standard deviations
 
 
-def test_chance_is_false_for_0_and_true_for_65536_and_consumes_one_draw() -> None:
+def test_chance_is_exact_at_probability_zero_and_one() -> None:
     random, other = SeededRandom(3), SeededRandom(3)
     assert not any(random.chance(0) for _ in range(100))
     assert all(random.chance(65_536) for _ in range(100))
@@ -103,7 +103,7 @@ def test_shuffle_is_uniform_over_permutations() -> None:
     assert all(880 <= count <= 1120 for count in counts.values())
 
 
-def test_child_depends_on_seed_and_label_but_not_on_prior_draws() -> None:
+def test_child_generator_depends_only_on_seed_and_label() -> None:
     fresh, used = SeededRandom(6), SeededRandom(6)
     used.bits(1000)
     draws = {

@@ -1,7 +1,7 @@
-"""Per-author indexes of one market's orders, fills and trade totals.
+"""Per-author indexes of one market's orders, fills and trade totals (amounts bought and sold).
 
 The indexes are updated lazily and incrementally: they cost nothing until they are queried, and a
-query's cost is proportional to its result. A rollback removes the undone commands from them.
+query's cost is proportional to its result. A rollback removes the undone commands from the indexes.
 """
 
 from array import array
@@ -19,8 +19,8 @@ Sums: TypeAlias = tuple[int, int, int, int]
 """Lots bought, lots sold, cash spent and cash received. Cash is in ticks x lots."""
 
 _Fill = tuple[int, PeerId, int]
-"""One side of a trade, as (fill code, author, side). The fill code is 2 x the trade's record index,
-plus 1 for the maker.
+"""One side of a trade, as (fill code, author, side). The fill code is twice the trade's index among
+the history's records, plus 1 for the maker's side.
 """
 
 
@@ -38,7 +38,8 @@ class Accounts:
         self._final_sums = _RunningSums(history)
 
     def fills(self, author: PeerId, start: int, end: int, last: int | None = None) -> "array[int]":
-        """Return the author's fills in commands `start` up to `end`, or only the `last` of them.
+        """Return the author's fills from the commands at positions `range(start, end)`. If `last`
+        is given, return only that many of the newest fills.
 
         Each fill is encoded as 2 x the trade's record index, plus 1 if the author was the maker.
         """
@@ -51,8 +52,8 @@ class Accounts:
         return indexed[first if last is None else max(first, stop - last) : stop]
 
     def orders(self, author: PeerId) -> "array[int]":
-        """Return the history positions of the author's orders. Orders restored from a checkpoint
-        come first.
+        """Return the positions of the author's orders in the market's command history. Orders
+        restored from a checkpoint come first.
         """
         history, covered = self._history, self._orders_covered.get(author, 0)
         indexed = self._orders.setdefault(author, array("Q"))
@@ -65,12 +66,16 @@ class Accounts:
         return indexed
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
-        """Return the author's trade totals in this history; with ``final``, of final trades."""
+        """Return the author's (lots bought, lots sold, cash spent, cash received). With ``final``,
+        count only final trades.
+        """
         bought, sold, spent, received = self._current(final=final).get(author, (0, 0, 0, 0))
         return bought, sold, spent, received
 
     def final_sums(self) -> dict[PeerId, Sums]:
-        """Return the totals of final trades for each author who has any."""
+        """Return (lots bought, lots sold, cash spent, cash received) by author, counting only final
+        trades. Authors without a final trade are omitted.
+        """
         return {
             author: (bought, sold, spent, received)
             for author, (bought, sold, spent, received) in self._current(final=True).items()
@@ -88,8 +93,8 @@ class Accounts:
         return self._sums.at(len(history))
 
     def roll_back(self, position: int) -> None:
-        """Drop the commands from ``position`` on from the indexes. Call this before the history is
-        truncated.
+        """Remove the commands at ``position`` and later from the indexes. Call this before the
+        history is truncated.
         """
         self._sums.roll_back(position)
         self._final_sums.roll_back(position)
@@ -104,7 +109,9 @@ class Accounts:
 
 
 class _RunningSums:
-    """Each author's trade totals over a prefix of the history, updated incrementally."""
+    """The lots and cash that each author has traded in a prefix of the command history. The sums
+    are updated incrementally.
+    """
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -112,7 +119,8 @@ class _RunningSums:
         self._by_author: dict[PeerId, list[int]] = defaultdict(lambda: [0, 0, 0, 0])
 
     def at(self, end: int) -> dict[PeerId, list[int]]:
-        """Return [bought, sold, spent, received] by author over the first ``end`` commands.
+        """Return each author's [bought, sold, spent, received], summed over the first ``end``
+        commands.
 
         The cost is proportional to the distance from the previous call's ``end``.
         """
@@ -139,15 +147,17 @@ class _RunningSums:
         return self._by_author
 
     def roll_back(self, position: int) -> None:
-        """Subtract the trades of the commands from ``position`` on. Call this before the history is
-        truncated.
+        """Subtract the trades that the commands at ``position`` and later have made. Call this
+        before the history is truncated.
         """
         if position < self._end:
             self.at(position)
 
 
 def _fills(history: History, start: int, end: int) -> Iterator[_Fill]:
-    """Yield both sides of each trade between two command positions, the taker's first."""
+    """Yield two fills for each trade that the commands in ``range(start, end)`` made: first the
+    taker's, then the maker's.
+    """
     for position in range(start, end):
         trades = [
             record

@@ -1,12 +1,14 @@
 """Pre-trade risk checks: the available balance of each author in a market with funds.
 
-    available = endowment + received in trades - paid in trades - reserved by open orders
+    available = endowment (initial funds) + received - paid - reserved by open orders
 
-An open sell order reserves its lots, and an open buy order its limit price times its lots. Amounts
-are indexed by the side that gives them: cash, in ticks x lots, by ``BUY``, and lots by ``SELL``.
+An open sell order reserves its lots. An open buy order reserves its limit price times its lots.
+Amounts are indexed by order side: ``BUY`` selects cash (in ticks x lots), and ``SELL`` selects
+lots.
 
-Balances are derived from the records of each command, on apply and on rollback. The matching loop
-and its undo journal are therefore independent of funds, and a market without funds has no overhead.
+Balances are updated from a command's recorded effects when the command is applied or rolled back.
+The matching loop and its undo journal are therefore independent of funds, and a market without
+funds has no overhead.
 """
 
 from collections import Counter
@@ -23,7 +25,9 @@ from gossipbook.identity import PeerId
 
 
 class _Available(dict[PeerId, int]):
-    """Each author's available cash, or available lots. An author defaults to its endowment."""
+    """Each author's available cash, or available lots. An author that is not in the dict has its
+    initial funds (endowment).
+    """
 
     def __init__(self, market: Market, holdings: Holdings, side: int) -> None:
         self._market, self._holdings, self._side = market, holdings, side
@@ -34,7 +38,7 @@ class _Available(dict[PeerId, int]):
     __missing__ = endowment
 
     def changes(self) -> Counter[PeerId]:
-        """Return each author's available amount minus its endowment."""
+        """Return each author's available amount minus that author's initial funds."""
         return Counter({author: left - self.endowment(author) for author, left in self.items()})
 
 
@@ -60,7 +64,7 @@ class Balances:
     def available(self, author: PeerId, side: int, expired: Iterable[RestingOrder]) -> int:
         """Return the cash (``BUY``) or lots (``SELL``) that an author can commit to new orders.
 
-        The amounts that ``expired`` orders reserve count as available.
+        Funds that are still reserved by the ``expired`` orders count as available.
         """
         available = self._available[side][author]
         for order in expired:
@@ -93,7 +97,7 @@ class Balances:
     def covers_replacement(
         self, order: RestingOrder, replacement: Replacement, expired: Iterable[RestingOrder]
     ) -> bool:
-        """Return whether the author can afford any additional funds that a replacement reserves."""
+        """Return whether the order's author has the additional funds that the replacement needs."""
         side, lots = order.level.side, replacement.quantity
         after = cost(
             side, replacement.price or order.price, lots or order.remaining - replacement.reduce_by
@@ -130,7 +134,10 @@ class Balances:
                 cash[author] += code * lots
 
     def holdings(self) -> Holdings:
-        """Return each author's net gains since the market has had funds, for a checkpoint."""
+        """Return each author's net gain or loss from trading, to be stored in a checkpoint.
+
+        Gains are counted from the time when the market was given funds.
+        """
         cash, lots = gained = [side.changes() for side in self._available]
         for author, side, amount in self._reserved():
             gained[side][author] += amount
@@ -145,9 +152,10 @@ class Balances:
         }
 
     def has_own_endowment(self, author: PeerId) -> bool:
-        """Return whether this key holds an endowment granted to it or to a key that it replaced.
+        """Return whether the author has individual initial funds rather than the market's default.
 
-        The result changes only at checkpoints.
+        Funds inherited from a replaced key count as individual. The result changes only at
+        checkpoints.
         """
         source = self._begin.get(author, Holding(author)).source
         return source is not None and (source != author or author in self._market.endowments)

@@ -1,9 +1,9 @@
 """Trading commands in user units: place, cancel and replace orders.
 
 Constructors validate their arguments: the side is "buy" or "sell", a price is a positive decimal,
-and a replacement changes at least one field. Mistakes therefore raise at the call site, not at
-another peer. Tick and lot sizes are checked against the genesis (`payload.to_integers`), and the
-matching engine checks whether an order is still open.
+and a replacement changes at least one field. A mistake therefore raises an exception at the call
+site, not at another peer. Tick and lot sizes are checked against the genesis
+(`payload.to_integers`), and the matching engine checks whether an order is still open.
 """
 
 from __future__ import annotations
@@ -275,7 +275,7 @@ def _checked_order_id(order_id: object) -> CommandId:
         )
     if not isinstance(order_id.market, str) or not _is_in_range(order_id):
         raise InvalidCommand(
-            f"order_id is {tuple(order_id)!r}; it takes a market's symbol, an author of 32 bytes, "
+            f"order_id is {tuple(order_id)!r}; it needs a market's symbol, an author of 32 bytes, "
             "a seq of 0 to 2^63-1 and an index of 0 to 255"
         )
     return order_id

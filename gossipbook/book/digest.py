@@ -41,9 +41,10 @@ _pack_level = Struct(">QQ").pack  # price, number of orders
 
 @dataclass(frozen=True, slots=True)
 class MarketDigest:
-    """An immutable digest of a market's book and totals. Equal roots mean equal books and totals.
+    """An immutable digest of a market's book and cumulative totals (such as the traded volume).
 
-    `bids` and `asks` are Merkle tree snapshots, keyed by price (8 bytes, big-endian).
+    Equal Merkle roots mean equal books and totals. `bids` and `asks` are Merkle tree snapshots,
+    keyed by price (8 bytes, big-endian).
     """
 
     symbol: str
@@ -55,14 +56,18 @@ class MarketDigest:
 
 
 def book_root(digests: Iterable[MarketDigest]) -> bytes:
-    """Return the Merkle root over all markets' digests, given in the order of the genesis."""
+    """Return the Merkle root over the digests of all markets. `digests` must be in the order in
+    which the genesis lists the markets.
+    """
     return hash_bytes(BOOK_TAG, *[digest.root for digest in digests])
 
 
 def market_digest(
     symbol: str, bids: MerkleTree, asks: MerkleTree, totals: Totals, outcomes: bytes
 ) -> MarketDigest:
-    """Return a market's digest, from snapshots of its two trees, its totals and outcome hash."""
+    """Return a market's digest. The digest covers the Merkle trees of the bids and the asks, the
+    market's cumulative totals, and the hash of the command outcomes.
+    """
     sums = encode_totals(totals)
     root = hash_bytes(MARKET_TAG, symbol.encode(), bids.root(), asks.root(), sums, outcomes)
     return MarketDigest(symbol, totals, outcomes, root, bids, asks)
@@ -78,8 +83,8 @@ def outcomes_digest(outcomes: bytes | bytearray) -> bytes:
 
 
 def encode_totals(totals: Totals) -> bytes:
-    """Encode totals in 88 bytes: three counts (8 each), lots (16), notional (32), cancelled lots
-    (16).
+    """Encode a market's cumulative totals in 88 bytes: the command, trade and rejection counts (8
+    bytes each), traded lots (16), notional (32) and cancelled lots (16).
     """
     return b"".join(
         [value.to_bytes(size, "big") for value, size in zip(totals, _TOTALS_SIZES, strict=True)]
@@ -113,8 +118,9 @@ class BookHasher:
     ) -> None:
         """Update the Merkle trees for the price levels that have changed.
 
-        The levels whose ranks are in `stale` (bids, asks) are rehashed in full. The levels of the
-        `touched` orders are updated; `states` shows which of those orders have left the book.
+        `stale` identifies the bid and ask levels to rehash in full. `touched` lists the changed
+        orders, whose levels are updated too. `states` shows which of the changed orders have left
+        the book.
         """
         ranks = (set(stale[BUY]), set(stale[SELL]))
         in_long_queues: tuple[dict[int, list[RestingOrder]], dict[int, list[RestingOrder]]]
@@ -166,12 +172,14 @@ def order_record(key: Key, remaining: int) -> bytes:
 
 
 def flat_digest(price: int, records: list[bytes]) -> bytes:
-    """Return the leaf digest of a level, from its order records in queue order."""
+    """Return the Merkle leaf hash of a price level. `records` are its encoded orders, in queue
+    order.
+    """
     return hash_bytes(LEVEL_TAG, _pack_level(price, len(records)), *records)
 
 
 def queue_digest(price: int, count: int, queue_root: bytes) -> bytes:
-    """Return the leaf digest of a level whose queue is hashed as a tree."""
+    """Return the Merkle leaf hash of a long price level, whose orders have their own tree."""
     return hash_bytes(QUEUE_TAG, _pack_level(price, count), queue_root)
 
 

@@ -88,8 +88,10 @@ class Accepted(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Carried(_Event):
-    """An order that was resting, with ``quantity`` remaining, at the checkpoint where this peer's
-    history starts. These events let a reader rebuild the book after older events are pruned.
+    """An order that was restored from a checkpoint, with ``quantity`` remaining.
+
+    This peer's history starts at that checkpoint. These events let a reader rebuild the book after
+    older events are pruned.
     """
 
     order_id: OrderId
@@ -203,12 +205,12 @@ class Cancelled(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Replaced(_Event):
-    """The event that a replacement set an order's price and remaining quantity. It precedes any
-    trades that the replacement causes.
+    """The event that a replacement set an order's price and remaining quantity. This event precedes
+    any trades that the replacement causes.
 
     `previous`, `previous_price` and `previous_expires` are the old remaining quantity, price and
-    expiry. The volume at a price is therefore a sum that does not depend on the order of events:
-    quantity accepted or moved there, minus quantity moved away, traded or cancelled (see
+    expiry. A reader can therefore sum the volume at a price from events in any order: add the
+    quantity accepted or moved there, and subtract the quantity moved away, traded or cancelled (see
     `market_data.Depth`).
     """
 
@@ -285,9 +287,10 @@ class OrderStatus:
 def net_change(
     old_events: Iterable[Event], new_events: Iterable[Event]
 ) -> tuple[tuple[Event, ...], tuple[Event, ...]]:
-    """Return (undone, applied): the events that occur only in the old or only in the new history.
+    """Compare two event histories, and return (undone, applied).
 
-    An event that has the same identity and equal fields in both appears in neither tuple. Each
+    `undone` has the events that occur only in the old history, and `applied` has those that occur
+    only in the new one. An event that is equal in both histories appears in neither tuple. Each
     tuple keeps the order of its history.
     """
     old = {event.identity: event for event in old_events}

@@ -1,10 +1,10 @@
-"""The handover of a book from one engine to the next, at a checkpoint.
+"""The transfer of a book from one matching engine to the next, at a checkpoint.
 
 The next engine reuses the live book, because building and hashing 100,000 orders again would block
 the peer for seconds. One pass over the book encodes its orders for the checkpoint. The same pass
-verifies every field that is not encoded (links, counts, volumes, ranks), so a book that passes
-equals the one that other peers build from those bytes. Corruption of an encoded field changes the
-checkpoint's root, which the witnesses' votes expose.
+verifies every field that is not encoded (links, counts, volumes, ranks). A verified book therefore
+equals the book that other peers decode from the checkpoint. If an encoded field is corrupt, the
+checkpoint's hash changes, and the witnesses' votes expose the difference.
 
 Most of that pass runs incrementally, shortly before the checkpoint (`EncodedLevels`). Encodings are
 not cached across checkpoints, so each checkpoint reads every order again.
@@ -36,7 +36,9 @@ is 2 x its filled lots, plus 1 if it was cancelled.
 """
 
 SHORTEST_ENCODED_AHEAD: Final = 16
-"""A price level with fewer orders is not pre-encoded for a checkpoint: caching would not pay."""
+"""The fewest orders that a price level must have to be encoded ahead of a checkpoint. Caching
+smaller levels is not worth the overhead.
+"""
 
 _TYPE_NUMBERS: Final = {order_type: number for number, order_type in enumerate(RESTING_TYPES)}
 
@@ -51,8 +53,9 @@ class CarriedOrder(NamedTuple):
 
 @final
 class CarriedOrders:
-    """The orders that rested at a checkpoint, by position: bids, then asks, in queue order. An
-    order is decoded when it is read."""
+    """The sequence of orders that were resting at a checkpoint: bids, then asks, in queue order. An
+    order is decoded only when it is read.
+    """
 
     def __init__(self, keys: list[Key], bids: bytes, asks: bytes, *, has_expiries: bool) -> None:
         self.keys: Final = keys
@@ -74,7 +77,9 @@ class CarriedOrders:
         return dict(zip(self.keys, range(len(self.keys)), strict=True))
 
     def expires_ms(self, key: Key) -> int:
-        """Return an order's expiry at the checkpoint; 0 if it had none or was not in the book."""
+        """Return the expiry that an order had at the checkpoint. Returns 0 if the order had no
+        expiry or was not in the book.
+        """
         position = self.positions.get(key) if self.has_expiries else None
         return 0 if position is None else self[position].placement.expires_ms
 
@@ -96,7 +101,9 @@ class Handover(NamedTuple):
     def of(
         book: OrderBook, totals: Totals, next_ticket: int, ahead: "EncodedLevels | None" = None
     ) -> "Handover":
-        """Build a handover from a live book, which is not modified. Raises if it is corrupt."""
+        """Build the next engine's initial state from a live book, without modifying the book.
+        Raises an exception if the book is corrupt.
+        """
         states: States = {}
         keys: list[Key] = []
         expiries: list[tuple[int, Key]] = []
@@ -143,8 +150,10 @@ class EncodedLevels:
         self.levels: dict[Level, _Encoded] = {}
 
     def encode(self, order_count: int) -> int:
-        """Encode further price levels, until they total at least `order_count` orders or none is
-        left. Returns the number of orders encoded. Raises an exception if a level is corrupt.
+        """Encode more price levels, and return the number of orders in them.
+
+        Encoding stops once `order_count` orders are encoded or no level is left. Raises an
+        exception if a level is corrupt.
         """
         count = 0
         while self._waiting and count < order_count:
@@ -176,9 +185,10 @@ class _Encoded(NamedTuple):
 def _encode_levels(
     half: Half, ranks: Sequence[int], ahead: Mapping[Level, _Encoded], output: _Encoded
 ) -> None:
-    """Verify and encode the price levels at ``ranks`` (ascending), and append them to ``output``.
+    """Verify and encode the price levels at ``ranks``, and append the result to ``output``.
 
-    This loop is most of a checkpoint's cost, so it visits each order once and calls only builtins.
+    ``ranks`` are prices, negated for asks, in ascending order. This loop is most of a checkpoint's
+    cost, so it visits each order once and calls only builtins.
     """
     side, sign, levels = half.side, half.sign, half.levels
     records, states, keys, expiries = output
@@ -187,7 +197,7 @@ def _encode_levels(
     for rank in reversed(ranks):
         level = levels[rank]
         price, order, previous, count, volume = level.price, level.head, None, 0, 0
-        assert level.side == side and level.rank == rank == price * sign, "corrupt book: level key"
+        assert level.side == side and level.rank == rank == price * sign, "corrupt book: level rank"
         assert better_rank is None or rank < better_rank, "corrupt book: ranks are not sorted"
         better_rank = rank
         if level in ahead:

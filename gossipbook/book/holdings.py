@@ -1,7 +1,8 @@
 """Holdings: each author's net gains from trades, and the effect of key replacements on funds.
 
-A checkpoint carries them for each market with funds. Endowments stay in the market's terms, so
-witnesses can change them as totals without touching the holdings.
+A checkpoint stores the holdings of each market with funds. The initial funds (endowments) are
+stored separately, in the market's definition. Witnesses can therefore set new endowments without
+changing the holdings.
 """
 
 from collections.abc import Collection, Mapping
@@ -19,20 +20,23 @@ _NO_SOURCE: Final = bytes(32)
 
 
 class Holding(NamedTuple):
-    """One author's net gains, in ticks x lots and in lots."""
+    """One author's net gain from trading: `cash`, in ticks x lots, and `lots`."""
 
     source: PeerId | None
-    """The key whose endowment this author uses, unless the market lists funds for the author.
+    """The key whose initial funds (endowment) this author uses: the author's own key, or an older
+    key that the author replaced.
 
-    It is the author's own key, or a key that the author replaced. None means that the author has
-    itself been replaced, and has no endowment.
+    Funds that the market lists for the author take precedence. None means that the author's key has
+    been replaced, and has no endowment.
     """
     cash: int = 0
     lots: int = 0
 
 
 Holdings: TypeAlias = Mapping[PeerId, Holding]
-"""Holdings sorted by author. Authors with the default holding are omitted."""
+"""Each author's net trading gains, sorted by author. An author is omitted if it has no gain or loss
+and was not part of a key replacement.
+"""
 
 
 def cost(side: int, price: int, lots: int) -> int:
@@ -41,7 +45,7 @@ def cost(side: int, price: int, lots: int) -> int:
 
 
 def endowment_of(author: PeerId, market: Market, holdings: Holdings) -> tuple[int, int]:
-    """Return the cash and the lots that the market's terms grant to an author."""
+    """Return an author's initial funds in the market, as (cash, lots)."""
     endowments, holding = market.endowments, holdings.get(author)
     source = author if holding is None else holding.source
     if source is None:
@@ -52,11 +56,12 @@ def endowment_of(author: PeerId, market: Market, holdings: Holdings) -> tuple[in
 def inherited(
     holdings: Holdings, market: Market, *, old: PeerId, new: PeerId, resting: Collection[PeerId]
 ) -> Holdings:
-    """Return the holdings after key ``new`` has replaced key ``old``, whose orders are cancelled.
+    """Return the holdings after key ``new`` has replaced key ``old``.
 
-    An unused key inherits the old key's endowment instead of receiving its own. A key that already
-    has funds (it is listed in the market, has traded, or is in ``resting``) keeps them, and the old
-    key's balance is added.
+    The old key's orders are treated as cancelled. If the new key is unused, it inherits the old
+    key's initial funds instead of receiving its own. Otherwise the new key keeps its funds, and
+    receives the old key's balance in addition. A key is in use if the market lists it, it has
+    traded, or it is in ``resting``.
     """
     estate, endowments = holdings.get(old, Holding(old)), market.endowments
     if estate.source is None:

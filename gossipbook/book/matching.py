@@ -84,8 +84,8 @@ _EXPIRY_HEAP_MARGIN = 1_024
 class MatchingEngine(Reports):
     """One market's book, history and undo journal. `Reports` provides the queries in user units.
 
-    `begin` is the initial state: the output of `carried`, or a live book. The orders that rest in
-    it occupy the first positions of the history, before the first command.
+    `begin` is the initial state: a snapshot returned by `carried`, or a live book. The initial
+    resting orders occupy the first positions of the history, before the first command.
     """
 
     def __init__(self, market: Market, *, begin: bytes | Handover = b"") -> None:
@@ -168,7 +168,7 @@ class MatchingEngine(Reports):
 
     @property
     def final_position(self) -> int:
-        """The position before which all commands are final. The replica sets it."""
+        """The history position before which all commands are final. The replica sets this value."""
         return self._history.final
 
     @final_position.setter
@@ -182,7 +182,9 @@ class MatchingEngine(Reports):
         return self.accounts.sums_of(author, final=final)
 
     def final_sums(self) -> dict[PeerId, Sums]:
-        """Return the totals of final trades for each author who has any."""
+        """Return (lots bought, lots sold, cash spent, cash received) by author, counting only final
+        trades. Authors without a final trade are omitted.
+        """
         return self.accounts.final_sums()
 
     def available(self, author: PeerId, now_ms: int = 0) -> Funds | None:
@@ -194,7 +196,9 @@ class MatchingEngine(Reports):
         return self.market.funds_from_units(cash, lots)
 
     def has_own_endowment(self, author: PeerId) -> bool:
-        """Return whether this key has an individual endowment, which a new key would inherit."""
+        """Return whether the author has individual initial funds rather than the market's default.
+        A key that replaces the author would inherit those funds.
+        """
         return self._balances is not None and self._balances.has_own_endowment(author)
 
     def order(self, key: Key, now_ms: int = 0, final_ms: int = 0) -> OrderStatus | None:
@@ -205,7 +209,9 @@ class MatchingEngine(Reports):
         return self.status(key, self._states.get(key), now_ms, final_ms)
 
     def final_order(self, key: Key, final_ms: int = 0) -> OrderStatus | None:
-        """Return the order's status after the final commands; None if none of them placed it."""
+        """Return an order's status, ignoring commands that are not final yet. Returns None if the
+        order's placement is not final.
+        """
         position = self._index.position_of(key)
         if position is None or position >= self.final_position:
             return None
@@ -236,9 +242,10 @@ class MatchingEngine(Reports):
     def closed_by(
         self, author: PeerId, last: int | None, now_ms: int = 0, final_ms: int = 0
     ) -> list[OrderStatus]:
-        """Return the author's `last` rejected or closed orders (all if None), oldest first.
+        """Return the statuses of the author's rejected or closed orders, oldest first.
 
-        The cost is proportional to the result plus the author's resting orders.
+        `last` limits the result to that many of the newest orders. The cost is proportional to the
+        result plus the author's resting orders.
         """
         keys, found = self._history.command_keys, list[OrderStatus]()
         for position in reversed(self.accounts.orders(author)):
@@ -253,7 +260,7 @@ class MatchingEngine(Reports):
         return found[::-1]
 
     def closed_keys(self, author: PeerId) -> Iterator[Key]:
-        """Yield the author's orders that a command has rejected or closed, newest first."""
+        """Yield the keys of the author's rejected, filled and cancelled orders, newest first."""
         history, states, positions = self._history, self._states, self.accounts.orders(author)
         keys, first = history.command_keys, bisect_left(positions, history.carried)
         for position in reversed(positions[first:]):
@@ -284,8 +291,8 @@ class MatchingEngine(Reports):
     def expiry_events(self, now_ms: int) -> list[Cancelled]:
         """Return the events for orders that have expired by `now_ms` but are still in the book.
 
-        They are in the order in which the next command will remove them. Each event's `command_id`
-        is the command that placed the order.
+        The events are sorted in the sequence in which the next command will remove the orders. Each
+        event's `command_id` is the command that placed the order.
         """
         expired = sorted(
             self._expired_orders(now_ms), key=lambda order: (order.expires_ms, order.key)
@@ -293,7 +300,9 @@ class MatchingEngine(Reports):
         return [self.expiry_event(order) for order in expired]
 
     def next_expiry(self, after_ms: int) -> int | None:
-        """Return the earliest expiry of a resting order after `after_ms`, or None."""
+        """Return the earliest order expiry that is later than `after_ms`, or None. Only resting
+        orders count.
+        """
         if after_ms >= self._last_expiry_ms:
             return None  # avoids scanning the expired orders of a closed market
         expiries, places, earliest = self._expiries, [0], None
@@ -331,10 +340,11 @@ class MatchingEngine(Reports):
         ]
 
     def closing(self, author: PeerId, market: int = 0) -> tuple[tuple[Key, Cancellation], ...]:
-        """Return (key, cancellation) for each resting order of an author whose log a seal closes.
+        """Return a (command key, cancellation) pair for each of the author's resting orders.
 
-        The keys are synthetic, outside the range that entries use. ``market`` is the market number
-        to put in the cancellations.
+        These cancellations are applied when a seal closes the author's log. The command keys are
+        synthetic, outside the range that entries use. ``market`` is the market number to put in the
+        cancellations.
         """
         return tuple(
             (
@@ -392,7 +402,9 @@ class MatchingEngine(Reports):
         return []
 
     def carried(self) -> bytes:
-        """Return a serialized snapshot of the market, for another engine's `begin`."""
+        """Return a serialized snapshot of the market. Another engine can start from the snapshot,
+        through its `begin` argument.
+        """
         return self._handover().encode()
 
     def _handover(self, ahead: EncodedLevels | None = None) -> Handover:
@@ -402,7 +414,9 @@ class MatchingEngine(Reports):
         return handover._replace(holdings=self._balances.holdings())
 
     def encode_ahead(self, order_count: int) -> int:
-        """Pre-encode about `order_count` orders for `hand_over`, and return the actual count."""
+        """Encode about `order_count` orders in advance, so that `hand_over` is faster. Returns the
+        number of orders encoded.
+        """
         if self._encoded is None:
             self._encoded = EncodedLevels(self._book)
             self._encoded_at = len(self._journal_orders)
@@ -411,7 +425,9 @@ class MatchingEngine(Reports):
         return self._encoded.encode(order_count)
 
     def _discard_encoded(self, start: int) -> None:
-        """Discard the pre-encoded levels that have changed since undo journal index `start`."""
+        """Discard the cached encodings of the price levels that have changed since index `start` of
+        the undo journal.
+        """
         if self._encoded is not None:
             self._encoded.discard(self._journal_orders[start:])
 
@@ -438,10 +454,11 @@ class MatchingEngine(Reports):
         return carried, engine
 
     def successor(self, closed_state: Callable[[Key], int | None] | None = None) -> MatchingEngine:
-        """Return a new engine with this engine's book and totals, but without its history.
+        """Return a new engine with this engine's book and cumulative totals, but no history.
 
-        `closed_state` looks up the state of a closed order, as yielded by `closed_orders`. Without
-        it, a cancel of such an order is rejected as "unknown-order".
+        `closed_state` looks up the state of a closed order, as yielded by `closed_orders`. If
+        `closed_state` is None, the new engine rejects a cancel of a closed order as
+        "unknown-order".
         """
         engine = MatchingEngine(self.market, begin=self.carried())
         if closed_state is not None:
@@ -606,10 +623,11 @@ class MatchingEngine(Reports):
         return outcomes.ACCEPTED
 
     def _match(self, author: PeerId, makers: Half, limit: int, remaining: int) -> int:
-        """Match `remaining` lots against the resting orders in `makers`, best price first, up to
-        the price whose rank is `limit`.
+        """Match `remaining` lots against the resting orders in `makers`, best price first.
 
-        Returns the unfilled lots, negated if the self-trade policy requires cancelling them.
+        Matching stops beyond `limit`, which is the limit price, negated if the makers are asks.
+        Returns the unfilled lots. The result is negative if the self-trade policy requires
+        cancelling those lots.
         """
         guarded = self._guarded
         states, levels, ranks = self._states, makers.levels, makers.ranks
@@ -722,7 +740,9 @@ class MatchingEngine(Reports):
         return self._requeue(order, price or level.price, remaining, expires_ms or order.expires_ms)
 
     def _requeue(self, order: RestingOrder, price: int, remaining: int, expires_ms: int) -> int:
-        """Move an order to the back of the queue at `price`, after matching it if it crosses."""
+        """Move an order to the back of the queue at `price`. If that price crosses the book, the
+        order trades first.
+        """
         key, side = order.key, order.level.side
         makers = self._book.halves[1 - side]
         limit = price if side == SELL else -price
@@ -891,7 +911,9 @@ class MatchingEngine(Reports):
 
 
 class _StatesWithFallback(dict[Key, RestingOrder | int]):
-    """Order states, with a fallback lookup for orders that an earlier engine closed."""
+    """A dict of order states by key. A key that is missing is looked up among the orders that
+    earlier engines closed.
+    """
 
     __slots__ = ("_closed_state",)
 
@@ -914,8 +936,9 @@ def _rejection_for_closed(state: int | None) -> int:
 
 
 def _undo_change(order: RestingOrder, change: int) -> int:
-    """Undo one fill, resize or expiry change from the undo journal, and return the resulting change
-    in the volume of the order's price level.
+    """Undo one journalled change to an order: a fill, a resize or a new expiry.
+
+    Returns the resulting change in the volume of the order's price level.
     """
     if change >= _PREVIOUS_EXPIRY:
         order.expires_ms = change - _PREVIOUS_EXPIRY
@@ -930,7 +953,7 @@ def _undo_change(order: RestingOrder, change: int) -> int:
 
 
 def _resize_code(change: int) -> int:
-    """Encode a size change of either sign as a negative journal code."""
+    """Encode a change in an order's size as a negative integer, for the undo journal."""
     return -2 * change if change > 0 else 2 * change + 1
 
 
@@ -939,7 +962,7 @@ def _resize_of(code: int) -> int:
 
 
 def _digest_of(symbol: str, dump: Dump, totals: Totals, results: bytes) -> MarketDigest:
-    """Compute the digest of an earlier state of a book from its dump."""
+    """Compute a market's Merkle digest from `dump`, an earlier copy of its resting orders."""
     book, hasher = OrderBook(), BookHasher()
     book.load(dump)
     bids, asks = book.halves

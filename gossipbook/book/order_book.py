@@ -38,8 +38,8 @@ Dump: TypeAlias = tuple[tuple[DumpedOrder, ...], tuple[DumpedOrder, ...]]
 
 @final
 class Half:
-    """One side of a book: its price levels by rank (the price, negated for asks), and the ranks in
-    ascending order, with the best price last.
+    """One side of a book. Price levels are keyed by rank, which is the price, negated for asks.
+    `ranks` is sorted in ascending order, so the best price is last.
     """
 
     def __init__(self, side: int) -> None:
@@ -49,7 +49,9 @@ class Half:
         self.ranks: list[int] = []
 
     def level_at(self, rank: int) -> Level:
-        """Return the level with this rank, creating it if necessary."""
+        """Return the price level with this rank (the price, negated for asks). A missing level is
+        created.
+        """
         level = self.levels.get(rank)
         if level is None:
             level = self.levels[rank] = Level(self.side, rank * self.sign, rank)
@@ -136,7 +138,9 @@ class OrderBook:
         return bids, asks
 
     def load(self, dump: Dump, times: Sequence[Iterable[int]] = ((), ())) -> None:
-        """Replace the book's content with a dump. `times` are the signing times, if known."""
+        """Replace the book's orders with those in `dump`. `times` has the time at which each order
+        was signed, if known.
+        """
         self._clear()
         for half, orders, signed in zip(self.halves, dump, map(iter, times), strict=True):
             for key, price, quantity, remaining, ticket, order_type, expires_ms in orders:

@@ -32,7 +32,8 @@ GTC, IOC, FOK, POST_ONLY = range(len(ORDER_TYPES))
 """The wire codes of the types: their indexes in `ORDER_TYPES`."""
 
 RESTING_TYPES = (GTC, POST_ONLY)
-"""The types that can rest. A checkpoint encodes them by their index in this tuple."""
+"""The order types that can rest in the book. A checkpoint encodes each as its index in this tuple.
+"""
 
 BY_NAME: dict[str, OrderType] = {order_type.name: order_type for order_type in ORDER_TYPES}
 NUMBERS = {

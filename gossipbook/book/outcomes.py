@@ -88,9 +88,10 @@ NO_TOTALS = Totals(0, 0, 0, 0, 0, 0)
 class History:
     """The outcomes of all commands applied so far, and the records of their effects on orders.
 
-    A history that starts at a checkpoint continues from the checkpoint's ``totals``. The
-    checkpoint's resting orders come first, each as a command without records. Only their keys are
-    stored: their instructions and times are placeholders.
+    If the history starts at a checkpoint, ``totals`` are the market's cumulative totals at that
+    checkpoint. The checkpoint's resting orders take the first positions, as commands without
+    records. Only the keys of those orders are stored; their instructions and times are
+    placeholders.
     """
 
     def __init__(self, totals: Totals = NO_TOTALS, carried: Sequence[Key] = ()) -> None:
@@ -113,25 +114,27 @@ class History:
         return len(self.outcomes)
 
     def records(self, position: int) -> list[tuple[Key, int, int]]:
-        """Return (key, code, lots) for each record of the command at `position`."""
+        """Return (order key, effect code, lots) for each effect of the command at `position`."""
         start, end = self.starts[position], self.end(position)
         return list(
             zip(self.keys[start:end], self.codes[start:end], self.lots[start:end], strict=True)
         )
 
     def first_record(self, position: int) -> int:
-        """Return the index at which the records of the command at `position` start.
+        """Return the index of the first effect record of the command at `position`.
 
         `position` may also be that of the next command to be applied.
         """
         return self.starts[position] if position < len(self.starts) else len(self.codes)
 
     def end(self, position: int) -> int:
-        """Return the index at which the records of the command at `position` end."""
+        """Return the index after the last effect record of the command at `position`."""
         return self.first_record(position + 1)
 
     def taker(self, position: int) -> tuple[Key, int, int]:
-        """Return (order key, side, limit in ticks) of the taker of the command at `position`."""
+        """Return (order key, side, limit price in ticks) for the order that the command at
+        `position` placed or replaced. That order is the taker of the command's trades.
+        """
         key, instruction = self.command_keys[position], self.instructions[position]
         if isinstance(instruction, Placement):
             return key, instruction.side, instruction.price
@@ -171,7 +174,9 @@ class History:
     def _shifted(
         self, sign: int, command: int, command_end: int, record: int, record_end: int
     ) -> Totals:
-        """Return the totals after adding or subtracting a range of commands and their records."""
+        """Return the market's cumulative totals with a range of commands added (`sign` 1) or
+        subtracted (`sign` -1).
+        """
         commands, trades, rejections, lots, notional, cancelled = self._summed
         codes = self.codes[record:record_end]
         sizes = self.lots[record:record_end]

@@ -100,7 +100,9 @@ Instruction: TypeAlias = Placement | Cancellation | Replacement
 
 
 def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instruction, ...]:
-    """Return the commands with relative expiries made absolute, given the signing time."""
+    """Return the commands with each relative expiry converted to an absolute time. `time_ms` is the
+    signing time.
+    """
     return tuple(
         [
             instruction._replace(expires_ms=time_ms - instruction.expires_ms)
@@ -112,7 +114,9 @@ def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instructio
 
 
 def with_expiry_capped(command: Placement | Replacement, closes_ms: int) -> Placement | Replacement:
-    """Return the command with its expiry capped at the market's closing time, if it can rest."""
+    """Return the command with its expiry capped at the market's closing time. An order that cannot
+    rest in the book is returned unchanged.
+    """
     if isinstance(command, Replacement):
         is_longer = command.expires_ms > closes_ms
     else:
@@ -141,9 +145,10 @@ def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int)
 
 
 def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
-    """Convert a command like `in_finer_units`, so that it can be re-signed in a continuation.
+    """Convert a command to smaller tick and lot sizes, for signing again in a successor network.
 
-    The result must be encodable, so price and quantity are capped at 2^63 - 1.
+    Unlike in `in_finer_units`, the result must be encodable, so price and quantity are capped at
+    2^63 - 1.
     """
     scaled = in_finer_units(instruction, market, ticks, lots)
     if isinstance(scaled, Cancellation):
@@ -156,7 +161,9 @@ def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> In
 def encode_payload(
     instructions: Sequence[Instruction], client_ids: Sequence[int] | None = None
 ) -> bytes:
-    """Encode commands as an entry's payload. `client_ids` has each one's client id, or 0."""
+    """Encode commands as an entry's payload. `client_ids` has one client id for each command, or 0
+    where a command has none.
+    """
     assert 1 <= len(instructions) <= MAX_COMMANDS, (
         f"invalid command count for one entry: {len(instructions)}"
     )
@@ -211,7 +218,7 @@ def decode_calls(data: bytes, market_count: int) -> tuple[tuple[Instruction, ...
 
 
 def _without_ids(items: list[Any]) -> tuple[list[Any], list[int]]:
-    """Split a payload's items into the commands and the client id of each."""
+    """Split a payload's items into two lists: the commands, and each command's client id."""
     commands, client_ids = [], []
     latest = 0
     for item in items:
@@ -234,7 +241,7 @@ def to_instructions(
     """
     commands = command if isinstance(command, list | tuple) else (command,)
     if not 1 <= len(commands) <= MAX_COMMANDS:
-        raise InvalidCommand(f"a list of {len(commands)} commands; give 1 to {MAX_COMMANDS}")
+        raise InvalidCommand(f"the list has {len(commands)} commands; give 1 to {MAX_COMMANDS}")
     return tuple([to_integers(command, genesis, author) for command in commands])
 
 

@@ -51,11 +51,11 @@ from gossipbook.genesis import Market, time_at
 from gossipbook.identity import PeerId
 
 _OUTCOMES_THAT_SET_EXPIRY = ACCEPTED, REPLACED_IN_PLACE, REPLACED_AND_QUEUED
-"""The command outcomes for which the command sets its order's expiry."""
+"""The outcomes after which an order's expiry is the one that the command specifies."""
 
 
 class CommandRecord(NamedTuple):
-    """One command in merge order, its first event, and when its author signed it (UTC)."""
+    """A command from a market's history, with its outcome and its signing time (UTC)."""
 
     command_id: CommandId
     command: Command
@@ -74,12 +74,14 @@ class Reports:
         self._tentative = TentativeRecords(history)
         self.accounts = Accounts(history)
         self.is_timed = carried.has_expiries or bool(market.opens or market.closes)
-        """Whether results depend on when commands take effect, because of expiries or trading
-        hours. The engine sets it.
+        """Whether the market has expiring orders or trading hours, so that results depend on the
+        time of each command. The engine sets this flag.
         """
 
     def events(self, position: int) -> tuple[Event, ...]:
-        """Return the events of the command at a position, its outcome first."""
+        """Return the events of the command at this history position. The first event is the
+        command's outcome.
+        """
         return tuple(self._events(position))
 
     def _events(self, position: int) -> Iterator[Event]:
@@ -164,20 +166,25 @@ class Reports:
         return history.instructions[position], history.times[position]
 
     def update_indexes(self, author: PeerId | None) -> None:
-        """Update the totals of final trades, and the indexes of this author's orders."""
+        """Bring the lazy indexes up to date: every author's sums of final trades, and the index of
+        this author's orders.
+        """
         self.accounts.update_final_sums()
         if author is not None and self.accounts.orders(author):
             self._index.extend()
 
     def trades(self, last: int | None = None, *, final: bool = False) -> list[Trade]:
-        """Return the `last` trades (all if None), oldest first. With `final`, only final ones."""
+        """Return trades, oldest first. `last` limits the result to that many of the newest trades.
+        With `final`, only final trades are returned.
+        """
         records = self._index.trades()
         end = len(records) - (self.tentative_trade_count if final else 0)
         wanted = records[0 if last is None else max(0, end - last) : end]
         return [self._trade(self._position_at(record), record) for record in wanted]
 
     def latest_signed_ms(self, until: Key) -> tuple[int, bool]:
-        """Return (latest signing time, found) for the commands up to the one with key `until`.
+        """Return (time, found). `time` is the latest signing time among the commands up to and
+        including the command `until`.
 
         If that command is not in this history, `found` is False and all commands are considered.
         """
@@ -186,15 +193,17 @@ class Reports:
         return max(history.times[history.carried : end], default=0), position is not None
 
     def trade_records(self, start: int, end: int) -> list[int]:
-        """Return the record indexes of the trades made by the commands from `start` up to `end`."""
+        """Return the indexes of the history's trade records for the commands in `range(start,
+        end)`.
+        """
         history = self._history
         first = history.first_record(start)
         codes = history.codes[first : history.first_record(end)]
         return [record for record, code in enumerate(codes, first) if code > 0]
 
     def trade_columns(self, records: Sequence[int], *, offset: int) -> TradeColumns:
-        """Return the trades at these record indexes in columnar form. `offset` is added to their
-        command positions.
+        """Return the trades at these indexes of the history's records, in columnar form. `offset`
+        is added to each trade's command position.
         """
         expires_ms = self._index.expires_ms if self.is_timed else None
         has_close = self.market.closes is not None
@@ -205,9 +214,8 @@ class Reports:
     def fills(
         self, author: PeerId, start: int = 0, end: int | None = None, last: int | None = None
     ) -> list[Fill]:
-        """Return the author's fills in commands `start` up to `end`, or only the `last` of them.
-
-        The oldest comes first.
+        """Return the author's fills from the commands at positions `range(start, end)`, oldest
+        first. If `last` is given, return only that many of the newest fills.
         """
         stop = len(self._history) if end is None else end
         return [
@@ -292,7 +300,9 @@ class Reports:
     def _is_status_final(
         self, key: Key, state: RestingOrder | int | None, reason: str | None, final_ms: int
     ) -> bool:
-        """Return whether an order's current status is final, given that its placement is final."""
+        """Return whether an order's current status is final. The command that placed the order must
+        be final.
+        """
         touched = self._tentative.count(key)
         if reason != "expired" or state is None:
             return not touched
@@ -309,7 +319,9 @@ class Reports:
         return Cancelled(order_id, order_id, remaining, "expired", side, price, end)
 
     def roll_back(self, position: int) -> None:
-        """Drop the commands from `position` on from the indexes, ahead of a rollback."""
+        """Remove the commands at `position` and later from the indexes. Call this before a
+        rollback.
+        """
         self._index.roll_back(position)
         self._tentative.roll_back(position)
         self.accounts.roll_back(position)
@@ -405,7 +417,7 @@ class Index:
         self._covered = end
 
     def _expiries_in(self, start: int, end: int) -> Iterator[tuple[int, Key, int]]:
-        """Yield (position, order key, expiry) for each command that sets an expiry."""
+        """Yield (position, order key, expiry) for each command that sets an order's expiry."""
         history = self._history
         for position, instruction in enumerate(history.instructions[start:end], start):
             if isinstance(instruction, Cancellation) or not (
@@ -425,7 +437,9 @@ class Index:
         ).expires_ms
 
     def roll_back(self, position: int) -> None:
-        """Drop the commands from `position` on from the index, before the history is truncated."""
+        """Remove the commands at `position` and later from the index. Call this before the history
+        is truncated.
+        """
         position = max(position, self._history.carried)
         if position >= self._covered:
             return

@@ -89,7 +89,7 @@ def _pack(order: DumpedOrder, time_ms: int) -> bytes:
 
 
 def unpack_order(fields: tuple[int, ...]) -> tuple[DumpedOrder, int]:
-    """Return the order and its signing time from the fields of a packed record."""
+    """Return (order, signing time) from the unpacked fields of one order in a snapshot."""
     author, seq, index, price, high, low, remaining, ticket, number, expires_ms, time_ms = fields
     key = PeerId(author), seq, index  # type: ignore[arg-type]  # the struct's first field is bytes
     if number >= len(RESTING_TYPES):

@@ -20,13 +20,15 @@ from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 
 BATCH_COMMANDS = 16_384
-"""The number of commands after which the engine is replaced, to discard its history. Replacing it
-takes time proportional to the size of the book.
+"""The number of commands after which a streaming replay replaces its engine, to discard the
+history. Each replacement takes time proportional to the size of the book.
 """
 
 
 class ClosedOrderStore(Protocol):
-    """A key-value store for the state codes of closed orders."""
+    """A key-value store for closed orders. Each value is an integer that encodes the order's filled
+    lots and whether the order was cancelled.
+    """
 
     def put(self, ended: Iterable[tuple[Key, int]]) -> None: ...
 
@@ -66,7 +68,9 @@ class StreamingMarket:
             self._rotate_engine()
 
     def close(self, authors: Iterable[PeerId], time_ms: int) -> None:
-        """Cancel the resting orders of authors whose logs are closed by a seal at `time_ms`."""
+        """Cancel the resting orders of these authors, because a seal has closed their logs.
+        `time_ms` is the time of the cancellations.
+        """
         closing = [self._engine.closing(author) for author in sorted(authors)]
         for cancels in closing:
             for key, cancel in cancels:
@@ -83,8 +87,9 @@ class StreamingMarket:
         return self._engine.carried()
 
     def revise(self, market: Market, begin: bytes) -> None:
-        """Switch to a revised market definition, and restart from `begin`, a snapshot in the
-        revised market's units. Call `prune` first.
+        """Switch to a revised market definition, and restart from the snapshot `begin`.
+
+        The snapshot must be in the revised market's units. Call `prune` first.
         """
         self._market, self._engine = market, MatchingEngine(market, begin=begin)
 

@@ -23,14 +23,15 @@ class TentativeRecords:
     def count(self, key: Key) -> int:
         """Return how often tentative commands traded with, replaced or cancelled an order.
 
-        A trade counts only for its maker: the taker was placed or replaced by the same command.
+        A trade is counted only for the maker's order, because the command that made the trade also
+        placed or replaced the taker's order.
         """
         history = self._history
         self._move(min(history.final, len(history)), len(history))
         return self._counts.get(key, 0)
 
     def roll_back(self, position: int) -> None:
-        """Stop counting the commands from ``position`` on. Call this before the history is
+        """Stop counting the commands at ``position`` and later. Call this before the history is
         truncated.
         """
         if position < self._end:

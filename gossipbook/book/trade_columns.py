@@ -1,4 +1,6 @@
-"""Trades in columnar form, in ticks and lots, which is far cheaper than ``Trade`` objects."""
+"""Trades in columnar form, with amounts in ticks and lots. Columns are far cheaper to build than
+``Trade`` objects.
+"""
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
@@ -53,11 +55,11 @@ def trade_columns(
     expires_ms: Callable[[Key, int], int] | None,
     has_close: bool,
 ) -> TradeColumns:
-    """Return the trades at these record indexes (at least one) in columnar form.
+    """Return the trades at these indexes of the history's records, in columnar form.
 
-    ``offset`` is added to command positions. ``expires_ms`` returns an order's expiry after the
-    command at a position; pass None if no order expires. ``has_close`` is whether the market has a
-    closing time, which caps the signed expiries.
+    ``records`` must not be empty. ``offset`` is added to command positions. ``expires_ms`` is a
+    function that returns an order's expiry after the command at a position; pass None if no order
+    expires. ``has_close`` is whether the market has a closing time, which caps the signed expiries.
     """
     positions = _positions(history.starts, records)
     of_commands, of_records = _picker(positions), _picker(records)
@@ -100,7 +102,9 @@ def trade_columns(
 
 
 def _positions(starts: Sequence[int], records: Sequence[int]) -> list[int]:
-    """Return, for each record index (ascending), the position of the command that created it."""
+    """Return the position of the command that created each history record. ``records`` are record
+    indexes in ascending order.
+    """
     first, last = records[0], records[-1]
     low, high = bisect_right(starts, first), bisect_right(starts, last)
     steps = [low - 1] + [0] * (last - first)  # the commands that begin at each record

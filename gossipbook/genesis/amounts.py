@@ -110,7 +110,7 @@ class Unit(NamedTuple):
 
 
 def plain(value: object) -> object:
-    """Convert an integer of another type, as found in arrays and data frames, to `int`.
+    """Convert an integer of another type, such as a NumPy integer, to `int`.
 
     Any other value is returned unchanged.
     """
@@ -121,9 +121,10 @@ def plain(value: object) -> object:
 
 
 def exact_ratio(value: object) -> tuple[int, int]:
-    """Return the numerator and denominator of an exact number, bounded and in lowest terms.
+    """Return an exact number as (numerator, denominator), in lowest terms and of bounded size.
 
-    Raises ValueError with a message that the caller appends to the value, such as "is too large".
+    Raises ValueError for any other value. The error's message is a predicate, such as "is too
+    large", which the caller appends to the value.
     """
     if isinstance(value, Decimal):
         return _ratio(value)

@@ -33,22 +33,25 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.util.text import decode_text
 
 FILE_HEADS: Final = "gossipbook network 1", "gossipbook network 2", "gossipbook network 3"
-"""The header line of each format version. Version 2 adds networks that continue another, and
-version 3 adds initial markets with funds or hours. A file uses the lowest sufficient version.
+"""The header line of each format version. Version 2 adds networks that continue an earlier network.
+Version 3 adds initial markets with funds or hours. A file uses the lowest version that can hold its
+content.
 """
 FILE_LINE_WIDTH: Final = 72  # mail programs break lines from 78 characters on
 MAX_FILE_BYTES: Final = 16 << 20  # the largest genesis takes 6 MB, or 7 MB with member names
 
 
 def read_lines(name: str) -> list[str]:
-    """Read a network file's non-empty lines, without the whitespace that email may change."""
+    """Read a network file's non-empty lines. Each line is stripped of surrounding whitespace, which
+    email may change.
+    """
     try:
         with open(name, "rb") as file:
             data = file.read(MAX_FILE_BYTES)
     except FileNotFoundError:
         raise UsageError(
-            f"there is no network file {name!r}; `gossipbook genesis MARKETS.toml` makes one, or "
-            "ask somebody of your network for theirs"
+            f"there is no network file {name!r}; ask a member of your network for a copy "
+            "(for a new network, `gossipbook genesis MARKETS.toml` makes one)"
         ) from None
     except OSError as error:
         raise UsageError(f"cannot read the network file {name!r}: {error}") from None

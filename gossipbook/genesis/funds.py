@@ -1,4 +1,6 @@
-"""The limits on selling and spending in a market: ``Funds``, and the table of them by key."""
+"""Pre-trade limits: ``Funds`` is what one member may sell and spend in a market, and ``FundsTable``
+maps member keys to funds.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
@@ -11,8 +13,8 @@ from gossipbook.genesis.notation import digits
 from gossipbook.identity import PeerId
 
 MAX_FUNDED_KEYS: Final = 1_300
-"""The most keys that a market may list funds for, so that a witness's approval of the market fits
-in one log entry.
+"""The maximum number of keys with individual funds in one market. The limit lets a witness's
+approval of the market fit in one log entry.
 """
 
 

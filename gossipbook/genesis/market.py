@@ -1,5 +1,6 @@
-"""A market's definition: its terms, and the conversion of its prices and quantities to ticks and
-lots."""
+"""A market's definition: tick and lot sizes, funds and trading hours. A market also converts prices
+and quantities to ticks and lots.
+"""
 
 import re
 from collections.abc import Collection, Mapping
@@ -28,7 +29,7 @@ MAX_SYMBOL_LENGTH: Final = 32
 _SYMBOL: Final = re.compile(r"[!-~]{1,32}")
 
 TERMS: Final = ("funds", "opens", "closes")
-"""The optional terms of a market."""
+"""The names of a market's optional fields: its funds and trading hours."""
 
 Side: TypeAlias = Literal["buy", "sell"]
 
@@ -188,12 +189,12 @@ class Market:
         return Market(self.symbol, self.tick_size, self.lot_size, self.self_trade)
 
     def amending(self, present: "Market", *, clear: Collection[str] = ()) -> "Market":
-        """Return the market that results when this definition amends the listed market `present`.
+        """Return the listed market `present`, amended by this definition.
 
-        Omitted funds and hours keep their values from `present`, unless `clear` names them. So do
-        the funds of omitted keys. If this definition sets or clears funds or hours, omitted sizes
-        and an omitted self-trade policy are kept, too. Raises InvalidGenesis if the result is not a
-        valid market.
+        Funds and hours that this definition omits keep their values from `present`, unless `clear`
+        names them. Keys that this definition omits also keep their funds. If this definition sets
+        or clears funds or hours, then an omitted tick size, lot size or self-trade policy keeps its
+        value too. Raises InvalidGenesis if the result is not a valid market.
         """
         kept = {name: None if name in clear else getattr(present, name) for name in TERMS}
         closes = self.closes or kept["closes"]
@@ -282,7 +283,9 @@ class Market:
         return self._lot.rounded(quantity, "quantity", "lot", self.symbol, up=False)
 
     def ticks_to_price(self, ticks: int) -> Decimal:
-        """Convert ticks to a price with the tick size's decimals, such as 6400010 to 64000.10."""
+        """Convert ticks to a price with as many decimals as the tick size. With a tick size of
+        0.01, 6400010 becomes 64000.10.
+        """
         return self._tick.decimal(ticks)
 
     def lots_to_quantity(self, lots: int) -> Decimal:
@@ -310,7 +313,7 @@ def _checked_rows(funds: object, symbol: str) -> Mapping[PeerId | None, Funds]:
     if len(rows) > MAX_FUNDED_KEYS:
         raise InvalidGenesis(
             f"funds of {symbol}: {len(rows):,} rows, and at most {MAX_FUNDED_KEYS:,} fit; use the "
-            "key None as the default for all members with the most common amounts"
+            "key None for the most common amounts, and omit the members who get them"
         )
     for key, amounts in rows.items():
         if key is not None and not is_valid_peer_id(key):

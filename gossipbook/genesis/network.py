@@ -40,7 +40,9 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 RULES: Final = 3
-"""The version of the entry header, payload grammar, matching rules and digest in this library."""
+"""The version of the network rules that this library implements. The rules cover the entry header,
+payload grammar, matching and digest.
+"""
 
 MAX_MARKETS: Final = 1024
 MAX_REVISIONS: Final = 65_536
@@ -56,9 +58,10 @@ QUORUMS: Final[tuple[Quorum, Quorum]] = ("two-thirds", "majority")
 
 
 class Continued(NamedTuple):
-    """The final state of the predecessor network, from which a continuation starts.
+    """The last state of an earlier network, from which a new network (a continuation) starts.
 
-    The state after the predecessor's seal ``number`` is checkpoint ``number`` of the new network.
+    That state follows seal ``number`` of the earlier network, and becomes checkpoint ``number`` of
+    the new network.
     """
 
     networks: tuple[bytes, ...]
@@ -66,20 +69,22 @@ class Continued(NamedTuple):
     number: int
     final_number: int
     final_id: bytes
-    """The id of the last seal that the predecessor's witnesses finalized. Any later seals cover the
-    entries that were still tentative.
+    """The id of the last seal that the previous network's witnesses finalized. Any later seals
+    cover the entries that were still tentative.
     """
     contents_hash: bytes
     """The hash of the checkpoint's contents."""
     sums_since: int
     sums_digest: bytes
-    """The digest of the trade totals by author, counted from the predecessor's checkpoint
-    ``sums_since``. It is empty if the witnesses have not signed it yet.
+    """The hash of each author's total purchases and sales, counted from checkpoint ``sums_since``
+    of the previous network. The value is empty if the witnesses have not signed the hash yet.
     """
 
 
 class _Revised(NamedTuple):
-    """The state of a genesis whose markets have changed: the original, and all market revisions."""
+    """The revision history of a genesis whose markets have changed: the original genesis, and every
+    revision of every market.
+    """
 
     origin: "Genesis"
     revisions: tuple[Market, ...]
@@ -175,16 +180,18 @@ class Genesis:
         encoded = self.encode()
         if len(encoded) > MAX_GENESIS_SIZE_BYTES:
             raise InvalidGenesis(
-                f"the funds of all markets make the genesis {len(encoded):,} bytes long, and at "
+                f"the funds tables make the genesis too large: {len(encoded):,} bytes, where at "
                 f"most {MAX_GENESIS_SIZE_BYTES:,} fit; name fewer keys, or list some markets later"
             )
         _put(self, "network_id", hash_bytes(b"gossipbook/1 network", encoded))
 
     def refusal_of(self, market: Market) -> str | None:
-        """Return why this market's funds are not allowed in this network, or None if they are."""
+        """Return the reason why this network does not allow the market's funds. Returns None if the
+        funds are allowed.
+        """
         if self.members is None and any(market.endowments.get(None, ())):
             return (
-                f"funds of {market.symbol}: anybody can make keys for an open network, so funds "
+                f"funds of {market.symbol}: anybody can create keys in an open network, so funds "
                 "for all would limit nothing; list the members, or give funds by key"
             )
         return None
@@ -196,7 +203,9 @@ class Genesis:
 
     @property
     def first_seal(self) -> int:
-        """The seal number at which the network starts: 0, or its predecessor's last seal."""
+        """The seal number at which the network starts. It is 0, unless the network continues an
+        earlier one: then it is the number of that network's last seal.
+        """
         return 0 if self.continues is None else self.continues.number
 
     @property
@@ -240,7 +249,8 @@ class Genesis:
     def changed(self, **fields: Any) -> "Genesis":
         """Return the genesis of a new network, with these fields changed.
 
-        Its initial markets default to this network's current ones, and members keep their names.
+        By default, the new network starts with this network's current markets. Members keep their
+        names.
         """
         result = replace(self, **fields)
         return result if result.names else result.named_like(self)
@@ -289,9 +299,9 @@ class Genesis:
         text = "\n".join([*lines, f"end {checksum(lines)}"]) + "\n"
         if (size_bytes := len(text.encode())) > MAX_FILE_BYTES:
             raise UsageError(
-                f"the revisions of the markets make the network file {size_bytes:,} bytes long, "
-                f"and at most {MAX_FILE_BYTES:,} are read; save `genesis.origin`, or pass on an "
-                "earlier file: peers learn the revisions from each other"
+                f"the network file would be too large: {size_bytes:,} bytes, of which at most "
+                f"{MAX_FILE_BYTES:,} are read; save `genesis.origin` instead, which omits the "
+                "market revisions (peers fetch those from each other)"
             )
         try:
             if replace:
@@ -430,7 +440,7 @@ def _checked_markets(markets: Iterable[Market]) -> tuple[Market, ...]:
         raise InvalidGenesis("markets must be a list, not a single value")
     checked = tuple(markets)
     if not 1 <= len(checked) <= MAX_MARKETS:
-        raise InvalidGenesis(f"{len(checked)} markets; a network has 1 to {MAX_MARKETS}")
+        raise InvalidGenesis(f"got {len(checked)} markets; a network has 1 to {MAX_MARKETS}")
     seen: set[str] = set()
     for market in checked:
         if type(market) is not Market:
@@ -457,7 +467,7 @@ def _checked_witnesses(
             f"witness {non_members[0].hex()[:16]} is not a member; add it to the members"
         )
     if len(checked) > MAX_WITNESSES:
-        raise InvalidGenesis(f"{len(checked)} witnesses; name up to {MAX_WITNESSES}")
+        raise InvalidGenesis(f"got {len(checked)} witnesses; name up to {MAX_WITNESSES}")
     return checked
 
 
@@ -478,7 +488,8 @@ def _checked_members(
     distinct = sorted(set(given))
     if not 1 <= len(distinct) <= MAX_MEMBERS:
         raise InvalidGenesis(
-            f"{len(distinct)} members; list 1 to {MAX_MEMBERS}, or write members=None for anyone"
+            f"got {len(distinct)} members; list 1 to {MAX_MEMBERS}, or write members=None for "
+            "anyone"
         )
     return tuple(PeerId(member) for member in distinct)
 
@@ -548,8 +559,8 @@ def _decode_continued(item: object) -> Continued:
             final = final_number, final_id
             return Continued(networks, number, *final, contents_hash, sums_since, sums_digest)
     raise EncodingError(
-        "the `continues` field must be [network ids, last seal, final seal, its id, state hash, "
-        "first checkpoint of the trade totals, their digest]"
+        "the `continues` field must be [network ids, last seal number, final seal number, final "
+        "seal id, state hash, first checkpoint of the trade totals, hash of the trade totals]"
     )
 
 

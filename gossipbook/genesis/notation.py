@@ -1,4 +1,6 @@
-"""Formats amounts in plain digits. Python prints small ones as 1.95E-10, which traders misread."""
+"""Formats amounts without an exponent. By default, Python prints a small amount as 1.95E-10, which
+traders misread.
+"""
 
 from dataclasses import fields
 from decimal import Decimal
@@ -16,7 +18,9 @@ def digits(number: Decimal | float) -> str:
 
 
 def plain_repr(value: object) -> str:
-    """Return `repr(value)`, with a number or the numbers of a dict in plain digits."""
+    """Return `repr(value)`, but print numbers without an exponent. This also applies to the numbers
+    in a dict.
+    """
     if isinstance(value, Decimal):
         return f"Decimal('{digits(value)}')"
     if isinstance(value, float):

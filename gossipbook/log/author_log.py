@@ -32,8 +32,8 @@ from gossipbook.util.limits import drop_oldest
 
 MAX_WAITING = 2_048
 MAX_WAITING_BYTES = 4_194_304
-"""Limits on the entries buffered while their ancestors are fetched: enough for two chunks of a
-parallel fetch, plus pushed entries.
+"""The maximum size of the entries that are buffered while their ancestors are fetched. The buffer
+has room for two chunks of a parallel fetch, plus the entries that peers push meanwhile.
 """
 
 
@@ -105,8 +105,8 @@ class AuthorLog:
         return self.entries[-1].id if self.entries else self._begin.head_id
 
     def begin_at(self, length: int) -> LogBegin:
-        """Return the `LogBegin` that would replace the first ``length`` entries if they were
-        pruned. ``length`` must be at least ``first``.
+        """Return a summary (`LogBegin`) of the first ``length`` entries, which replaces them when
+        they are pruned. ``length`` must be at least ``first``.
         """
         if length == self.first:
             return self._begin
@@ -118,7 +118,9 @@ class AuthorLog:
         return self.entries[max(0, first - self.first) : max(0, end - self.first)]
 
     def uncounted(self) -> list[Entry]:
-        """Return the retained entries that are void or still waiting for their ancestors."""
+        """Return the entries that are held but are not part of the valid log. They are void because
+        of a fork, or still wait for their ancestors.
+        """
         return [*self._void.values(), *self._waiting.values()]
 
     def prune_before(self, length: int) -> None:
@@ -146,8 +148,10 @@ class AuthorLog:
         return seq
 
     def id_at(self, seq: int) -> EntryId | None:
-        """Return the id of the valid entry at ``seq``, or None if ``seq`` is beyond the head or
-        pruned. The id of the last pruned entry is still available.
+        """Return the id of the valid entry at ``seq``.
+
+        Returns None if the log is too short or the entry was pruned. As an exception, the id of the
+        last pruned entry is available.
         """
         place = seq - self.first
         if 0 <= place < len(self.entries):
@@ -224,9 +228,9 @@ class AuthorLog:
         return Offered(added, [], None, False, False)
 
     def apply_fork_proof(self, proof: ForkProof) -> Offered:
-        """Apply a verified fork proof, which voids the unsealed entries from its seq on.
+        """Apply a verified fork proof. Unsealed entries at or after the fork's seq become void.
 
-        A proof of a later fork than the known one has no effect.
+        The proof has no effect if an earlier fork is already known.
         """
         assert proof.author == self.author, "the proof concerns another author's log"
         if self.is_closed:
@@ -257,8 +261,10 @@ class AuthorLog:
     # ---------------------------------------------------------------- seals
 
     def run_to(self, length: int, head_id: EntryId) -> list[Entry] | None:
-        """Return the unsealed entries of the branch that ends at ``head_id``, or None if some are
-        missing. The branch may differ from the currently valid one.
+        """Return the unsealed entries of the branch that ends at ``head_id``.
+
+        Returns None if any of those entries is missing. In a forked log, the branch may differ from
+        the currently valid one.
         """
         if self.id_at(length - 1) == head_id:
             return self.between(self.sealed_length, length)
@@ -291,7 +297,8 @@ class AuthorLog:
         return added, voided
 
     def close(self, proof: ForkProof | None) -> list[Entry]:
-        """Close the log permanently at its sealed length, after a fork or the author's removal.
+        """Close the log permanently, because its author forked or was removed. Only the sealed
+        entries stay valid.
 
         Returns the entries that became void.
         """
@@ -312,7 +319,9 @@ class AuthorLog:
     # ---------------------------------------------------------------- evidence
 
     def _record_fork_header(self, signed: SignedHeader) -> None:
-        """Keep a header at the fork's seq if its ``prev`` differs from those already kept."""
+        """Keep a signed header from the seq at which the log forked, as possible evidence of an
+        earlier fork. At most two headers are kept, with different ``prev`` hashes.
+        """
         known = [kept.header.prev for kept in self._at_fork]
         if (
             signed.header.seq == self.forked_at
@@ -322,7 +331,9 @@ class AuthorLog:
             self._at_fork.append(signed)
 
     def _find_fork(self, entry: Entry) -> ForkProof | None:
-        """Return a proof of the earliest fork between ``entry`` and the known entries, or None."""
+        """Check ``entry`` against the known entries, and return a proof of the earliest fork, or
+        None if there is no conflict.
+        """
         seq = entry.seq
         before = self._held(seq - 1)
         if before is not None and before.id != entry.prev:

@@ -22,31 +22,31 @@ MAX_CORRECTION_US = 60_000_000
 DEFAULT_TOLERANCE_MS = 250
 
 MAX_TIE_US = 500_000
-"""The largest correction when the peers' clocks split evenly into two groups. It is twice the
-default clock tolerance, so that it never blocks signing.
+"""The largest clock correction when the peers' clocks form two groups of equal size that disagree.
+The value is twice the default clock tolerance, so that such a correction never blocks signing.
 """
 
 MAX_GAP_US = 2_000_000
-"""The difference between two peers' clocks above which the user is warned. Such clocks stay more
-than a second apart after correction, so witnesses cannot agree on the time of a seal.
+"""The largest difference between two peers' clocks that causes no warning. Clocks that differ by
+more stay over a second apart after correction, so witnesses cannot agree on the time of a seal.
 """
 
 MAX_STEP_US = 2_000_000
-"""The largest step of the wall clock, relative to the monotonic clock, that is accepted at once
-rather than treated as a jump. NTP makes smaller steps, and an entry dated 2 s ahead blocks its
+"""The largest wall clock step that is accepted at once, measured against the monotonic clock. A
+larger step is treated as a jump. NTP makes smaller steps, and an entry dated 2 s ahead blocks its
 author only briefly.
 """
 
 JUMP_CONFIRMATION_US = 2_000_000
-"""The time allowed for peers to confirm a wall clock jump; each link is pinged meanwhile. Calls to
-``submit`` wait during it, so it is well below their timeout of 5 s.
+"""The time that peers have to confirm a jump of our wall clock. Each link is pinged during this
+time. Calls to ``submit`` wait meanwhile, so the value is well below their timeout of 5 s.
 """
 
 DISPUTED_JUMP_US = 5_000_000
 """The additional wait before accepting a wall clock jump that most peers' clocks contradict.
 
-The jump may be a real correction, if their clocks are as wrong as ours was. If instead they are
-right, the user should be warned.
+The jump may be a real correction, if the peers' clocks are as wrong as ours was. If the peers'
+clocks are right instead, the user should be warned.
 """
 
 
@@ -84,8 +84,8 @@ def middle_offsets_us(link_offsets_us: Iterable[int]) -> tuple[int, int]:
 def median_offset_us(link_offsets_us: Iterable[int]) -> int:
     """Return the median of the linked peers' clock offsets and our own offset of 0.
 
-    For an even count, return the mean of the two middle values, but at most ``MAX_TIE_US`` from the
-    one closer to 0.
+    For an even count, the result is the mean of the two middle values. That mean is clamped to
+    within ``MAX_TIE_US`` of the middle value that is closer to 0.
     """
     nearer, farther = middle_offsets_us(link_offsets_us)
     return nearer + _bounded((farther - nearer) // 2, MAX_TIE_US)
@@ -98,9 +98,10 @@ def _bounded(value: int, limit: int) -> int:
 class NetworkClock:
     """The machine's clock, corrected by the clocks of linked peers.
 
-    If the wall clock jumps, this clock follows the monotonic clock until the wall clock returns or
-    the jump is accepted, because an entry dated hours ahead would block its key for hours. A jump
-    cannot be ignored permanently: monotonic clocks stop while a machine is suspended.
+    A jump of the wall clock is ignored at first, because an entry dated hours ahead would block its
+    author for hours. This clock then follows the monotonic clock, until the wall clock jumps back
+    or the jump is accepted. A jump cannot be ignored permanently, because monotonic clocks stop
+    while a machine is suspended.
     """
 
     def __init__(self) -> None:
@@ -143,8 +144,10 @@ class NetworkClock:
 
     @property
     def skew_us(self) -> int:
-        """How far the peers' clocks are ahead of this machine's. If the clocks split evenly into
-        two distant groups, it is the offset of the group that disagrees with this machine.
+        """How far the peers' clocks are ahead of this machine's clock.
+
+        This is normally the median offset. If exactly half of the clocks are far from the other
+        half, it is the offset of the half that disagrees with this machine.
         """
         nearer_us, farther_us = self._middle_us
         return farther_us if abs(farther_us - nearer_us) > MAX_GAP_US else self.median_us

@@ -34,7 +34,8 @@ MergeKey = tuple[int, PeerId, int]
 VERSION = 2
 KIND_COMMANDS = 0
 KIND_APPROVAL = 1
-"""The entry kind with which an author approves a change, such as one of members or witnesses."""
+"""The kind of a log entry that approves a change to the network, such as new members or witnesses.
+"""
 NO_ENTRY = EntryId(bytes(32))
 """The ``prev`` of an author's first entry, and the head of an empty log."""
 
@@ -95,10 +96,11 @@ class Header(NamedTuple):
 
 
 class Entry:
-    """One signed entry.
+    """One signed log entry.
 
-    Immutable, except for the last three fields, which are computed later. They depend only on the
-    id, which commits to the whole preceding chain, so peers in one process can share the object.
+    An entry is immutable, except for the last three fields, which are computed later. Those fields
+    depend only on the entry's id, which commits to the whole preceding chain. Peers in one process
+    can therefore share the object.
     """
 
     __slots__ = (
@@ -310,7 +312,9 @@ def _decode_run(data: bytes, network_id: bytes) -> tuple[Entry, ...]:
 
 
 class _RunDecoder:
-    """A caching run decoder. The cache is bounded in bytes, because peers control the input."""
+    """A decoder for runs (consecutive entries of one author), with a cache. The cache is bounded in
+    bytes, because remote peers control the input.
+    """
 
     def __init__(self) -> None:
         self.__wrapped__ = _decode_run
@@ -318,10 +322,10 @@ class _RunDecoder:
         self.cached_bytes = 0
 
     def __call__(self, data: bytes, network_id: bytes) -> tuple[Entry, ...]:
-        """Decode a run, and compute its entry ids and chain. Signatures are not verified.
+        """Decode a run of consecutive entries, and compute their ids and hash chain.
 
-        A pure function of its arguments, with a cache, so that peers in one process decode a run
-        once. Raises EncodingError or InvalidEntry.
+        Signatures are not verified. Results are cached, so that peers in one process decode each
+        run only once. Raises EncodingError or InvalidEntry.
         """
         key = (data, network_id)
         entries = self._cache.pop(key, None)

@@ -22,13 +22,17 @@ _RECORD = Struct(">32sQ32sQ")
 HEAD_BYTES = _RECORD.size
 
 PARTS = 256
-"""The number of frontier partitions. The first byte of an author's id selects its partition."""
+"""The number of partitions into which the log heads are divided. The first byte of an author's key
+selects the partition.
+"""
 ALL_PARTS = (1 << PARTS) - 1
 """The bitmask that selects all partitions."""
 
 
 class Head(NamedTuple):
-    """The length and latest entry of an author's log: a leaf of the frontier."""
+    """The length and latest entry id of an author's log. The heads of all logs form a peer's
+    frontier.
+    """
 
     author: PeerId
     length: int

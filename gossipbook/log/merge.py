@@ -56,10 +56,11 @@ class MergeOrder:
     def seal(
         self, entries: Sequence[Entry], not_before_ms: int = 0, *, is_timed: bool = False
     ) -> None:
-        """Append these entries, in this order, to the sealed prefix.
+        """Append these entries, in this order, to the sealed prefix of the merge order.
 
-        Their commands take effect no earlier than ``not_before_ms``. If ``is_timed`` (the market
-        has expiries or trading hours), entries dated before that time are replayed.
+        The entries' commands take effect no earlier than ``not_before_ms``. ``is_timed`` means that
+        the market has expiries or trading hours. In that case, entries dated before
+        ``not_before_ms`` are replayed.
         """
         if is_timed and self._redated is None and entries[0].time_ms < not_before_ms:
             self._redated = len(self._not_before_ms)
@@ -72,8 +73,9 @@ class MergeOrder:
                 self._to_place[entry.id] = len(self._to_place)
 
     def not_before_ms(self, index: int) -> int:
-        """Return the earliest time at which the entry at ``index`` may take effect, as set by its
-        seal; 0 if it is unsealed.
+        """Return the earliest time at which the entry at ``index`` may take effect.
+
+        The entry's seal sets that time. Returns 0 for an unsealed entry.
         """
         return self._not_before_ms[index] if index < len(self._not_before_ms) else 0
 
@@ -92,8 +94,8 @@ class MergeOrder:
         return self._keys[-1] if self._keys else None
 
     def changed_position(self, *, end: int) -> int:
-        """Return the command position to which the engine must roll back before the pending changes
-        are merged, or ``end`` if no rollback is needed.
+        """Return the command position to which the engine must roll back, so that added, removed
+        and newly sealed entries can be merged. Returns ``end`` if no rollback is needed.
         """
         index = len(self._entries)
         if self.mark is not None:
@@ -124,9 +126,11 @@ class MergeOrder:
         return self._merge(bisect_left(self._starts, position))
 
     def merge_all(self, count: int, interrupted: Sequence[Entry]) -> list[Entry]:
-        """Merge the pending changes after a failed replay, and return all entries, for a replay
-        from scratch. The failed replay had kept ``count`` entries, and was applying
-        ``interrupted``.
+        """Recover from a failed replay: merge the pending changes, and return all entries so that
+        they can be replayed from scratch.
+
+        ``count`` is the number of entries that the failed replay left in place. ``interrupted`` are
+        the entries that it was applying.
         """
         self._entries[count:] = interrupted
         return self._merge(0)
@@ -150,14 +154,17 @@ class MergeOrder:
         return in_place + entries
 
     def append(self, entry: Entry, key: MergeKey, start: int) -> None:
-        """Record that ``entry``, with merge key ``key``, is applied from position ``start`` on."""
+        """Record that ``entry`` was applied. ``key`` is the entry's merge key, and ``start`` is the
+        position of its first command.
+        """
         self._keys.append(key)
         self._entries.append(entry)
         self._starts.append(start)
 
     def count_below(self, hlc: int) -> int:
-        """Return the number of applied entries that are dated before ``hlc``, in a network without
-        seals."""
+        """Return the number of applied entries that are dated before ``hlc``. The result is valid
+        only in a network without seals.
+        """
         return bisect_left(self._keys, hlc, key=lambda key: key[0])
 
     def prune_sealed(self) -> list[Entry]:

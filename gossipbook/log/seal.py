@@ -27,7 +27,9 @@ SealId = NewType("SealId", bytes)
 """The 32-byte hash that identifies a seal."""
 
 NO_SEAL = SealId(bytes(32))
-"""The parent of the first seal, and the value of a vote to skip."""
+"""A placeholder for a seal id. It is the parent of the first seal, and the value of a vote to skip
+a view (consensus round).
+"""
 
 ACCEPT, FINAL, SKIP, STATE = range(4)
 """The kinds of votes. A ``STATE`` vote signs a checkpoint: the hash of the state after a seal."""
@@ -36,8 +38,8 @@ MAX_BACKDATING_MS: Final = 2_000
 """The maximum time by which a command's effective time may precede its seal's time."""
 
 LEVEL: Final = 1
-"""The protocol level that an upgrade seal activates. Release 0.3 has level 0. Level 1 adds the
-market table, the positions and the ledger to checkpoints.
+"""The protocol version that an upgrade seal activates. Release 0.3 has level 0. At level 1,
+checkpoints also cover the list of markets, the members' positions and the ledger.
 """
 
 MAX_LOGS: Final = 1_024
@@ -77,8 +79,8 @@ class Seal:
 
     @property
     def not_before_ms(self) -> int:
-        """The earliest effective time of the sealed commands. It prevents a late, backdated command
-        from trading with an order that expired long ago.
+        """The earliest time at which this seal's commands take effect. This bound prevents a late,
+        backdated command from trading with an order that expired long ago.
         """
         return max(0, self.time_ms - MAX_BACKDATING_MS)
 
@@ -132,19 +134,22 @@ class Seal:
             return seal
         if len(upgrade[1]) != 32:
             raise ProtocolViolation(
-                "an upgrade seal must end with [level, since, a 32-byte digest]"
+                "an upgrade seal must end with [protocol level, checkpoint number, 32-byte digest]"
             )
         return UpgradeSeal.of(seal, network_id, *upgrade)
 
 
 @dataclass(frozen=True, slots=True)
 class UpgradeSeal(Seal):
-    """A seal that also activates protocol level ``LEVEL``. Peers on release 0.3 cannot decode it,
-    and stop finalizing.
+    """A seal that also activates protocol level ``LEVEL``. Peers on release 0.3 cannot decode such
+    a seal, and stop finalizing.
 
-    It identifies the trade totals at the preceding checkpoint, on which later checkpoints build:
-    their digest, and the checkpoint from which they are counted. It is a subclass so that ``Seal``
-    keeps its fields, because user-written stores pickle seals.
+    Later checkpoints build on each author's total purchases and sales as of the preceding
+    checkpoint. ``sums_digest`` is the hash of those totals, and ``sums_since`` is the checkpoint
+    from which they are counted.
+
+    This is a subclass so that the fields of ``Seal`` stay unchanged, because user-written stores
+    pickle seals.
     """
 
     sums_since: int
@@ -246,10 +251,11 @@ def is_certificate(
     quorum: int,
     network_id: bytes,
 ) -> bool:
-    """Return whether the votes are a valid quorum certificate for (number, kind, value).
+    """Return whether the votes are a valid quorum certificate for ``subject``, which is (seal
+    number, vote kind, value).
 
-    All votes must be in one view, from distinct witnesses. That also limits the number of
-    signatures to verify to the number of witnesses.
+    All votes must be in one view, from distinct witnesses. So at most one signature per witness is
+    verified.
     """
     signers = {vote.witness for vote in votes}
     if not (quorum <= len(signers) == len(votes) and signers <= set(witnesses)):
@@ -277,8 +283,9 @@ def with_final_votes(seals: Iterable[Seal], votes: Iterable[Vote]) -> Iterator[F
 def quorum_of(count: int, *, majority: bool = False) -> int:
     """Return the quorum size for ``count`` witnesses.
 
-    It is n - f, where f is the number of Byzantine witnesses tolerated (fewer than a third). With
-    ``majority``, it is more than half, which tolerates none.
+    The quorum is ``count`` - f, where f is the number of Byzantine witnesses tolerated (fewer than
+    a third). With ``majority``, the quorum is more than half, and no Byzantine witness is
+    tolerated.
     """
     return count // 2 + 1 if majority else count - (count - 1) // 3
 

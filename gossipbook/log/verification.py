@@ -1,10 +1,11 @@
 """A signature cache, so that each entry is verified only once per process.
 
 Peers that share a process (tests, experiments, several markets of one application) receive the same
-entries. ``Verifier`` caches verified entries and returns the same object to every caller, which
-saves other peers both the 60 us and the memory. Only a successful check fills the cache, and the
-key includes the id *and* the signature, so no unverified entry passes. The cache holds weak
-references, so it retains nothing that the process would otherwise free.
+entries. ``Verifier`` caches verified entries and returns the same object to every caller. That
+saves the other peers a 60 us signature check and the memory for a copy.
+
+No unverified entry passes: only a successful check fills the cache, and the cache key includes the
+id *and* the signature. The cache holds weak references, so it keeps no entry alive.
 """
 
 from collections.abc import Iterable
@@ -25,7 +26,8 @@ class Verifier:
         """The number of signatures that libsodium has verified, excluding cache hits."""
 
     def check(self, entries: Iterable[Entry]) -> list[Entry | None]:
-        """Return the shared instance of each entry, or None if its signature is invalid.
+        """Verify the entries' signatures, and return one result per entry: the cached instance of
+        the entry, or None if the signature is invalid.
 
         Verification stops at the first invalid signature, and the remaining results are None. A
         million forged entries therefore cost as much as one.

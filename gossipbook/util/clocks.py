@@ -1,7 +1,8 @@
 """Wall clock selection: the machine's time, or trio's virtual time in tests.
 
-Under trio's ``MockClock``, autojump would run ahead of any work that takes real time. The wall
-clock therefore follows trio's clock in that case, and worker threads are not used.
+Trio's ``MockClock`` can skip ahead whenever all tasks wait, so it would outrun any work that takes
+real time. Under a ``MockClock``, the wall clock therefore follows trio's clock, and worker threads
+are not used.
 """
 
 import sys

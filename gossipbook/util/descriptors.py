@@ -1,4 +1,6 @@
-"""Detaches file descriptors in forked children, which would otherwise hold locks and ports."""
+"""Detaches file descriptors in forked child processes. Otherwise a child would keep its parent's
+file locks and ports in use.
+"""
 
 import os
 from contextlib import suppress
@@ -26,9 +28,10 @@ def close_on_fork(resource: _HasDescriptor) -> None:
 
 
 def _detach_in_child() -> None:
-    """Redirect the registered descriptors to the null device, in a forked child.
+    """Redirect the registered file descriptors to the null device, in a forked child.
 
-    Their numbers stay in use, so the objects that own them cannot close an unrelated file later.
+    The descriptor numbers stay allocated. Otherwise a number could be reused, and its old file
+    object could later close an unrelated file.
     """
     FORK_GUARD.release()
     for resource in _parent_only:

@@ -1,10 +1,12 @@
 """Edge-case test vectors: crafted keys and signatures on which Ed25519 libraries disagree.
 
-Peers that evaluated one of them differently would diverge, so ``identity`` checks them all on
-import. Besides its prime-order group, the curve has points of small order. Releases of libsodium
-differ on keys and commitments (the first half of a signature) with such a component: up to 1.0.20,
-keys with a component of order two are valid, and the development version accepts commitments that
-have one.
+Peers that evaluated a vector differently would diverge, so ``identity`` checks all vectors on
+import.
+
+Besides its prime-order group, the curve has points of small order. A key or a commitment (the first
+half of a signature) can have such a point as a component, and libsodium releases treat these cases
+differently. Releases up to 1.0.20 accept keys with a component of order two. The development
+version accepts commitments with such a component.
 """
 
 from typing import Final, NamedTuple

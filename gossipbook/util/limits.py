@@ -20,7 +20,7 @@ class TokenBucket:
         self._level: float = self._capacity
         self._updated_us: float = 0
         self.refused_count = 0
-        """The number of refusals by ``take``; a caller that reports it may set it back to 0."""
+        """How often ``take`` has refused. A caller may reset the count to 0 after reporting it."""
 
     def is_empty(self, now_us: float) -> bool:
         """Return whether ``take`` would refuse."""

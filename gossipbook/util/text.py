@@ -46,10 +46,11 @@ def separator_of(line: str) -> str:
 
 
 def record_at(lines: Sequence[str], start: int, separator: str) -> tuple[list[str], int]:
-    """Return the cells of the CSV record that begins at this index, and the index after it.
+    """Parse the CSV record that begins at line ``start``. Returns the record's cells and the index
+    of the next line.
 
-    A quoted cell may span lines. There are no cells if all are empty. Raises UsageError for a quote
-    that is not closed, which would otherwise swallow the records below it.
+    A quoted cell may span lines. If all cells are empty, the list of cells is empty. Raises
+    UsageError for an unclosed quote, which would otherwise swallow the following records.
     """
     dialect: dict[str, Any] = {"delimiter": separator, "skipinitialspace": True}
     try:
@@ -71,7 +72,9 @@ def record_at(lines: Sequence[str], start: int, separator: str) -> tuple[list[st
 
 
 def cells_of(line: str, separator: str) -> list[str]:
-    """Return the cells of one CSV line; no cells if all are empty or a quote is not closed."""
+    """Return the cells of one CSV line. The list is empty if all cells are empty or a quote is not
+    closed.
+    """
     try:
         return record_at([line], 0, separator)[0]
     except UsageError:

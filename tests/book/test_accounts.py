@@ -99,7 +99,7 @@ def test_self_trade_counts_on_both_sides() -> None:
 
 
 @pytest.mark.parametrize("is_queried_before", [True, False])
-def test_rolled_back_trades_leave_no_totals(is_queried_before: bool) -> None:
+def test_rollback_removes_trades_from_author_totals(is_queried_before: bool) -> None:
     engine = MatchingEngine(TEA)
     engine.apply((A, 0, 0), Placement(0, BUY, 10, 3, GTC))
     engine.apply((B, 0, 0), Placement(0, SELL, 0, 2, IOC))

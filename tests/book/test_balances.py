@@ -54,14 +54,14 @@ class Desk:
         return [self.engine.available(author, self.time_ms) for author in authors]
 
 
-def test_open_orders_reserve_lots_or_limit_price_times_lots() -> None:
+def test_open_buy_reserves_cash_and_open_sell_reserves_lots() -> None:
     desk = Desk()
     desk.sell(A, 2, at=30)
     desk.buy(A, 3, at=20)
     assert desk.left(A, B) == [Funds(3, 40), Funds(5, 100)]
 
 
-def test_unlisted_key_has_default_funds_or_nothing() -> None:
+def test_unlisted_key_gets_the_default_funds_if_there_are_any() -> None:
     rows = {A: Funds(quantity=1), B: Funds()}
     assert Desk(Market("X", funds=rows)).left(A, C) == [Funds(1, 0), Funds(0, 0)]
     with_default = Desk(Market("X", funds=rows | {None: Funds(cash=7)}))
@@ -69,7 +69,7 @@ def test_unlisted_key_has_default_funds_or_nothing() -> None:
     assert Desk(Market("X")).left(A) == [None]
 
 
-def test_buy_pays_maker_price_for_fills_and_reserves_limit_price_for_remainder() -> None:
+def test_partly_filled_buy_pays_maker_price_and_reserves_the_rest() -> None:
     desk = Desk()
     desk.sell(A, 2, at=10)
     desk.buy(B, 3, at=25)
@@ -94,7 +94,7 @@ def test_closed_and_expired_orders_reserve_nothing() -> None:
 
 
 @pytest.mark.parametrize("kind", [GTC, IOC, FOK, POST_ONLY])
-def test_order_exceeding_funds_at_limit_price_is_rejected_even_if_fill_is_cheaper(
+def test_buy_must_be_affordable_at_its_limit_price(
     kind: int,
 ) -> None:
     desk = Desk()
@@ -105,7 +105,7 @@ def test_order_exceeding_funds_at_limit_price_is_rejected_even_if_fill_is_cheape
     assert desk.buy(B, 1, at=100, kind=kind) != UNCOVERED
 
 
-def test_market_buy_needs_cash_for_cheapest_asks_of_other_authors() -> None:
+def test_market_buy_must_afford_the_cheapest_asks_of_others() -> None:
     desk = Desk()
     desk.sell(A, 2, at=41)
     desk.sell(C, 2, at=30)
@@ -115,7 +115,7 @@ def test_market_buy_needs_cash_for_cheapest_asks_of_other_authors() -> None:
     assert desk.left(B) == [Funds(8, 0)]
 
 
-def test_market_buy_needs_no_cash_beyond_available_liquidity() -> None:
+def test_market_buy_needs_cash_only_for_the_lots_on_offer() -> None:
     desk = Desk()
     desk.sell(A, 1, at=60)
     assert desk.buy(B, 1_000, at=0, kind=IOC) is None
@@ -130,7 +130,7 @@ def test_funds_check_of_market_buy_ignores_buyers_own_offers() -> None:
     assert desk.buy(B, 1, at=0, kind=IOC) == UNCOVERED
 
 
-def test_replacement_needs_funds_only_for_increase_and_has_no_effect_if_rejected() -> None:
+def test_replacement_needs_only_the_additional_funds() -> None:
     desk = Desk()
     desk.buy(A, 4, at=20)
     desk.sell(A, 4, at=90)
@@ -145,8 +145,8 @@ def test_replacement_needs_funds_only_for_increase_and_has_no_effect_if_rejected
 
 
 def test_overdrawn_author_can_reduce_an_order() -> None:
-    """An author can be overdrawn temporarily, because the check of a market revision ignores orders
-    that have expired by the seal's time.
+    """An author can be overdrawn temporarily. When a market's funds are revised, the check for
+    overdrafts ignores orders that have expired by the seal's time.
     """
     desk = Desk()
     desk.buy(A, 4, at=20)
@@ -160,7 +160,7 @@ def test_overdrawn_author_can_reduce_an_order() -> None:
     [(999, 0, CLOSED), (1_000, 0, None), (8_999, 0, None), (9_000, 0, CLOSED),
      (999, 1_000, None), (8_999, 9_000, CLOSED)],
 )  # fmt: skip
-def test_trading_hours_include_opening_time_and_exclude_closing_time(
+def test_market_is_open_at_opening_time_but_not_at_closing_time(
     time_ms: int, not_before_ms: int, reason: str | None
 ) -> None:
     desk = Desk(WITH_HOURS)
@@ -176,7 +176,7 @@ def test_cancel_is_accepted_outside_trading_hours() -> None:
     assert desk.apply(A, Cancellation(0, 0, 0)) is None
 
 
-def test_rejection_reason_precedence_is_market_closed_then_out_of_range_then_funds() -> None:
+def test_rejection_reasons_have_a_fixed_precedence() -> None:
     desk, oversized = Desk(WITH_HOURS), OversizedPlacement(0, BUY, 1 << 63, 1, GTC)
     assert desk.buy(A, 1, at=100, expires_ms=1_500) == "expired"
     assert desk.buy(A, 1, at=101, expires_ms=1_500) == UNCOVERED
@@ -185,7 +185,7 @@ def test_rejection_reason_precedence_is_market_closed_then_out_of_range_then_fun
     assert desk.apply(A, oversized) == desk.buy(A, 1, at=101) == desk.change(A, 0, at=1) == CLOSED
 
 
-def test_resting_orders_expire_at_the_close_at_the_latest() -> None:
+def test_resting_orders_expire_no_later_than_the_market_close() -> None:
     desk = Desk(WITH_HOURS)
     for expires_ms in (0, 9_001, 8_000, 8_000):
         desk.buy(A, 1, at=10, kind=POST_ONLY if expires_ms else GTC, expires_ms=expires_ms)
@@ -196,7 +196,7 @@ def test_resting_orders_expire_at_the_close_at_the_latest() -> None:
     assert desk.engine.next_expiry(9_000) is None
 
 
-def test_self_trade_changes_no_funds_but_both_orders_must_be_covered() -> None:
+def test_self_trade_requires_funds_but_leaves_them_unchanged() -> None:
     desk = Desk()
     desk.sell(A, 5, at=25)
     assert desk.buy(A, 5, at=25) == UNCOVERED
@@ -209,16 +209,14 @@ def test_self_trade_changes_no_funds_but_both_orders_must_be_covered() -> None:
     [("cancel-resting", Funds(5, 70)), ("cancel-incoming", Funds(3, 100)),
      ("cancel-both", Funds(5, 100))],
 )  # fmt: skip
-def test_order_that_a_self_trade_policy_cancels_releases_its_reserve(
-    policy: str, left: Funds
-) -> None:
+def test_self_trade_cancellation_frees_the_reserved_funds(policy: str, left: Funds) -> None:
     desk = Desk(replace(FUNDED, self_trade=policy))
     desk.sell(A, 2, at=25)
     desk.buy(A, 1, at=30)
     assert desk.left(A) == [left]
 
 
-def test_trade_columns_cap_expiries_at_market_close() -> None:
+def test_expiries_in_trade_columns_are_capped_at_market_close() -> None:
     desk = Desk(WITH_HOURS)
     desk.sell(A, 2, at=10)
     desk.buy(B, 1, at=10)

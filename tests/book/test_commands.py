@@ -53,7 +53,7 @@ def test_malformed_limit_order_is_rejected(changes):
         limit(**changes)
 
 
-def test_replacement_requires_a_change_and_rejects_quantity_with_reduce_by():
+def test_empty_or_contradictory_replacement_is_rejected():
     for arguments in (
         {},
         {"quantity": 1, "reduce_by": 1},

@@ -49,7 +49,7 @@ def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[objec
 def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
     seed: int, policy: str, prices: tuple[int, int], expire: bool
 ) -> None:
-    """Digests, scrubs, pre-encoding and rollbacks are interleaved at random."""
+    """The test randomly interleaves digests, rehashing, advance encoding and rollbacks."""
     market = Market("X-Y", tick_size=1, lot_size=1, self_trade=policy)  # type: ignore[arg-type]
     random = SeededRandom(seed)
     ending_from_ms = SIGNED_MS if expire else None
@@ -99,7 +99,7 @@ def with_asks(count: int = 6, *, levels: int = 2) -> MatchingEngine:
     return engine
 
 
-def test_handover_encoding_equals_snapshot_encoding_of_book_dump() -> None:
+def test_live_book_and_its_dump_have_the_same_encoding() -> None:
     engine = with_asks()
     engine.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
     engine.apply((B, 1, 0), Placement(0, BUY, 90, 1, GTC), 3_000)
@@ -150,9 +150,7 @@ def test_encode_ahead_skips_level_removed_meanwhile() -> None:
 
 @pytest.mark.parametrize("slices", [1, 2])
 @pytest.mark.parametrize("change", ["none", "command", "undo", "undo, then another level"])
-def test_pre_encoded_levels_are_invalidated_by_commands_and_rollbacks(
-    change: str, slices: int
-) -> None:
+def test_command_or_rollback_invalidates_cached_level_encoding(change: str, slices: int) -> None:
     engine = with_asks(60, levels=3)
     engine.apply((A, 60, 0), Cancellation(0, 0, 0), 2_000)
     assert engine.encode_ahead(100) == 59
@@ -169,7 +167,7 @@ def test_pre_encoded_levels_are_invalidated_by_commands_and_rollbacks(
     assert successor.carried_keys() == MatchingEngine(MARKET, begin=carried).carried_keys()
 
 
-def test_corruption_after_encode_ahead_appears_only_in_next_checkpoint() -> None:
+def test_corruption_after_encoding_appears_only_in_next_checkpoint() -> None:
     engine = with_asks(40)
     expected = engine.carried()
     engine.encode_ahead(40)
@@ -180,7 +178,7 @@ def test_corruption_after_encode_ahead_appears_only_in_next_checkpoint() -> None
     assert successor.hand_over()[0] != expected
 
 
-def test_scrubbing_resumes_after_a_handover_where_it_stopped() -> None:
+def test_successor_engine_resumes_scrubbing_at_the_same_level() -> None:
     engine = with_asks(4, levels=4)
     engine.scrub(3)  # from the worst price on
     engine.digest()
@@ -211,7 +209,7 @@ def test_handover_replaces_corrupt_lookup_tables(name: str) -> None:
 
 
 @pytest.mark.parametrize("is_handed_over", [False, True])
-def test_book_keeps_its_root_when_its_engine_retires(is_handed_over: bool) -> None:
+def test_book_snapshot_keeps_its_merkle_root_after_engine_retires(is_handed_over: bool) -> None:
     engine = with_asks()
     book = engine.book()
     if is_handed_over:
@@ -223,7 +221,7 @@ def test_book_keeps_its_root_when_its_engine_retires(is_handed_over: bool) -> No
     assert book.root == with_asks().digest().root
 
 
-def test_closed_keys_are_newest_first_with_orders_from_checkpoint_last() -> None:
+def test_closed_orders_are_listed_newest_first_across_a_checkpoint() -> None:
     _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
     engine.apply((A, 6, 0), Placement(0, BUY, 100, 15, GTC), 2_000)  # fills 0, 2 and 4
     engine.apply((A, 7, 0), Cancellation(0, 1, 0), 2_000)

@@ -19,7 +19,7 @@ MARKET = Market("X", funds=ROWS)
 TRADED = {OLD: Holding(OLD, cash=-30, lots=3)}
 
 
-def test_new_key_inherits_gains_and_endowment_across_two_replacements() -> None:
+def test_funds_are_inherited_across_two_key_replacements() -> None:
     once = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
     twice = inherited(once, MARKET, old=NEW, new=NEWER, resting=())
     assert twice == {OLD: Holding(None), NEW: Holding(None), NEWER: Holding(OLD, -30, 3)}
@@ -31,7 +31,7 @@ def test_explicit_funds_override_inherited_endowment() -> None:
     assert endowment_of(NEW, Market("X", funds=ROWS | {NEW: Funds(cash=70)}), holdings) == (70, 0)
 
 
-def test_replacement_key_with_own_funds_receives_old_balance() -> None:
+def test_funded_replacement_key_also_receives_the_old_keys_balance() -> None:
     named = Market("X", funds=ROWS | {NEW: Funds(cash=70)})
     expected = {OLD: Holding(None), NEW: Holding(NEW, 20, 8)}
     assert inherited(TRADED, named, old=OLD, new=NEW, resting=()) == expected
@@ -45,7 +45,7 @@ def test_funds_are_inherited_only_once() -> None:
     assert inherited(once, MARKET, old=OLD, new=NEWER, resting=()) == once
 
 
-def test_extreme_amounts_round_trip() -> None:
+def test_extreme_holdings_survive_encoding_and_decoding() -> None:
     holdings = {OLD: Holding(None), NEW: Holding(OLD, -(1 << 255), (1 << 255) - 1)}
     assert unpack_holdings(pack_holdings(holdings)) == holdings
 

@@ -262,7 +262,7 @@ def test_orders_match_in_price_time_priority_at_maker_price():
         ("cancel-both", 4, False),
     ],
 )
-def test_fok_counts_only_liquidity_allowed_by_self_trade_policy(self_trade, lots, fills):
+def test_fok_order_ignores_liquidity_blocked_by_self_trade_policy(self_trade, lots, fills):
     engine = run(
         [
             ((B, 0, 0), Placement(0, SELL, 10, 3, GTC)),
@@ -315,7 +315,7 @@ def test_post_only_never_takes_liquidity_even_when_replaced():
     assert resting(engine) == [(B, 1, 8, 2), (A, 0, 10, 2)]
 
 
-def test_size_decrease_keeps_priority_and_increase_or_new_price_loses_it():
+def test_replacement_with_new_price_or_larger_size_loses_priority():
     queue = [((A, seq, 0), Placement(0, BUY, 10, 5, GTC)) for seq in range(3)]
 
     def after(*replacement):
@@ -331,7 +331,7 @@ def test_size_decrease_keeps_priority_and_increase_or_new_price_loses_it():
     assert after(0, 0, 5) == [(A, 1, 10, 5), (A, 2, 10, 5)]
 
 
-def test_scrub_exposes_corrupt_book_in_digest():
+def test_rehashing_a_corrupt_book_changes_its_digest():
     commands = random_commands(SeededRandom(3), 200, prices=(1, 40))
     engine, intact = run(commands), run(commands)
     assert engine.digest() == intact.digest()
@@ -346,7 +346,7 @@ def test_scrub_exposes_corrupt_book_in_digest():
     assert engine.digest().totals == intact.digest().totals
 
 
-def test_corrupt_trade_changes_totals_and_digest():
+def test_corrupting_a_trade_changes_the_market_totals_and_digest():
     commands = random_commands(SeededRandom(3), 200)
     engine, intact = run(commands), run(commands)
     assert "trade" in corrupt(engine, "trades", SeededRandom(1))
@@ -362,7 +362,7 @@ def test_corrupting_empty_market_does_nothing():
     assert corrupt(engine, "trades", SeededRandom(0)) == ""
 
 
-def test_scrub_of_intact_book_keeps_digest():
+def test_rehashing_an_intact_book_leaves_its_digest_unchanged():
     engine = run(random_commands(SeededRandom(8), 300, prices=(1, 2), resting=True))
     root = engine.digest().root
     for count in (1, 2, 3, 100, 0):

@@ -39,7 +39,7 @@ def find(book, seq):
     return order
 
 
-def test_restoring_removed_orders_in_reverse_recovers_the_book():
+def test_undoing_order_removals_in_reverse_restores_the_book():
     for seed in range(50):
         random = SeededRandom(seed)
         book = filled_book()
@@ -121,14 +121,14 @@ def test_book_snapshot_is_unaffected_by_later_commands():
     assert engine.book().orders == untouched.orders
 
 
-def test_reading_root_from_another_thread_does_not_use_engine(monkeypatch):
+def test_other_thread_computes_merkle_root_without_the_engine(monkeypatch):
     book, root = engine_with_orders().book(), engine_with_orders().digest().root
     with monkeypatch.context() as patched, ThreadPoolExecutor(1) as other_thread:
         patched.delattr(MatchingEngine, "digest")
         assert other_thread.submit(lambda: book.root).result() == root
 
 
-def test_empty_market_has_empty_book_with_root():
+def test_empty_book_has_a_merkle_root():
     book = MatchingEngine(Market("X")).book()
     assert (book.bids, book.asks, book.orders) == ((), (), ())
     assert book.best_bid is None

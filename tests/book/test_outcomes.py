@@ -32,7 +32,7 @@ def add(history, outcome, records):
     history.outcomes.append(outcome)
 
 
-def test_totals_follow_appended_and_truncated_records():
+def test_market_totals_are_updated_when_history_grows_or_shrinks():
     history = History()
     add(history, ACCEPTED, [(5, 3), (6, 2), (pack_code(IOC_REMAINDER, 0, 5), 9)])
     add(history, TOO_LATE, [])

@@ -165,7 +165,7 @@ def test_payload_with_boundary_values_is_accepted():
     assert len(decode_payload(encode([*GOOD.values()] * 64), 2)) == 256
 
 
-def test_largest_payload_fits_size_limit_and_longer_is_rejected():
+def test_payload_is_accepted_only_up_to_the_size_limit():
     worst = Replacement(1023, LIMIT, 255, LIMIT, LIMIT, 0, LIMIT)
     assert len(encode_payload([worst] * 256, [LIMIT - n for n in range(256)])) < MAX_PAYLOAD_BYTES
     with pytest.raises(EncodingError, match="at most 65536"):

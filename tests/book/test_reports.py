@@ -28,7 +28,7 @@ def summary(engine, key):
     return (status.state, status.price, *sizes, status.reason)
 
 
-def test_order_status_follows_fills_replacement_cancel_and_rollback():
+def test_order_status_reflects_each_change_and_rollback():
     engine = engine_after(
         ((A, 0, 0), Placement(0, BUY, 10, 10, GTC)),
         ((B, 0, 0), Placement(0, SELL, 10, 3, GTC)),
@@ -46,7 +46,7 @@ def test_order_status_follows_fills_replacement_cancel_and_rollback():
     assert engine.order((B, 0, 0)) is None
 
 
-def test_status_of_orders_that_never_rested():
+def test_orders_that_never_rested_have_a_status():
     engine = engine_after(
         ((A, 0, 0), Placement(0, BUY, 10, 2, GTC)),
         ((B, 0, 0), Placement(0, SELL, 0, 5, IOC)),
@@ -57,7 +57,7 @@ def test_status_of_orders_that_never_rested():
     assert engine.order((B, 2, 0)) is None
 
 
-def test_trades_returns_independent_list():
+def test_trade_list_is_returned_as_an_independent_copy():
     engine = engine_after(
         ((A, 0, 0), Placement(0, BUY, 10, 2, GTC)),
         ((B, 0, 0), Placement(0, SELL, 0, 5, IOC)),
@@ -85,7 +85,7 @@ def test_final_status_and_fills_ignore_tentative_commands(seed, self_trade):
     engine.check()
 
 
-def test_final_status_survives_a_tentative_replacement_that_changes_nothing() -> None:
+def test_tentative_no_op_replacement_leaves_final_status_unchanged() -> None:
     engine, key = MatchingEngine(Market("TEA")), (PeerId(bytes(32)), 0, 0)
     engine.apply(key, Placement(0, 0, 100, 5, 0))
     engine.final_position = 1

@@ -164,6 +164,6 @@ def test_engine_passes_conformance_case(case):
         runner.step(line)
 
 
-def test_only_two_cases_with_another_amend_policy_are_excluded():
+def test_only_two_conformance_cases_are_excluded():
     assert len(CASES) == 4 + 24 + 34 + 80
     assert len(CASES) - len(KEPT) == 2

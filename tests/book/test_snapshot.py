@@ -32,8 +32,8 @@ def market(self_trade: str = "allow") -> Market:
 def test_engine_restored_from_snapshot_matches_reference_model(
     policy: str, seed: int, places: list[int]
 ) -> None:
-    """Only the engine is restored. At each snapshot, the reference model just prunes its closed
-    orders.
+    """Only the engine is restored from each snapshot. The reference model just discards its closed
+    orders at the same points.
     """
     engine, model = MatchingEngine(market(policy)), NaiveMarket(market(policy))
     for place, (key, command) in enumerate(

@@ -77,7 +77,8 @@ class Comparison:
         self.compare_all()
 
     def dated(self, key: Key, command: Instruction) -> tuple[Key, Instruction, int, int]:
-        """Give a random command a member's key, a time, and occasionally a huge size.
+        """Assign a member's key and a time to a random command. Occasionally, also give the command
+        a huge size.
 
         Most replacements are redirected to a resting order, because so many orders are rejected
         that random targets rarely exist.

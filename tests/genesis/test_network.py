@@ -102,7 +102,7 @@ def test_quantities_become_whole_lots() -> None:
         BTC.quantity_to_lots(0)
 
 
-def test_ticks_become_prices_with_the_decimals_of_the_tick() -> None:
+def test_price_has_as_many_decimals_as_the_tick_size() -> None:
     assert str(BTC.ticks_to_price(6_400_010)) == "64000.10"
     assert str(BTC.lots_to_quantity(5_000)) == "0.5000"
     assert str(BTC.ticks_to_price(0)) == "0.00"
@@ -159,7 +159,7 @@ def test_conversions_ignore_decimal_context() -> None:
 # Markets
 
 
-def test_equal_sizes_make_equal_markets() -> None:
+def test_markets_with_numerically_equal_sizes_are_equal() -> None:
     first, second = Market("X", "0.010", "1e2"), Market("X", Decimal("1E-2"), 100)
     assert first == second and hash(first) == hash(second) and repr(first) == repr(second)
     assert (str(first.tick_size), str(first.lot_size)) == ("0.01", "100")
@@ -248,7 +248,7 @@ def test_unknown_market_error_truncates_long_market_list() -> None:
         genesis.market_index("X")
 
 
-def test_is_member_checks_list_or_accepts_all_in_open_network() -> None:
+def test_is_member_accepts_unlisted_keys_only_in_an_open_network() -> None:
     assert Genesis("demo", [BTC]).is_member(KEYS[0])
     closed = Genesis("demo", [BTC], members=KEYS[:1])
     assert closed.is_member(KEYS[0])
@@ -299,7 +299,7 @@ def test_invalid_genesis_is_rejected_with_reason(field, reason, value) -> None:
         Genesis(**{"name": "demo", "markets": [BTC], field: value})
 
 
-def test_witnesses_default_to_all_members_up_to_31() -> None:
+def test_all_members_are_witnesses_by_default_if_at_most_31() -> None:
     many = [Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(32)]
     assert Genesis("demo", [BTC], members=many[:31]).witnesses == tuple(sorted(many[:31]))
     assert Genesis("demo", [BTC], members=many).witnesses == ()
@@ -309,7 +309,7 @@ def test_witnesses_default_to_all_members_up_to_31() -> None:
         Genesis("demo", [BTC], members=many, witnesses=many)
 
 
-def test_explicit_witnesses_are_sorted_deduplicated_members() -> None:
+def test_explicit_witnesses_are_validated_sorted_and_deduplicated() -> None:
     named = [KEYS[2], KEYS[0], KEYS[2]]
     for members in (KEYS, None):
         genesis = Genesis("demo", [BTC], members=members, witnesses=named)
@@ -373,11 +373,11 @@ FIELDS = {
 }
 
 
-def test_valid_fields_used_by_rejection_tests_decode_as_genesis() -> None:
+def test_unmodified_sample_fields_decode_as_a_valid_genesis() -> None:
     assert Genesis.decode(cbor2.dumps([*FIELDS.values()])) == Genesis("demo", [Market("X", "0.01")])
 
 
-def test_continued_genesis_round_trips_and_follows_predecessors() -> None:
+def test_continuation_genesis_keeps_its_predecessors_when_decoded() -> None:
     plain = Genesis("demo", [Market("X")], witnesses=[ALICE])
     genesis = plain.changed(continues=END)
     assert Genesis.decode(genesis.encode()) == genesis != plain

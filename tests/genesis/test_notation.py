@@ -45,7 +45,7 @@ def test_repr_of_public_record_has_plain_digits(kind: Any) -> None:
     assert PLAIN in repr(record) and not EXPONENT.search(repr(record))
 
 
-def test_trade_results_print_amounts_without_exponent() -> None:
+def test_amounts_of_trades_are_printed_without_an_exponent() -> None:
     cluster = gb.sim.Cluster(gb.Genesis("small", [MARKET]), peers=1)
     bid = gb.LimitOrder("SHIB", "buy", price="0.00000000019", quantity="0.00000003")
     cluster.submit(0, [bid, gb.MarketOrder("SHIB", "sell", quantity="0.00000001")])

@@ -86,7 +86,7 @@ def test_invalid_amount_error_gives_field_value_and_remedy(
         ({"opens": TEN, "closes": TEN}, "closes of X: .*10:00.* not after opens, .*10:00.*; give"),
     ],
 )
-def test_invalid_funds_or_hours_error_gives_field_value_and_remedy(
+def test_error_for_bad_funds_or_hours_gives_value_and_remedy(
     terms: dict[str, Any], message: str
 ) -> None:
     with pytest.raises(InvalidGenesis, match=message):
@@ -94,12 +94,14 @@ def test_invalid_funds_or_hours_error_gives_field_value_and_remedy(
 
 
 def test_fractional_funds_error_suggests_setting_tick_and_lot_size() -> None:
-    """This happens if a listing sets only the funds of a market whose tick is below 1."""
+    """The error occurs when a listing sets only a market's funds, and the market's tick size is
+    below 1.
+    """
     with pytest.raises(InvalidGenesis, match="write 2 or 3, or give tick_size and lot_size"):
         Market("X", funds=Funds(cash="2.50"))
 
 
-def test_equal_terms_make_equal_markets_however_they_are_written() -> None:
+def test_markets_with_equivalent_funds_and_hours_are_equal() -> None:
     rows = {None: Funds(Decimal("1.500"), "5e2"), BOB: Funds(Decimal("-0"), "0.050")}
     opens = NINE.astimezone(timezone(timedelta(hours=2))) + timedelta(microseconds=999)
     with localcontext(prec=2):
@@ -120,7 +122,7 @@ def test_funds_are_a_read_only_copy() -> None:
         market.funds[ALICE] = Funds(1)
 
 
-def test_market_without_terms_keeps_encoding_hash_and_repr_of_earlier_releases() -> None:
+def test_market_without_funds_or_hours_is_backward_compatible() -> None:
     values = "X", Decimal("0.5"), Decimal("0.1"), "cancel-both"
     assert PLAIN.fields() == [b"X", b"0.5", b"0.1", 3] and hash(PLAIN) == hash(values)
     assert repr(PLAIN) == (
@@ -136,13 +138,13 @@ def test_self_trade_policy_accepts_string_enum_member() -> None:
     assert replace(PLAIN, self_trade=policies.BOTH).fields() == PLAIN.fields()
 
 
-def test_replace_keeps_funds_and_converts_them_to_new_units() -> None:
+def test_changing_market_units_converts_its_funds() -> None:
     finer = replace(FULL, tick_size="0.1")
     assert (finer.funds, finer.opens, finer.closes) == (ROWS, NINE, TEN)
     assert finer.endowments == {None: (50_000, 15), BOB: (5, 0)}
 
 
-def test_market_is_open_from_the_opening_until_before_the_close() -> None:
+def test_market_is_open_at_opening_time_but_not_at_closing_time() -> None:
     ms = timedelta(milliseconds=1)
     times = NINE - ms, NINE, TEN - ms, TEN
     assert [FULL.is_open(time) for time in times] == [False, True, True, False]
@@ -158,7 +160,7 @@ def test_pickles_and_copies_round_trip(value: object) -> None:
         assert (type(again), again, hash(again)) == (type(value), value, hashed)
 
 
-def test_pickles_of_0_3_load_as_markets_without_terms() -> None:
+def test_market_pickled_by_release_0_3_has_no_funds_or_hours() -> None:
     file = Path(__file__).parents[1] / "released/0339918/pickles/definitions.pickle.gz"
     values = pickle.loads(gzip.decompress(file.read_bytes()))
     market, expected = values["market"], Market("ETH-USD", "0.05", 1, "cancel-resting")
@@ -194,7 +196,7 @@ def test_repr_evaluates_to_the_market() -> None:
          {"self_trade": "allow", "opens": None}),
     ],
 )  # fmt: skip
-def test_listing_keeps_current_values_of_omitted_terms(
+def test_amendment_keeps_the_funds_and_hours_that_it_omits(
     listing: gb.ListMarket, changes: dict[str, Any]
 ) -> None:
     genesis = gb.Genesis("club", [FULL], [ALICE, BOB])
@@ -239,18 +241,18 @@ def test_invalid_or_non_canonical_terms_are_rejected(terms: list[Any]) -> None:
         gb.Genesis.decode(encode([3, b"club", 0, [fields], [ALICE], [ALICE], 0, 100]))
 
 
-def test_listing_in_0_3_format_is_rejected_if_it_has_terms() -> None:
+def test_old_format_listing_with_funds_or_hours_is_rejected() -> None:
     with pytest.raises(EncodingError):
         decode_listing(encode([3, FULL.fields()]))
 
 
 @pytest.mark.parametrize("size", [b"0.000000000000000001", b"%d" % MAX_INTEGER])
-def test_extreme_terms_round_trip(size: bytes) -> None:
+def test_extreme_funds_and_hours_survive_encoding_and_decoding(size: bytes) -> None:
     fields = [b"X", size, size, 0, 1, MAX_START_MS, row(ALICE, MAX_INTEGER, MAX_INTEGER)]
     assert Market.read_strictly(fields).fields() == fields
 
 
-def test_largest_market_fits_in_payload_and_oversized_genesis_is_refused() -> None:
+def test_size_limits_allow_largest_market_but_not_oversized_genesis() -> None:
     size, times = "9.223372036854775807", {"opens": TEN, "closes": time_at(MAX_START_MS)}
     market = Market("X" * 32, size, size, funds=dict.fromkeys(many_keys(), Funds()), **times)
     assert len(encode_listing(market, gb.Genesis("club", [market]))) + 4 <= MAX_PAYLOAD_BYTES
@@ -264,7 +266,7 @@ def test_largest_market_fits_in_payload_and_oversized_genesis_is_refused() -> No
 # -------------------------------------------------------------------- networks and their files
 
 
-def test_open_network_refuses_default_funds_but_accepts_funds_by_key() -> None:
+def test_open_network_allows_only_per_key_funds() -> None:
     with pytest.raises(InvalidGenesis, match=r"funds of X: .* open network.*; list the members"):
         gb.Genesis("open", [FULL])
     by_key = replace(FULL, funds={ALICE: Funds(1), None: Funds()})
@@ -272,7 +274,7 @@ def test_open_network_refuses_default_funds_but_accepts_funds_by_key() -> None:
 
 
 @pytest.mark.parametrize(("first", "version"), [(PLAIN, 1), (FULL, 3)])
-def test_network_file_preserves_terms_and_uses_version_3_if_genesis_has_terms(
+def test_network_file_preserves_funds_and_hours(
     first: Market, version: int, tmp_path: Path
 ) -> None:
     later = FULL, Market("Y", closes=gb.HALTED), Market("Z", funds={ALICE: Funds(7)}), PLAIN
@@ -300,7 +302,7 @@ def test_network_file_preserves_terms_and_uses_version_3_if_genesis_has_terms(
     ["hours soon 0", "hours 0 -1", "hours 9 8", f"hours 0 {10**30}", "funds * 0.5 1",
      "funds * 1 NaN", "funds alice 1 1", "funds 00 1 1"],
 )  # fmt: skip
-def test_file_with_a_bad_term_is_refused(line: str, tmp_path: Path) -> None:
+def test_network_file_with_invalid_funds_or_hours_is_refused(line: str, tmp_path: Path) -> None:
     path = tmp_path / "file"
     gb.Genesis("club", [PLAIN], [ALICE]).with_revisions([Market("Y")]).save(path)
     lines = path.read_text().splitlines()[:-1]
@@ -310,7 +312,7 @@ def test_file_with_a_bad_term_is_refused(line: str, tmp_path: Path) -> None:
         gb.Genesis.load(path)
 
 
-def test_funds_listed_later_do_not_count_towards_the_size_of_the_genesis(
+def test_genesis_size_limit_ignores_later_market_revisions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     origin = gb.Genesis("club", [PLAIN], {"alice": ALICE})

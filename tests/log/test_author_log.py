@@ -42,7 +42,9 @@ def chain(count: int) -> TestAuthor:
 
 
 def make_universe() -> list[Entry]:
-    """Return a log of eight entries, branches after 2, 4 and 5 entries, and one nested branch."""
+    """Return the entries of a forked log. The main chain has eight entries. Branches start after 2,
+    4 and 5 entries, and one branch forks again.
+    """
     trunk = chain(8)
     entries = list(trunk.entries)
     for length, more in ((2, 4), (4, 3), (5, 2)):
@@ -123,7 +125,7 @@ def test_entries_are_buffered_until_their_ancestors_arrive() -> None:
     assert log.head_id == author.entries[3].id
 
 
-def test_length_below_counts_entries_of_earlier_effective_time() -> None:
+def test_length_below_counts_entries_before_a_timestamp() -> None:
     author = TestAuthor(1)
     for milliseconds in (50, 20, 80):
         author.write(hlc=at(milliseconds))
@@ -168,7 +170,9 @@ def test_out_of_order_buffer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None
 def test_retained_void_entries_of_forked_author_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A seal may cover any branch, but a Byzantine author can sign any number of them."""
+    """A seal may cover any branch of a fork, so void entries are retained. But a Byzantine author
+    can sign any number of branches.
+    """
     monkeypatch.setattr(author_log, "MAX_WAITING", 3)
     log, trunk = new_log(TestAuthor(1), has_witnesses=True), chain(3)
     branches = []
@@ -302,7 +306,7 @@ def test_pruned_log_handles_new_entries_like_complete_log(
         assert whole.first == pruned.first == joined.first == head.seq
 
 
-def test_pruned_log_keeps_length_and_last_pruned_id() -> None:
+def test_pruned_log_keeps_its_length_and_last_pruned_entry_id() -> None:
     log = sealed_log(5)
     log.prune_before(4)
     assert (log.first, log.length, [entry.seq for entry in log.entries]) == (4, 5, [4])

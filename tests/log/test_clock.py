@@ -51,7 +51,7 @@ def test_byzantine_clocks_without_majority_shift_clock_by_at_most_half_a_second(
     assert -501_000 <= median_offset_us([*honest, *byzantine]) <= 501_000
 
 
-def test_signing_time_limit_follows_majority_not_single_peer() -> None:
+def test_only_a_majority_of_clocks_can_lower_the_timestamp_limit() -> None:
     clock = NetworkClock()
     clock.update([-7_200_000_000])
     assert (clock.local_ms(10_000_000), clock.median_ms(10_000_000)) == (9_500, 10_000)
@@ -61,7 +61,7 @@ def test_signing_time_limit_follows_majority_not_single_peer() -> None:
     assert clock.local_ms(10_000_000) == 3_000 == clock.median_ms(10_000_000)
 
 
-def test_even_split_between_distant_clocks_is_reported_as_out_of_bounds() -> None:
+def test_clock_is_out_of_bounds_if_half_of_all_clocks_are_far_off() -> None:
     clock = NetworkClock()
     for offsets_us, skew_us, out_of_bounds in (
         ([2_000_000], 500_000, False),
@@ -88,7 +88,7 @@ def test_transient_wall_clock_jump_is_ignored() -> None:
     assert local_times(NetworkClock(), (1, 101), (2, 42), (3, 103)) == [101, 102, 103]
 
 
-def test_small_steps_and_drift_are_followed_immediately() -> None:
+def test_small_wall_clock_changes_are_accepted_immediately() -> None:
     readings = [(1.0, 101.0), (2.0, 103.9), (3.0, 103.0), (4.0, 102.5), (5.0, 105.0)]
     assert local_times(NetworkClock(), *readings) == [wall for _, wall in readings]
 
@@ -119,7 +119,7 @@ def test_local_time_is_wall_clock_plus_median_offset() -> None:
     assert not clock.out_of_bounds
 
 
-def test_correction_is_capped_at_one_minute_and_flagged() -> None:
+def test_clock_correction_is_capped_at_one_minute() -> None:
     clock = NetworkClock()
     for median_us, correction_us in (
         (MAX_CORRECTION_US, 60_000_000),
@@ -134,7 +134,7 @@ def test_correction_is_capped_at_one_minute_and_flagged() -> None:
     assert clock.correction_us == 0 and not clock.out_of_bounds
 
 
-def test_logical_clock_is_monotonic_and_next_does_not_advance_it() -> None:
+def test_logical_clock_advances_only_on_observing_a_later_timestamp() -> None:
     clock = LogicalClock()
     assert clock.next(10) == hlc_at(10) == clock.next(10)
     clock.observe(clock.next(10))

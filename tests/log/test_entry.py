@@ -112,7 +112,7 @@ def test_signed_header_verifies_without_payload_and_rejects_forgery() -> None:
         signed_header(entry).check(OTHER_NETWORK)
 
 
-def test_run_encodes_author_once_and_round_trips() -> None:
+def test_encoding_of_consecutive_entries_stores_the_author_once() -> None:
     entries = chain(5)
     for first in range(5):
         data = encode_run(entries[first:])
@@ -148,7 +148,7 @@ def test_run_encodes_author_once_and_round_trips() -> None:
         (7, []),
     ],
 )
-def test_run_with_invalid_field_is_rejected(place: int, value: object) -> None:
+def test_entry_run_with_an_invalid_field_is_rejected(place: int, value: object) -> None:
     fields = fields_of(chain(1))
     fields[place] = value
     with pytest.raises(InvalidEntry):
@@ -170,12 +170,12 @@ START: list[object] = [b"a" * 32, 0, NO_ENTRY]
         ([*START, at(0), 0, b"", bytes(MAX_PAYLOAD_BYTES + 1), b"s" * 64], "payload"),
     ],
 )
-def test_incomplete_or_oversized_run_is_rejected(fields: object, reason: str) -> None:
+def test_incomplete_or_oversized_entry_run_is_rejected(fields: object, reason: str) -> None:
     with pytest.raises(InvalidEntry, match=reason):
         decode_run(encode(fields), NETWORK)  # type: ignore[arg-type]
 
 
-def test_run_decode_cache_is_lru_and_bounded_in_bytes(
+def test_cache_of_decoded_entries_is_lru_and_bounded_in_bytes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     runs = [encode_run([TestAuthor(number).write()]) for number in range(1, 9)]

@@ -113,7 +113,7 @@ def test_frontier_root_depends_on_the_heads_only(changes: list[tuple[PeerId, int
     assert frontier.root() == naive_frontier_root(heads)
 
 
-def test_empty_unforked_log_has_no_leaf() -> None:
+def test_empty_log_without_a_fork_is_omitted_from_the_frontier() -> None:
     frontier = Frontier()
     frontier.set(head(AUTHORS[0], 2))
     frontier.set(head(AUTHORS[0], 0))

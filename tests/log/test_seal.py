@@ -88,7 +88,7 @@ def test_seal_with_wrong_structure_is_rejected(item: object) -> None:
         Seal.decode(cbor2.dumps(item), NETWORK)
 
 
-def test_seal_limits_number_of_logs_and_proofs() -> None:
+def test_seal_with_too_many_logs_or_fork_proofs_is_rejected() -> None:
     def seal(logs: int, proofs: int) -> bytes:
         heads = [SealedLog(EntryId(at.to_bytes(32)), 1, HEAD) for at in range(logs)]  # type: ignore[arg-type]
         return Seal.make(
@@ -101,7 +101,7 @@ def test_seal_limits_number_of_logs_and_proofs() -> None:
             Seal.decode(data, NETWORK)
 
 
-def test_seal_of_maximum_size_is_accepted_and_one_more_byte_is_rejected() -> None:
+def test_seal_is_accepted_only_up_to_the_size_limit() -> None:
     def padded(proof_size: int) -> Seal:
         return Seal.make(NETWORK, 1, NO_SEAL, 0, LOGS, [bytes(proof_size)])
 
@@ -114,7 +114,9 @@ def test_seal_of_maximum_size_is_accepted_and_one_more_byte_is_rejected() -> Non
 
 
 def test_upgrade_seal_with_maximum_logs_and_proofs_fits_size_limit() -> None:
-    """Otherwise an honest leader could propose a seal that no peer decodes."""
+    """If the largest upgrade seal did not fit, an honest leader could propose a seal that no peer
+    decodes.
+    """
     largest = (1 << 63) - 1
     logs = [SealedLog(PeerId(number.to_bytes(32)), largest, HEAD) for number in range(MAX_LOGS)]
     proofs = [number.to_bytes(MAX_PROOF_BYTES) for number in range(MAX_PROOFS)]
@@ -210,8 +212,8 @@ def test_invalid_vote_does_not_count_towards_quorum(third: Callable[[], Vote]) -
 
 
 def test_two_quorums_share_an_honest_witness() -> None:
-    """This holds if fewer than a third of the witnesses are Byzantine. Majority quorums may share
-    only one witness, so they tolerate no Byzantine one.
+    """Two quorums share an honest witness if fewer than a third of the witnesses are Byzantine.
+    Majority quorums may share only one witness, so they tolerate no Byzantine witness.
     """
     assert [quorum_of(count) for count in (1, 2, 3, 4, 5, 6, 7, 10, 31)] == [
         *(1, 2, 3, 3, 4, 5, 5, 7, 21)

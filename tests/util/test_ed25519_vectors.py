@@ -81,8 +81,8 @@ def test_vectors_match_reference_implementation() -> None:
 
 @pytest.mark.parametrize("case", EXPECTED, ids=lambda case: case.description)
 def test_each_vector_satisfies_cofactored_equation(case: SignatureVector) -> None:
-    """A library can therefore reject a vector only because of its encoding or point order, or
-    because it verifies without the cofactor.
+    """Every vector satisfies the cofactored equation. A library can therefore reject a vector only
+    for its encoding or point order, or by verifying without the cofactor.
     """
     assert holds(case.key, MESSAGE, case.signature, cofactor=8)
 

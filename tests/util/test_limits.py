@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 
-def test_bucket_grants_one_second_burst_and_then_the_rate() -> None:
+def test_bucket_allows_an_initial_burst_and_then_a_steady_rate() -> None:
     bucket = TokenBucket(10)
     assert [bucket.take(1, 0) for _ in range(12)] == [True] * 10 + [False] * 2
     assert not bucket.take(1, 99_999)
@@ -30,7 +30,7 @@ def test_large_amount_is_granted_once_and_creates_debt() -> None:
     assert bucket.take(1, 2_600_000)
 
 
-def test_penalty_delays_grants_and_debt_is_capped_at_burst_size() -> None:
+def test_penalty_debt_is_capped_at_the_burst_size() -> None:
     bucket = TokenBucket(10, at_once=20)
     bucket.penalize(15, 0)
     assert [bucket.take(1, 0) for _ in range(6)] == [True] * 5 + [False]

@@ -123,7 +123,7 @@ def test_upgrade_seal_round_trips() -> None:
     assert seal.id == tagged_hash("gossipbook/1 seal", NETWORK + BLOCKS["upgrade-seal"])
 
 
-def test_replica_produces_documented_checkpoint_extension_and_ledger_blocks() -> None:
+def test_replica_produces_the_documented_checkpoint_and_ledger_bytes() -> None:
     first, second, third = examples.UPGRADED.checkpoints[1:]
     assert first.extension is None and first.parts[-1] == BLOCKS["market-part"]
     assert len(second.parts) == 4 and second.parts[-1] == BLOCKS["extension"]

@@ -54,7 +54,7 @@ def test_holdings_match_vector_after_trade_and_key_replacement() -> None:
     assert MatchingEngine(MARKET, begin=part).available(NEW_KEY) == Funds(quantity=3, cash=100)
 
 
-def test_market_closed_and_insufficient_funds_have_documented_codes() -> None:
+def test_rejections_for_hours_and_funds_have_the_documented_codes() -> None:
     engine = MatchingEngine(MARKET)
     for seq, time_ms in enumerate((OPENS_MS - 1, OPENS_MS)):
         engine.apply((ALICE, seq, 0), Placement(0, SELL, 100, 6, GTC), time_ms)

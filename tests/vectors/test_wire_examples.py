@@ -232,8 +232,8 @@ def test_checkpoint_round_trips() -> None:
 
 
 def test_continued_genesis_follows_specification() -> None:
-    """The first checkpoint of the new network is the last one of "sealed", with that checkpoint's
-    root as its previous root, and an empty market BBB.
+    """The new network starts from the last checkpoint of the network "sealed". Its first checkpoint
+    adds an empty market BBB, and has the old checkpoint's root as its previous root.
     """
     listed = [b"BBB", b"1", b"1", 0]
     assert BLOCKS["listing"] == cbor2.dumps([3, listed])
@@ -253,7 +253,7 @@ def test_continued_genesis_follows_specification() -> None:
     assert genesis.continues is not None and genesis.encode() == BLOCKS["continued-genesis"]
 
 
-def test_last_word_signature_verifies() -> None:
+def test_last_word_message_has_a_valid_witness_signature() -> None:
     body = ALICE + (1).to_bytes(8) + BLOCKS["seal-id"] + bytes(36)
     signed = b"gossipbook/1 last word\0" + BLOCKS["sealed-network-id"] + body + bytes(64)
     signature = BLOCKS["last-word"].removeprefix(body)
@@ -327,7 +327,7 @@ def test_tunnel_hello_frame_names_the_target_witness() -> None:
     assert hello.tunnel_target == BOB and hello.encode() == data
 
 
-def test_seeking_message_signature_covers_keys_and_time_but_not_address() -> None:
+def test_signature_of_seeking_message_excludes_the_address() -> None:
     kind, witness, time_ms, signature, *rest = cbor2.loads(BLOCKS["Seeking"])
     assert (kind, witness, time_ms) == (29, ALICE, START_MS)
     assert rest == [b"", BOB, b"203.0.113.5:7000"]
@@ -365,7 +365,7 @@ def test_message_vectors_contain_their_documented_values() -> None:
     assert BLOCKS["TunnelCall"] == cbor2.dumps([30, ALICE])
 
 
-def test_trade_total_messages_follow_specification() -> None:
+def test_messages_for_trade_totals_follow_the_specification() -> None:
     """Derive the vectors by hand: Bob sold 500 lots to Alice at 6,400 ticks."""
     (lots, nothing), (value, free) = (
         (n.to_bytes(size), bytes(size)) for n, size in TOTALS_AND_SIZES
