@@ -24,8 +24,8 @@ would delay finality long after a partition has healed.
 """
 
 UNPROVEN_REDIAL_US = 2_000_000
-"""The maximum dial backoff for a peer that finality may depend on, if its address has never worked.
-It applies for the first ``forget_after_failures`` failures.
+"""The maximum dial backoff for a peer that finality may depend on, if that peer's address has never
+worked. This cap applies for the first ``forget_after_failures`` failed dials.
 """
 
 LONGEST_REDIAL_US = 600_000_000
@@ -35,8 +35,8 @@ but cannot be evicted.
 
 FREE_FAILURES = 8
 LONGEST_UNPROVEN_GAP_US = 60_000_000
-"""After ``FREE_FAILURES`` consecutive failed dials to unproven gossiped addresses, the interval
-between such dials doubles up to this limit.
+"""The maximum interval between dials to gossiped addresses that have never worked. The interval
+starts to grow after ``FREE_FAILURES`` consecutive failed dials to such addresses.
 """
 
 
@@ -98,8 +98,8 @@ class AddressBook:
     def learn(self, peer_id: PeerId, address: Address) -> None:
         """Add a gossiped address for ``peer_id``, unless a reachable one is already known.
 
-        A Byzantine peer gains little from a false address: once a dial to it fails, another can
-        replace it.
+        A Byzantine peer gains little from gossiping a false address: after one failed dial, another
+        address can replace the false one.
         """
         if peer_id == self._own_id or self._by_id.get(peer_id) == address:
             return
@@ -124,8 +124,8 @@ class AddressBook:
     def record_advertised(self, peer_id: PeerId, address: Address) -> None:
         """Record the address that an authenticated peer advertises for itself.
 
-        It overrides gossiped addresses, but cannot claim a bootstrap address or that of another
-        peer.
+        An advertised address overrides a gossiped one. However, a peer cannot claim a bootstrap
+        address, or another peer's address.
         """
         old = self._by_id.get(peer_id)
         if old == address:
@@ -139,7 +139,9 @@ class AddressBook:
         self.learn(peer_id, address)
 
     def record_success(self, peer_id: PeerId, address: Address) -> None:
-        """Record a successful dial. It overrides gossiped and advertised addresses."""
+        """Record a successful dial. The dialled address overrides the peer's gossiped or advertised
+        address.
+        """
         old = self._by_id.get(peer_id)
         if old is not None and old != address and not self._peers[old].bootstrap:
             self._remove(old)  # a bootstrap address stays: it may be an alias of the same peer
@@ -158,10 +160,10 @@ class AddressBook:
         self._by_id[peer_id] = address
 
     def reset_backoff(self, peer_id: PeerId) -> None:
-        """Reset the peer's backoff, because its link has stayed up for a while.
+        """Reset the peer's dial backoff, because the link to the peer has stayed up for a while.
 
-        Resetting it on connect would cause a tight redial loop with a peer that accepts links and
-        drops them.
+        A reset on every connect would cause a tight redial loop with a peer that accepts links and
+        then drops them.
         """
         address = self._by_id.get(peer_id)
         if address is not None:
@@ -185,7 +187,8 @@ class AddressBook:
     ) -> None:
         """Record a failed dial or a lost link, and schedule the next attempt.
 
-        ``needed`` peers are redialled soon. Neither they nor the ``kept`` peers are ever evicted.
+        Peers in ``needed`` are redialled soon. Peers in ``needed`` or ``kept`` are never evicted
+        from the address book.
         """
         known, config = self._peers.get(address), self._config
         if known is None:
@@ -224,15 +227,17 @@ class AddressBook:
         return self._unproven_failures > FREE_FAILURES
 
     def retry(self, peer_id: PeerId) -> None:
-        """Cancel the dial backoff of a peer that is needed now, unless its address has never worked
-        and has failed too often.
+        """Cancel the dial backoff of a peer that is needed now. The backoff remains if the peer's
+        address has never worked and has failed too often.
         """
         known = self._known(peer_id)
         if known and (known.has_worked or known.failures < self._config.forget_after_failures):
             known.not_before_us = 0
 
     def may_answer(self, peer_id: PeerId) -> bool:
-        """Return whether the peer has an address that has worked, or has not failed yet."""
+        """Return whether a dial to the peer may succeed: the peer's address has worked before, or
+        has no recorded failure.
+        """
         known = self._known(peer_id)
         return known is not None and (known.has_worked or not known.failures)
 
@@ -251,9 +256,9 @@ class AddressBook:
     def record_goodbye(self, peer_id: PeerId, now_us: int, *, is_needed: bool = False) -> None:
         """Remove the address of a peer that has sent ``Goodbye``.
 
-        A bootstrap address, or one of the last known addresses, is kept with a long backoff,
-        because the peer may return and there may be no other way to find it. A peer that
-        ``is_needed`` is redialled soon, since it may be unable to dial us.
+        The address is kept, with a long backoff, if it is a bootstrap address or few other
+        addresses are known: there may be no other way to find the peer when it returns. With
+        ``is_needed``, the peer is redialled soon, since it may be unable to dial us.
         """
         known = self._known(peer_id)
         if known is None:
@@ -285,10 +290,11 @@ class AddressBook:
         return known is not None and known.bootstrap
 
     def problems(self, linked: Collection[PeerId], count: int) -> list[str]:
-        """Return why the peers that are not ``linked`` have no link, bootstrap addresses first.
+        """Return messages that explain why known peers are not ``linked``, bootstrap addresses
+        first.
 
-        There is one message for each distinct reason. They list up to ``count`` addresses in total,
-        and a last message counts the rest.
+        There is one message for each distinct reason. Together, the messages list up to ``count``
+        addresses. A last message gives the number of remaining addresses.
         """
         known = sorted(self._peers.values(), key=lambda known: not known.bootstrap)
         unlinked = [peer for peer in known if peer.peer_id not in linked]

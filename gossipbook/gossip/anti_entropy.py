@@ -1,11 +1,12 @@
 """Anti-entropy: compares all logs with one random peer about once a second, and repairs gaps.
 
-Pushes are best-effort. Anti-entropy never stops, so it eventually finds whatever they lost. Two
-peers first compare the Merkle roots of their frontiers. If these differ, they exchange the heads of
-all logs or, with many authors, only the heads in those parts of the frontier whose hashes differ.
-``fetching`` then requests the missing entries.
+Pushing entries is best-effort, so anti-entropy runs continuously to find the entries that were
+lost. Two peers first compare the Merkle roots of their frontiers (the heads of all their logs). If
+the roots differ, the peers exchange all heads. With many authors, they exchange only the parts of
+the frontier whose hashes differ. ``fetching`` then requests the missing entries.
 
-The same message carries the roots of the order books at recent cuts, which ``divergence`` checks.
+The first message also carries the Merkle roots of the order books at recent cuts (log prefixes),
+which ``divergence`` checks.
 """
 
 from collections.abc import Callable, Iterable
@@ -38,8 +39,8 @@ from gossipbook.replica.replica import Replica
 PART_HASH_BYTES = 8
 
 MAX_COMPARES_SKIPPED = 8
-"""Frontiers are exchanged at least once in this many comparisons, even if the recent cuts (log
-prefixes) agree, because no cut includes entries that are dated in the future.
+"""Peers exchange frontiers at least once in this many comparisons, even if their recent cuts (log
+prefixes) agree. This is needed because cuts exclude future-dated entries.
 """
 
 
@@ -52,8 +53,7 @@ class Compare(NamedTuple):
     view: int
     """The consensus view (round) in which the sender votes on the next seal."""
     checkpoint: int
-    """The number of the sender's latest certified checkpoint that has no uncertified one before it.
-    """
+    """The number of the checkpoint up to which all the sender's checkpoints are certified."""
     history_begins: int
     """The seal up to which the sender has pruned its history."""
     cuts: tuple[Cut, ...]
@@ -80,8 +80,8 @@ class AllHeads(NamedTuple):
     heads: tuple[Head, ...]
     parts: int = ALL_PARTS
     has_more: bool = False
-    """Whether another ``AllHeads`` message follows. It may have further heads from the last
-    frontier part in this one.
+    """Whether another ``AllHeads`` message follows. The heads of one part of the frontier may be
+    split between the two messages.
     """
 
     def fields(self) -> Iterable[Any]:
@@ -95,8 +95,10 @@ class AllHeads(NamedTuple):
 
 
 class GetHeads(NamedTuple):
-    """Requests the log heads in each part of the receiver's frontier whose hash differs from the
-    sender's hash of that part, in ``hashes``.
+    """Requests the log heads that may differ between two peers.
+
+    ``hashes`` holds a hash of each part of the sender's frontier. The receiver answers with the
+    heads in the parts for which its own hash differs.
     """
 
     hashes: bytes
@@ -239,8 +241,8 @@ class AntiEntropy:
             link.has_sent_frontier = True
 
     def _announce_missing(self, link: Link, theirs: AllHeads) -> None:
-        """Send the peer the heads of the logs of which we hold more than it does, and any fork
-        proofs that it lacks.
+        """Announce the heads of the logs that are longer here than at the linked peer. Also send
+        any fork proofs that the peer lacks.
         """
         reported = {head.author for head in theirs.heads}
         heads = []

@@ -1,9 +1,9 @@
 """The apply scheduler: decides when pending entries are applied to the order books.
 
-Matching is cheap, but a late entry forces a rollback and replay, which is expensive. So an entry
-that arrives after an idle period is applied at once, while under load entries are batched, and for
-longest if the books have no subscriber. An entry dated ahead of the local clock is held back until
-it is due.
+Matching is cheap, but a late entry forces a rollback and replay, which is expensive. So under load,
+entries are applied in batches. The batches are largest if the books have no subscriber. An entry
+that arrives after an idle period is applied at once. An entry dated ahead of the local clock is
+held back until it is due.
 """
 
 from gossipbook.gossip.config import GossipConfig
@@ -12,8 +12,8 @@ from gossipbook.gossip.outbox import Outbox
 from gossipbook.replica.replica import Replica
 
 LONGEST_HOLD_US = 60_000_000
-"""The longest wait for a future-dated entry or an order's expiry before the time is checked again,
-because the clock may be adjusted meanwhile.
+"""The maximum delay of the timers that wait for a future-dated entry or for an order's expiry. The
+time is then checked again, because the clock may have been adjusted.
 """
 
 EXPIRY_GAP_US = 10_000
@@ -35,8 +35,8 @@ class ApplyScheduler:
         outbox.add_timer("expiry", self.expire_orders)
 
     def apply_pending(self, *, at_once: bool = False) -> None:
-        """Apply pending entries in every market whose replay is not being throttled, or in all
-        markets if ``at_once``.
+        """Apply pending entries to the order books. Markets whose rollback and replay is being
+        rate-limited are skipped, unless ``at_once`` is set.
         """
         if self._replica.has_pending_work:
             self._apply(at_once=at_once)
@@ -67,8 +67,8 @@ class ApplyScheduler:
             outbox.reset("expiry", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
     def apply_for_seal(self) -> None:
-        """Apply pending entries if a checkpoint or a cut (for divergence detection) must be taken
-        at the latest seal. Call this before adding the next seal.
+        """Apply pending entries if the latest seal requires a snapshot of the books: a checkpoint,
+        or a cut for divergence detection. Call this before adding the next seal.
         """
         replica = self._replica
         if replica.sealed.checkpoint_is_due:

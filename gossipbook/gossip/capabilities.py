@@ -40,15 +40,17 @@ class Capability(IntFlag):
     """The peer relays tunnels between witnesses."""
 
     CROWDED = 32
-    """The peer has more links than its ``link_limit``, and asks the receiver to close this one if
-    the receiver has enough others.
+    """The sender has more links than its ``link_limit``. The receiver should close this link if it
+    has enough other links.
     """
 
     FULL = 64
-    """The peer has its maximum number of links (``crowd_limit``), and closes this one."""
+    """The sender has its maximum number of links (``crowd_limit``), and is closing this link."""
 
     NO_QUORUM = 128
-    """The peer is a witness, and has been linked to less than a quorum for several seconds."""
+    """The sender is a witness that has been linked to too few witnesses for a quorum for several
+    seconds.
+    """
 
 
 def ping_token(capabilities: Capability, counter: int, *, mesh: int = NO_MESH) -> int:

@@ -34,8 +34,9 @@ class GossipConfig:
     eclipse attack through inbound connections.
     """
     link_limit: int = 16
-    """A peer with this many links sends new inbound peers the addresses of others, and asks them to
-    link there. Those that can reach no other peer stay linked, up to ``crowd_limit`` links.
+    """The soft limit on links. A peer with this many links asks new inbound peers to link
+    elsewhere, and sends them other addresses. An inbound peer that can reach no other peer stays
+    linked, up to the hard limit ``crowd_limit``.
     """
     dial_timeout_us: int = 3_000_000
     """After this long a dial counts as failed, and is retried. A late success is still accepted."""
@@ -44,8 +45,8 @@ class GossipConfig:
     stood_us: int = 3_000_000
     """A link that stays up for this long resets the dial backoff of its address."""
     forget_after_failures: int = 24
-    """After this many consecutive failed dials, about ten minutes, an address is evicted, unless it
-    is a bootstrap address.
+    """An address is evicted after this many consecutive failed dials, which take about ten minutes.
+    Bootstrap addresses are never evicted.
     """
     renew_us: int = 30_000_000
     """How often one link is replaced by a new random one, if the peer knows of more peers than it
@@ -53,7 +54,7 @@ class GossipConfig:
     """
     address_book_limit: int = 1_024
     peers_us: int = 10_000_000
-    """How often a peer sends a random linked peer a sample of ``peers_sample`` known addresses."""
+    """How often a peer sends ``peers_sample`` of its known addresses to a random linked peer."""
     peers_sample: int = 16
     ban_us: int = 60_000_000
     """A peer that violated the protocol is neither dialled nor accepted for this long."""
@@ -65,13 +66,13 @@ class GossipConfig:
     loss.
     """
     coalesce_us: int = 2_000
-    """The peer's own entries are batched for this long, except that the first after an idle period
-    is sent at once.
+    """The peer's own entries are batched for this long before they are sent. The first entry after
+    an idle period is sent at once.
     """
     gather_factor: int = 4
     gather_limit_us: int = 50_000
-    """If timers fire late because the CPU is busy, the peer's own entries are batched for
-    ``gather_factor`` times the delay, up to this limit, so that several share a frame.
+    """The maximum time for which a busy peer batches its own entries into one frame. Below this
+    limit, the batching time is ``gather_factor`` times the delay with which the peer's timers fire.
     """
     frame_gap_us: int = 80_000
     """The minimum interval between two gossip rounds that forward other authors' entries. Under
@@ -85,7 +86,8 @@ class GossipConfig:
     """After an entry is announced, a peer waits at least this long for a push before fetching it.
     """
     push_entries: int = 256
-    """The maximum number of one author's entries in a push. More are announced and fetched instead.
+    """The maximum number of one author's entries in a push. If there are more, they are only
+    announced, and the receiver fetches them.
     """
 
     # Anti-entropy
@@ -94,8 +96,9 @@ class GossipConfig:
     random link to find entries that pushes lost.
     """
     whole_frontier_limit: int = 1_000
-    """Up to this many authors, peers exchange whole frontiers; with more, only the parts that
-    differ. It is capped at 1,024, the number of heads that fit into a message.
+    """Up to this many authors, peers exchange the heads of all logs. With more authors, they
+    exchange only the groups of heads whose hashes differ. The value is capped at 1,024, the number
+    of heads that fit into a message.
     """
     small_frontier_limit: int = 32
     """Up to this many authors, anti-entropy exchanges frontiers even if the peers agree on their
@@ -105,8 +108,8 @@ class GossipConfig:
     walk_leaf_limit: int = 16
     """Has no effect; accepted for compatibility."""
     cuts_sent: int = 2
-    """The number of recent cuts (log prefixes) for which an anti-entropy message carries the Merkle
-    root of the order books. It is capped at 64.
+    """The number of recent cuts (log prefixes) in an anti-entropy message, at most 64. Each cut
+    carries the Merkle root of the order books at that point.
     """
 
     # Fetching
@@ -115,20 +118,20 @@ class GossipConfig:
     reply_bytes: int = 32_768
     """The approximate frame size for fetched entries. One frame blocks a 16 kB/s link for 2 s."""
     fetch_timeout_us: int = 1_000_000
-    """The timeout of a request for entries, to which two round trips are added. A large response is
-    given more time, unless a later pong proves that it was lost.
+    """The timeout of a request for entries; two round trips are added. A large response gets more
+    time, unless the answer to a later ping proves that the response was lost.
     """
     quick_fetch_entries: int = 16
     quick_fetch_us: int = 100_000
-    """A request for up to ``quick_fetch_entries`` entries is retried after this long plus four
-    round trips, instead of after a second, because a user may be waiting for an entry that was just
-    lost.
+    """The retry delay for small requests, of up to ``quick_fetch_entries`` entries; four round
+    trips are added. The delay is shorter than the usual second, because a user may be waiting for a
+    lost entry.
     """
     fetches_per_author: int = 4
     fetches_per_link: int = 4
     unknown_authors_limit: int = 4_096
-    """The maximum number of authors that a linked peer may announce while we hold none of their
-    entries. Further ones are ignored.
+    """The maximum number of unknown authors that a linked peer may announce. An author is unknown
+    if we hold none of its entries. Announcements of further unknown authors are ignored.
     """
     serve_bytes_per_s: int = 16_000_000
     """The rate limit for the data that one link may fetch, in bytes per second."""
@@ -146,8 +149,8 @@ class GossipConfig:
 
     # Catching up
     patience_us: int = 5_000_000
-    """The catch-up timeout: a peer waits this long, plus two round trips, for a link that delivers
-    none of the entries that it announced.
+    """The catch-up timeout: how long a peer waits for a link to deliver any of the entries that the
+    link announced. Two round trips are added.
     """
     patience_us_per_byte: int = 125
     """Each byte received extends the catch-up timeout by this much. At the default, a link that
@@ -167,8 +170,8 @@ class GossipConfig:
     """The interval between pings, which check a link's liveness and measure its clock offset."""
     phi_threshold_milli: int = 3_000
     """The suspicion level (phi, in thousandths) at which the phi accrual failure detector closes a
-    silent link. At 3,000, a live link reaches it once in 1,000 times: after 3.5 s of silence, if a
-    message normally arrives every 0.5 s.
+    silent link. At 3,000, one in 1,000 silences of a live link is mistaken for a failure. If a
+    message normally arrives every 0.5 s, that level corresponds to 3.5 s of silence.
     """
 
     # Persisting, applying, confirming the own log, auditing
@@ -184,17 +187,18 @@ class GossipConfig:
     """The minimum interval at which pending entries are applied to books that have a subscriber."""
     settle_unwatched_us: int = 500_000
     """The interval at which pending entries are applied to books without a subscriber. Larger
-    batches cause fewer rollbacks, and a read applies them at once. With witnesses, ``seal_gap_us``
-    is used instead, because the next seal may need the books.
+    batches cause fewer rollbacks. Reading a book applies its pending entries at once. A network
+    with witnesses uses ``seal_gap_us`` instead, because the next seal may need the books.
     """
     settle_commands: int = 2_048
     """Once more than this many commands are pending, they are applied to the books without further
     delay, which takes about 5 ms.
     """
     settle_per_undone_us: int = 100
-    """For each command that the previous batch rolled back, the next batch is applied this much
-    later, up to a second in total, if the books have no subscriber. While whole logs are fetched in
-    parallel, each batch would otherwise roll back most of the previous one.
+    """The extra delay before the next batch of entries is applied to books without a subscriber,
+    for each command that the previous batch rolled back. The total is at most a second. Without
+    this delay, each batch would roll back most of the previous one while whole logs are fetched in
+    parallel.
     """
     confirm_timeout_us: int = 5_000_000
     """The timeout of the double-sign check: a ``submit`` call waits this long, plus four round
@@ -205,14 +209,15 @@ class GossipConfig:
     unanswered requests are repeated after this long.
     """
     confirm_grace_us: int = 1_000_000
-    """After one peer has confirmed the length of this peer's own log, the other linked peers have
-    this long, and at least three round trips, to report a longer one.
+    """The grace period of the double-sign check. After one peer has confirmed the length of this
+    peer's own log, the other linked peers have this long to report a greater length. The period is
+    at least three round trips.
     """
     audit_slice_commands: int = 2_000
     audit_pause_us: int = 2_000
     audit_per_link_us: int = 600_000_000
-    """After a peer has falsely reported that our order books diverge from its own, it cannot
-    trigger another audit (a replay of our history) for this long.
+    """The cooldown after a false report that our order books diverge from another peer's. For this
+    long, that peer cannot trigger another audit (a replay of our history).
     """
 
     # Consensus
@@ -221,22 +226,23 @@ class GossipConfig:
     the second, and four times as long for later ones. Slow links extend it to three round trips.
     """
     seal_gap_us: int = 100_000
-    """The minimum interval between the starts of consensus on two seals, each of which costs two
-    disk commits. If no entry arrived during the previous seal, the interval is an eighth of this.
+    """The minimum interval between the starts of consensus on consecutive seals. Each seal costs
+    two disk commits. If no entry arrived while the previous seal was being decided, the interval is
+    an eighth of this value.
     """
     seal_resend_us: int = 200_000
     """After this long without a seal, all known votes are sent again. Slow links extend it."""
     seal_ask_us: int = 40_000
-    """If a vote arrives before the votes or seals that justify it, a witness waits this long for
-    them before requesting them.
+    """How long a witness waits for the votes or seals that justify a received vote, before it
+    requests them.
     """
     seal_stalled_us: int = 5_000_000
     """If a seal is needed and none becomes final for this long, ``FinalityStalled`` is emitted."""
 
     # Crowds and tunnels
     crowd_limit: int = 256
-    """The hard limit on links: a peer with this many, or ``link_limit`` if that is more, refuses
-    inbound links from all but witnesses.
+    """The hard limit on links. A peer with this many links refuses further inbound links, except
+    from witnesses. If ``link_limit`` is higher, it is the hard limit instead.
     """
     relay_tunnels: int = 128
     """The maximum number of tunnels that this peer relays between witnesses; 0 disables relaying.
@@ -249,9 +255,9 @@ class GossipConfig:
 
     # Backpressure
     backlog_bytes: int = 32_768
-    """The backpressure threshold: this many bytes of the peer's own entries may always await
-    finality, which is about 300 single orders, or 3,000 in large batches. Beyond that, ``submit``
-    may wait for a seal. A very large value disables backpressure.
+    """The backpressure threshold: ``submit`` may wait for a seal once more than this many bytes of
+    the peer's own entries are not final. The default is about 300 single orders, or 3,000 orders in
+    large batches. A very large value disables backpressure.
     """
 
     def __post_init__(self) -> None:
@@ -260,7 +266,7 @@ class GossipConfig:
             value = _as_int(given, rounds="_us" in name)
             if value is None or value < minimum:
                 expected = "microseconds" if name.endswith("_us") else "a whole number"
-                raise UsageError(f"{name}={given!r}; give {expected}, {minimum:,} or more")
+                raise UsageError(f"invalid {name}={given!r}; give {expected}, {minimum:,} or more")
             object.__setattr__(self, name, value)
         object.__setattr__(self, "whole_frontier_limit", min(self.whole_frontier_limit, MAX_HEADS))
 

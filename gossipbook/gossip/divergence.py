@@ -30,8 +30,8 @@ any number of peer ids in an open network.
 
 
 class Divergences:
-    """Compares our order books with other peers' at common cuts (log prefixes). If they differ, it
-    audits ours by replaying our history.
+    """Compares our order books with other peers' books at common cuts (log prefixes). If the books
+    differ, we audit our own by replaying our history.
     """
 
     def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
@@ -50,8 +50,8 @@ class Divergences:
         outbox.add_timer("audit", self.audit)
 
     def are_equal(self, link: Link) -> bool | None:
-        """Return whether the peer's books matched ours at the newest cut (log prefix) that both
-        have; None before the first comparison.
+        """Return whether the linked peer's order books matched ours at the newest common cut (log
+        prefix); None before the first comparison.
         """
         return self._are_equal[link]
 
@@ -87,8 +87,8 @@ class Divergences:
         return True
 
     def audit(self) -> None:
-        """Replay the next batch of commands for the current audit, and report the result if it is
-        done.
+        """Continue the current audit, which checks our order books by replaying our history. Replay
+        one batch of commands, and report the result if the audit is complete.
         """
         claim, audit = self._claim, self._audits[0]
         assert claim is not None and claim.peer_id is not None
@@ -112,9 +112,9 @@ class Divergences:
             self._outbox.emit(replace(claim, status="unresolved"))
 
     def _back_off(self, peer_id: PeerId) -> None:
-        """Rate-limit audits after a false report of divergence. An attacker may have many
-        identities, so reports from all peers are ignored for three times as long as this audit
-        took.
+        """Rate-limit audits (replays of our history) after a peer has falsely reported divergence.
+        An attacker may have many identities, so reports from all peers are ignored for three times
+        the duration of the last audit.
         """
         now_us = self._outbox.now_us
         self._not_before_us.pop(peer_id, None)

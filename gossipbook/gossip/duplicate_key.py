@@ -19,8 +19,8 @@ from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 
 RETURN_US = 3_000_000
-"""How long a process remains the holder of its key after it disconnects, while a second process
-with that key is linked. A live process redials within a second.
+"""How long a disconnected process keeps the right to sign with its key, while a second process with
+the same key is linked. A live process redials within a second.
 """
 
 RETURN_TRIPS = 4
@@ -29,7 +29,9 @@ RETURN_TRIPS = 4
 
 @dataclass(slots=True)
 class _Holder:
-    """Of the processes that share a key, the one whose log we confirm, so that only it may sign."""
+    """The one process that may sign with a key that several processes use. We confirm the log only
+    to this process.
+    """
 
     process: bytes
     is_alive: bool = False  # it has answered a ping since a second process linked
@@ -37,7 +39,9 @@ class _Holder:
 
 
 class DuplicateKeys:
-    """Tracks, for each linked peer's key, which one of the processes that use it may sign."""
+    """Tracks which process may sign with each linked peer's key, in case several processes use the
+    same key.
+    """
 
     def __init__(self) -> None:
         self._holders: dict[PeerId, _Holder] = {}
@@ -49,8 +53,8 @@ class DuplicateKeys:
             holder.lost_us = None
 
     def has_key(self, link: Link, now_us: int) -> bool:
-        """Return whether the remote process is the one that may sign with its key, among all that
-        use the key. Only then may we confirm its log.
+        """Return whether the process on this link may sign with its key, which other processes may
+        also be using. Only then may we confirm its log.
         """
         holder = self._holders[link.peer_id]
         if holder.lost_us is not None and now_us >= holder.lost_us + RETURN_US:
@@ -58,8 +62,8 @@ class DuplicateKeys:
         return holder.process == link.process
 
     def on_pong(self, link: Link) -> bool:
-        """Record a pong that arrived while a second process with the same key is linked. Return
-        whether the sender holds the key.
+        """Record a pong that arrived while two processes with the same key are linked. Return
+        whether the sender is the process that may sign with the key.
         """
         holder = self._holders[link.peer_id]
         if holder.process != link.process:

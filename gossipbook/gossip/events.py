@@ -92,9 +92,11 @@ class ForkProven(_DescribedEvent):
 
 @dataclass(frozen=True, slots=True)
 class ClockSkew(_DescribedEvent):
-    """This machine's clock is ``offset_us`` behind the median of its peers, which is more than can
-    be corrected. The event is emitted again when the offset changes by several seconds, and with
-    ``beyond_bound`` False when the clock is back within the bound.
+    """This machine's clock is ``offset_us`` behind the median of its peers' clocks, and that offset
+    is too large to be corrected.
+
+    The event is emitted again when the offset changes by several seconds. When the offset becomes
+    correctable again, the event is emitted with ``beyond_bound`` False.
     """
 
     offset_us: int
@@ -171,7 +173,7 @@ WitnessProblem: TypeAlias = Literal[
 """The reason why a witness does not vote."""
 
 Absence: TypeAlias = Literal["offline", "unreachable", "indirect", "unknown"]
-"""What is known about a witness that is not linked to this peer: whether it is online."""
+"""Whether a witness that is not linked to this peer is online, as far as this peer can tell."""
 
 StallCause: TypeAlias = Literal[
     "no links", "behind", "faults", "offline", "outdated", "unreachable", "slow", "unknown"
@@ -257,8 +259,8 @@ class WitnessStatus:
 
 
 def is_merely_unlinked(witness: WitnessStatus) -> bool:
-    """Return whether a witness has the status "away" only because this peer is not a witness, and
-    so needs no link to it.
+    """Return whether a witness has the status "away" only because this peer needs no link to it.
+    That is possible only if this peer is not a witness.
     """
     return witness.problem == "away" and witness.absence in ("indirect", "unknown")
 
@@ -272,9 +274,9 @@ def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
 
 
 LAST_RESORT = (
-    "Waiting cannot help: too few witnesses still have the record of their votes. Stop those that "
-    "have it, and run `gossipbook last-word STORE --key KEY` at each, then `gossipbook continue "
-    "STORE --word ...` at one of them: see docs/operations/recovery.md"
+    "Waiting cannot help: too few witnesses still have the record of their votes. Stop the "
+    "witnesses that have that record, and run `gossipbook last-word STORE --key KEY` at each. Then "
+    "run `gossipbook continue STORE --word ...` at one of them: see docs/operations/recovery.md"
 )
 
 
@@ -292,14 +294,16 @@ _CAUSES: dict[StallCause, str] = {
 _REMEDIES: dict[StallCause, str] = {
     "no links": "Check this machine's connection, start the other peers, or join a running peer "
     "(`join HOST:PORT`)",
-    "behind": "Wait; if it lasts, `peers` shows whether the links are too slow for the order flow",
+    "behind": "Wait; if the stall lasts, `peers` shows whether the links are too slow for the "
+    "order flow",
     "faults": "Repair the faults on those witnesses' machines, as "
     "docs/operations/troubleshooting.md describes",
     "offline": "Start the witnesses that are offline; if they run, check their connections, and "
     "`join` one of their peers",
     "outdated": "Upgrade them",
-    "unreachable": "Open a TCP port at each (--listen, --advertise), or have them all join a peer "
-    "that relays: one with an open port and this release, without --no-relay",
+    "unreachable": "Open a TCP port at each witness (--listen, --advertise), or have them all join "
+    "a peer that relays. A relay needs an open port and this release, and must run without "
+    "--no-relay",
     "slow": "Wait, stop other traffic on the line, or choose witnesses with faster connections",
     "unknown": "Run `health` at each witness: they may be unable to reach each other, or be "
     "overloaded",

@@ -37,20 +37,20 @@ MAX_SERVED_BYTES = 1_048_576
 """The size limit of the response to one request, which takes 12 ms to encode."""
 
 MAX_OBJECTIONS = 20
-"""A peer that claims to hold more of our own log than we do blocks our signing. It is banned after
-failing to deliver those entries more than this many times.
+"""The number of failed deliveries tolerated from a peer that claims to hold more of our own log
+than we do. After more failures the peer is banned, because its claim blocks our signing.
 """
 
 RECOUNT_US = 200_000
 
 PROBE_ENTRIES = 16
-"""The number of entries in the first request for an author's log, while their size in bytes is
-unknown. Later requests estimate the size from this many recent entries.
+"""The number of entries in the first request for an author's log, when the size of that author's
+entries is still unknown. Later requests estimate the size from this many recent entries.
 """
 
 QUICK_BYTES = 4_096
-"""With at most this many bytes in flight on a link, a duplicate request is cheaper than waiting for
-proof of loss.
+"""The number of bytes in flight on a link up to which a late request is simply repeated. With more
+bytes in flight, we first wait for proof that the request was lost.
 """
 
 Span = tuple[PeerId, int, int]
@@ -81,8 +81,8 @@ class GetEntries(NamedTuple):
 
 
 class News(NamedTuple):
-    """The gossip message that carries runs of consecutive entries, and announces log heads that may
-    be new to the receiver.
+    """The main gossip message. It carries runs of consecutive entries, and announces log heads that
+    may be new to the receiver.
     """
 
     runs: tuple[bytes, ...]
@@ -111,11 +111,11 @@ class _Reliability:
     unanswered: int = 0
     """The number of consecutive requests that timed out or returned nothing."""
     empty_claims: int = 0
-    """How often the link turned out not to hold entries of our own log that it had claimed."""
+    """How often the linked peer claimed to hold entries of our own log, but turned out not to."""
     unknown_authors: int = 0
     recounted_us: int = 0
-    """When ``unknown_authors`` was last recounted: the authors that the peer announced, but of
-    which we hold no log.
+    """When ``unknown_authors`` was last recomputed. That field counts the authors that the peer has
+    announced and whose logs we lack.
     """
 
 
@@ -183,13 +183,17 @@ class Fetching:
         return True
 
     def expect(self, holders: Iterable[Link], author: PeerId, length: int) -> None:
-        """Request the author's log up to ``length`` now, from links that must hold it."""
+        """Record that the linked peers in ``holders`` must have ``length`` entries of the author's
+        log, and request the missing entries now.
+        """
         for link in holders:
             self.learn(link, author, max(length, link.known_length(author)))
         self.fetch_now(author)
 
     def _is_overdue(self, request: Range) -> bool:
-        """Return whether a request is so small and old that a duplicate costs less than waiting."""
+        """Return whether to repeat an unanswered request before its deadline. That is worthwhile if
+        the request is small, and is older than both a round trip and ``quick_fetch_us``.
+        """
         count = request.end - request.first
         if count == PROBE_ENTRIES or count * request.entry_bytes > QUICK_BYTES:
             return False  # the size of a probe is a guess
@@ -215,8 +219,8 @@ class Fetching:
                     self.want(author, 0)
 
     def postpone(self, link: Link, spans: Iterable[Span]) -> None:
-        """Close the requests whose entries arrived but had to be dropped, and schedule a later
-        fetch.
+        """Close the requests for entries that arrived but had to be dropped. Schedule those entries
+        to be fetched again later.
         """
         for author, first, end in spans:
             self._requests.arrived(author, link.id, first, end, self._outbox.now_us)
@@ -230,8 +234,8 @@ class Fetching:
             self._ban_if_unsubstantiated(link, self.reliability[link].empty_claims)
 
     def ask_again(self, link: Link, author: PeerId) -> None:
-        """Handle a response that had only the log's head instead of the requested entries: request
-        them again if another link has them.
+        """Handle a response that has only the log's head instead of the requested entries. If
+        another link has the entries, request them again.
         """
         if link.known_length(author) > self.length(author):
             self.reliability[link].unanswered += 1
@@ -239,13 +243,16 @@ class Fetching:
             self.want(author, 0)
 
     def trust_own_claims(self, trusts: bool) -> None:
-        """Set whether we keep trusting a peer's claim to hold more of our own log than we do, even
-        after it fails to deliver those entries. Ignoring a true claim could make us fork our log.
+        """Set how to treat a peer that claims to hold more of our own log than we do, but fails to
+        deliver the entries. With ``trusts``, the claim still counts, because ignoring a true claim
+        could make us fork our log.
         """
         self._trusts_own_claims = trusts
 
     def _ban_if_unsubstantiated(self, link: Link, failures: int) -> None:
-        """Ban a link that blocks signing by claiming entries of our log that it never delivers."""
+        """Ban a peer that has too often claimed to hold entries of our own log without delivering
+        them. Such a claim blocks our signing.
+        """
         if failures > MAX_OBJECTIONS:
             self._peering.disconnect_and_ban(
                 link, "it claims to hold entries of our own log, but does not send them"
@@ -305,7 +312,7 @@ class Fetching:
 
     def _sources(self, author: PeerId) -> list[tuple[LinkId, int]]:
         """Return (link, log length) for the peers from which to fetch the author's missing entries.
-        Peers that have pruned beyond our latest seal are included only if there are no others.
+        A peer that has pruned its history beyond our latest seal is used only as a last resort.
         """
         claims, links, ours = self.claims(author), self._peering.links, self._replica.sealed.number
         return [claim for claim in claims if self.history_begins[links[claim[0]]] <= ours] or claims
@@ -327,8 +334,8 @@ class Fetching:
         return Offer(min(max_entries, fitting), entry_bytes, window.mark(self._outbox.now_us))
 
     def _may_arrive(self, requested_bytes: dict[LinkId, int], request: Range) -> bool:
-        """Return whether a late response is probably queued on a slow line: it is not proven lost,
-        and the link sustains the minimum delivery rate.
+        """Return whether a late response is probably still queued on a slow link. This requires
+        that the response is not proven lost, and that the link sustains the minimum delivery rate.
         """
         link, (asked_us, delivered_bytes) = self._peering.links[request.link], request.mark
         is_probe = request.end - request.first == PROBE_ENTRIES
@@ -370,8 +377,8 @@ class Fetching:
         link.known[author] = length
 
     def _too_many_unknown(self, link: Link) -> bool:
-        """Return whether the peer has announced the maximum number of authors of which we hold no
-        log.
+        """Return whether the linked peer has announced the maximum number of unknown authors:
+        authors whose logs we lack.
         """
         reliability = self.reliability[link]
         if reliability.unknown_authors < self._config.unknown_authors_limit:
@@ -386,8 +393,8 @@ class Fetching:
         return sum(author not in logs for author in link.known)
 
     def record_held(self, link: Link, author: PeerId, length: int) -> None:
-        """Record that the linked peer holds, or has just been sent, the first ``length`` entries of
-        the author's log, which we hold too.
+        """Record that the linked peer holds the first ``length`` entries of the author's log, or
+        has just been sent them. We must hold these entries too.
         """
         link.known[author] = length
 

@@ -21,13 +21,13 @@ MAX_WINDOW_BYTES = 4_194_304
 
 MIN_QUEUE_US = 250_000
 MAX_QUEUE_US = 1_000_000
-"""A receive window allows a queueing delay of one round trip, clamped to the range from
-``MIN_QUEUE_US`` to this value.
+"""The maximum queueing delay that a receive window allows. The allowed delay is one round trip, but
+at least ``MIN_QUEUE_US`` and at most this value.
 """
 
 IDLE_US = 5_000_000
-"""After this much idle time a link's queue is empty, so its round trip without queueing delay is
-measured again.
+"""After this much idle time, a link's queue is assumed to be empty. The link's base round trip,
+which excludes queueing delay, is then measured again.
 """
 
 MAX_ROUND_TRIP_US = 5_000_000
@@ -54,7 +54,9 @@ def timeout_us(link: Link, base_us: int) -> int:
 
 
 def is_lost(link: Link, asked_us: int) -> bool:
-    """Return whether a later ping has been answered, which proves that an open request was lost."""
+    """Return whether an unanswered request that was sent at ``asked_us`` is proven lost. The proof
+    is the answer to a ping that was sent later.
+    """
     return link.trips.answered_sent_us > asked_us
 
 
@@ -109,8 +111,9 @@ class Window:
         return min(max(size_bytes, MIN_WINDOW_BYTES), MAX_WINDOW_BYTES)
 
     def has_room(self, requested_bytes: int, frame_bytes: int, now_us: int) -> bool:
-        """Return whether another frame may be requested. A frame may be larger than the window, so
-        the part of the next frame that has presumably arrived is not counted as in flight.
+        """Return whether the receive window has room to request another frame. A single frame may
+        be larger than the window. Therefore, the bytes of the next frame that have presumably
+        arrived do not count as in flight.
         """
         arrived_bytes = self.bytes_per_s * (now_us - self._delivered_us) // 1_000_000
         return requested_bytes - min(arrived_bytes, frame_bytes) < self.size_bytes

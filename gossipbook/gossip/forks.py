@@ -104,8 +104,8 @@ class Forks:
         self._peering = peering
         self._searches: dict[tuple[LinkId, PeerId], Search] = {}
         self._proven = PerLink[dict[PeerId, int]](lambda _: {})
-        """For each author that forked its log, the sequence number of the latest fork proof that
-        the linked peer is known to have.
+        """The fork proofs that the linked peer is known to have: the sequence number of the latest
+        proof, by author.
         """
         peering.link_lost_callbacks.append(
             lambda link: self._drop_searches(lambda search: search.link == link.id)
@@ -114,7 +114,9 @@ class Forks:
     # ---------------------------------------------------------------- bisection
 
     def search(self, link: Link, author: PeerId, differs_at: int) -> None:
-        """Start a search for the first conflicting entry, given a conflict at ``differs_at``."""
+        """Start searching for the first entry at which the linked peer's copy of the author's log
+        conflicts with ours. The copies are known to conflict at ``differs_at``.
+        """
         now_us = self._outbox.now_us
         known = self._searches.get((link.id, author))
         if known is not None and now_us < known.deadline_us:
@@ -221,8 +223,8 @@ class Search:
     asked: tuple[int, ...] = ()
 
     def next_seqs(self) -> tuple[int, ...]:
-        """Return the sequence numbers whose entry ids to request next; none once ``high`` is known
-        to be the first conflicting entry.
+        """Return the sequence numbers of the entry ids to request next. The result is empty once
+        ``high`` is known to be the first conflict.
         """
         self.asked = evenly_spread(self.low, self.high, MAX_IDS)
         return self.asked

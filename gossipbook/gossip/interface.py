@@ -129,8 +129,8 @@ class TunnelRequested(NamedTuple):
 
 
 class Learn(NamedTuple):
-    """An address to dial. Without ``peer_id`` it is a bootstrap address from the user; with
-    ``peer_id`` it is treated like a gossiped address, which may be wrong.
+    """Gives the protocol an address to dial. Without ``peer_id``, the address is a bootstrap
+    address from the user. With ``peer_id``, the address is treated as gossip, and may be wrong.
     """
 
     address: Address
@@ -149,10 +149,10 @@ class TimerFired(NamedTuple):
 
 
 class Submit(NamedTuple):
-    """A request to append 1 to 256 commands, or a witness's approval of a change to the network, to
-    this peer's log.
+    """A request to append to this peer's log: either 1 to 256 commands, or a witness's approval of
+    a change to the network.
 
-    ``client_id`` is an idempotency key: commands that are already in the log under it are not
+    ``client_id`` is an idempotency key: commands that are already in the log under this key are not
     written again. A request without commands is answered once our own log is confirmed and none of
     our entries is being written. ``is_urgent`` exempts orders from backpressure; cancels and
     approvals are always exempt.
@@ -174,7 +174,9 @@ class Withdraw(NamedTuple):
 
 
 class Persisted(NamedTuple):
-    """Reports that the write requested by the ``Persist`` with the same ``token`` is durable."""
+    """Reports that a write is durable. ``token`` identifies the ``Persist`` output that requested
+    the write.
+    """
 
     token: int
 
@@ -344,7 +346,9 @@ class WriteBlocks(NamedTuple):
 
 
 class BlockLoaded(NamedTuple):
-    """Answers ``LoadBlock``; ``data`` is None if neither this peer nor a linked one has it."""
+    """Answers ``LoadBlock``; ``data`` is None if neither this peer nor any linked peer could supply
+    the block.
+    """
 
     id: bytes
     data: bytes | None

@@ -107,8 +107,8 @@ class RoundTrips:
         self.typical_us = 0
         """The median of the latest round trips; 0 before the first."""
         self.answered_sent_us = -1
-        """When the latest answered ping was sent. On an ordered link, every earlier request has
-        been answered too, or never will be.
+        """When the latest answered ping was sent. A link preserves order, so any earlier request
+        that is still unanswered will never be answered.
         """
 
     def sent(self, token: int, now_us: int) -> None:
@@ -150,8 +150,8 @@ class Link:
     """The id of the relaying peer, if this link is a tunnel."""
     scope: str = PUBLIC
     is_guest: bool = False
-    """Whether this is an inbound link beyond our ``link_limit``, whose peer is asked to link
-    elsewhere. Only ``peering`` writes this.
+    """Whether this is an inbound link beyond our ``link_limit``. The remote peer is then asked to
+    link elsewhere. Only ``peering`` writes this.
     """
     detector: FailureDetector = field(init=False)
     serving: TokenBucket = field(init=False)  # bytes
@@ -214,7 +214,9 @@ class Link:
 
 
 class PerLink(Generic[State]):
-    """One component's state for each link. It is stored on the link, and so is freed with it."""
+    """One protocol component's state for each link. The state is stored on the ``Link`` object, and
+    is therefore freed when the link is.
+    """
 
     def __init__(self, factory: Callable[[Link], State]) -> None:
         self._factory = factory

@@ -112,8 +112,8 @@ class Outbox:
         return self._last_token
 
     def take(self) -> list[Output]:
-        """Return and clear this step's outputs. They end with a ``SetTimer`` if a timer is now due
-        earlier than the driver's current deadline.
+        """Return and clear the outputs of this protocol step. If a timer is now due before the
+        driver's current deadline, the last output is a ``SetTimer``.
         """
         if self._is_sooner:
             self._is_sooner = False

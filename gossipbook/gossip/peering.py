@@ -48,8 +48,8 @@ DOUBLE_DIAL_US = 3_000_000
 """Two links with one peer that open within this time are treated as a simultaneous dial."""
 
 MAX_SILENCE_GRACE_US = 20_000_000
-"""A silent link gets two extra round trips for TCP retransmission before it is closed, but at most
-this long.
+"""The maximum grace period before a silent link is closed. The grace period is two round trips,
+which allows for a TCP retransmission.
 """
 
 SKEW_STEP_US = 5_000_000
@@ -145,8 +145,8 @@ class Peering:
         self._scope_of = scope_of
         self.links: dict[LinkId, Link] = {}
         self.by_peer: dict[PeerId, Link] = {}
-        """The link to each peer. If two processes share a key, the one that is known to be alive is
-        preferred.
+        """The link to each peer. If two processes share a key, this holds the link to the process
+        that is known to be alive.
         """
         self.duplicate_keys = DuplicateKeys()
         self.dialling: dict[Address, None] = {}
@@ -200,7 +200,8 @@ class Peering:
     @property
     def _needed(self) -> set[PeerId]:
         """The peers to redial quickly: the witnesses to which we lack a link, and the peers that
-        relay our tunnels. If we have no link at all, also the bootstrap peers and all witnesses.
+        relay our tunnels. If we have no link at all, the set also includes the bootstrap peers and
+        all witnesses.
         """
         needed = {*self.missing_witnesses(), *(self.relays if self._witnesses else ())}
         if not self.links:
@@ -210,14 +211,14 @@ class Peering:
         return needed
 
     def is_in_scope(self, address: Address, scope: str) -> bool:
-        """Return whether an address is usable at both ends of a link in this network scope (such as
-        loopback, private or public).
+        """Return whether an address is usable by both ends of a link. ``scope`` is the kind of
+        network that the link runs over, such as loopback, private or public.
         """
         return scope == LOOPBACK or self._scope_of(address) in (PUBLIC, scope)
 
     def may_link(self, peer_id: PeerId, *, dialled: bool) -> bool:
-        """Return whether a link to this peer is permitted. While we catch up, a non-member that we
-        dialled is accepted, because it may have been admitted in a seal that we lack.
+        """Return whether a link to this peer is permitted. While we are catching up, we also accept
+        a non-member that we dialled, because a seal that we lack may have made it a member.
         """
         return (
             self._replica.may_write(peer_id)
@@ -271,8 +272,8 @@ class Peering:
         return granted
 
     def may_read(self, peer_id: PeerId) -> bool:
-        """Return whether a peer may fetch entries: it is a member, or a removed witness whose
-        signature may still be needed.
+        """Return whether a peer may fetch entries from us. Members may, and so may a removed
+        witness whose signature could still be needed.
         """
         return self._replica.may_write(peer_id) or peer_id in self.outgoing_witnesses
 
@@ -340,16 +341,16 @@ class Peering:
         return link
 
     def _has_room_for(self, up: LinkUp) -> bool:
-        """Return whether a new link is within the limit on the number of links. Outbound links are
-        always accepted, and so are witnesses, which may need this peer as their relay.
+        """Return whether there is room for a new link. The link limit does not apply to outbound
+        links. Nor does it apply to witnesses, which may need this peer as their relay.
         """
         limit = max(self._config.link_limit, self._config.crowd_limit)
         is_witness = up.peer_id in self._replica.sealed.membership.witnesses
         return len(self.links) < limit or up.dialled or is_witness
 
     def _mark_guests(self) -> None:
-        """Mark the newest inbound links beyond ``link_limit`` as guests, which are asked to link
-        elsewhere.
+        """Mark the newest inbound links beyond ``link_limit`` as guests. The peers on these links
+        are asked to link elsewhere.
         """
         links = [link for link in self.links.values() if link.peer_id not in self._witnesses]
         excess = len(links) - self._config.link_limit
@@ -358,7 +359,9 @@ class Peering:
             excess -= link.is_guest
 
     def _links_to(self, peer_id: PeerId) -> list[Link]:
-        """Return the links to a peer, oldest first: one per process with its key, at most two."""
+        """Return the links to a peer, oldest first. There are two links if two processes use the
+        peer's key.
+        """
         return [link for link in self.links.values() if link.peer_id == peer_id]
 
     def greet(self, link: Link) -> None:
@@ -377,8 +380,8 @@ class Peering:
         return None
 
     def _remember(self, peer_id: PeerId, address: Address) -> None:
-        """Persist a peer's address. After a restart, the address is redialled, and it shows that
-        another peer may hold entries of our own log.
+        """Persist a peer's address, so that we can redial the peer after a restart. A persisted
+        address is also evidence that another peer may hold entries of our own log.
         """
         if self._remembered.get(peer_id) != address:
             self._remembered[peer_id] = address
@@ -465,8 +468,8 @@ class Peering:
     def _remove_link(
         self, link: Link, *, is_permanent: bool = False, is_replaced: bool = False
     ) -> None:
-        """Remove a closed link. ``is_permanent``: its process has shut down. ``is_replaced``: its
-        process has a newer link.
+        """Remove a closed link. ``is_permanent`` means that the remote process has shut down.
+        ``is_replaced`` means that a newer link to that process exists.
         """
         del self.links[link.id]
         other = next(iter(self._links_to(link.peer_id)), None)
@@ -555,8 +558,9 @@ class Peering:
         return [link for link in self.links.values() if link.dialled and link.flags is not None]
 
     def _request_witness_addresses(self, missing: list[PeerId]) -> None:
-        """Request addresses from a peer that runs release 0.3, to find the ``missing`` witnesses.
-        Such a peer cannot forward the ``Seeking`` messages with which witnesses find each other.
+        """Ask a linked peer that runs release 0.3 for its known addresses, in order to find the
+        ``missing`` witnesses. Witnesses normally find each other with ``Seeking`` messages, but
+        release 0.3 cannot forward them.
         """
         now_us = self._outbox.now_us
         links = [link for link in self.links.values() if not link.has(Capability.SEEKING)]
@@ -566,7 +570,9 @@ class Peering:
             self._outbox.send(self._random.choice(links).id, Peers(()))
 
     def missing_witnesses(self) -> list[PeerId]:
-        """Return the other witnesses to which there is no link; none unless we are a witness."""
+        """Return the other witnesses to which we have no link. The list is empty if this peer is
+        not a witness.
+        """
         return [
             witness
             for witness in self._witnesses
@@ -609,8 +615,9 @@ class Peering:
             self._outbox.send(link, Peers(tuple(sample)))
 
     def renew(self) -> None:
-        """Periodically replace a random link, to keep a large overlay random. An inbound peer may
-        be unable to reach any other, so its link is replaced only if new peers are being refused.
+        """Periodically replace a random link, to keep a large overlay random. An inbound link is
+        replaced only if we are refusing new peers, because the peer that dialled us may be unable
+        to reach anyone else.
         """
         self._outbox.after("renew", jittered(self._config.renew_us, self._random))
         more = self.address_book.peer_count > len(self.links) or self._has_refused_peer
@@ -691,8 +698,8 @@ class Peering:
             self._outbox.emit(DialRefused(shown(address), NO_ROOM))
 
     def _leave_crowd(self, link: Link, address: Address) -> None:
-        """Close the link to a peer that has too many links, if we have enough others and consensus
-        does not need this one.
+        """Close the link to a peer that has too many links. The link stays open if we have too few
+        other links, or if consensus may need it.
         """
         has_others = len(self._dialled_links()) > max(1, self._config.links_dialled)
         if has_others and not (self._is_catching_up or self._is_essential(link)):
@@ -700,8 +707,8 @@ class Peering:
             self._replace_link(link, "it has too many links, and we have enough others")
 
     def on_pong(self, link: Link, pong: Pong) -> None:
-        """Update the link's round trip and clock offset. If two processes share the peer's key,
-        record that this one is alive.
+        """Update the link's round trip and clock offset from a pong. If two processes share the
+        peer's key, also record that the process on this link is alive.
         """
         round_trip_us = link.trips.on_pong(pong.token, self._outbox.now_us)
         if round_trip_us is None:
@@ -732,8 +739,8 @@ class Peering:
         self._apply_scheduler.schedule_release()  # its deadline depends on the correction
 
     def _report_skew(self) -> None:
-        """Emit ``ClockSkew`` when our clock's offset becomes too large to be corrected, changes
-        significantly while it is too large, or becomes correctable again.
+        """Emit ``ClockSkew`` when our clock's offset becomes too large to be corrected, or becomes
+        correctable again. While the offset is too large, also report each significant change.
         """
         beyond, skew_us = self._outbox.clock.out_of_bounds, self._outbox.clock.skew_us
         reported_us = self._reported_skew_us

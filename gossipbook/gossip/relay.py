@@ -36,13 +36,14 @@ ANNOUNCE, PUSH, PUSH_TO_ALL = range(3)
 """The dissemination modes: announce the head only, push to a few links, or push to all links."""
 
 HINTED_LINKS = 2
-"""After a witness has pushed an entry to all witnesses, each receiver announces it to this many of
-them, the next in key order, in case the push was lost.
+"""The number of witnesses to which a witness announces an entry that the author has already pushed
+to them all. The announcement is a fallback in case that push was lost, and goes to the next
+witnesses in key order.
 """
 
 SMALL_RUN_BYTES = 1_024
-"""A run of entries larger than this is not pushed to a congested link, only announced, so that the
-peer fetches it at its own pace.
+"""The maximum size of a run of entries that is pushed over a congested link. A larger run is only
+announced, so that the receiver can fetch it at its own pace.
 """
 
 
@@ -103,8 +104,8 @@ class Relay:
     # ---------------------------------------------------------------- receiving
 
     def on_news(self, link: Link, news: News) -> int:
-        """Process the entries and log heads in a ``News`` message. Return the total size in bytes
-        of its runs of entries that contain a new entry.
+        """Process the entries and log heads in a ``News`` message. The entries come in runs of
+        consecutive entries. Return the total size in bytes of the runs that contain any new entry.
         """
         self._is_complete[link] = news.complete
         fresh: list[Entry] = []
@@ -134,8 +135,8 @@ class Relay:
         return size_bytes
 
     def _novel(self, link: Link, entries: Sequence[Entry]) -> list[Entry]:
-        """Return those of these consecutive entries that are new to us, and record that the linked
-        peer holds them all.
+        """Return the entries that are new to us, out of a run of consecutive entries. Also record
+        that the linked peer holds the whole run.
         """
         author, first, last = entries[0].author, entries[0].seq, entries[-1]
         if not self._replica.may_write(author):
@@ -196,8 +197,10 @@ class Relay:
             self._outbox.put(Verify(token, batch))
 
     def on_verified(self, verified: Verified) -> tuple[Link | None, bool]:
-        """Add the validly signed entries to the replica. Return the link that delivered them, if it
-        is still open, and whether any belong to our own log.
+        """Add the validly signed entries to the replica.
+
+        Return the link that delivered the entries (None if it has closed), and whether any of the
+        entries belong to our own log.
         """
         checked = self._checking.pop(verified.token)
         for entry in checked.entries:
@@ -298,8 +301,8 @@ class Relay:
         """Return how long to wait for a push before fetching an announced entry.
 
         Another peer may push the entry one gossip round later, over a link of similar latency. The
-        wait is shorter if the author is a witness in our mesh, because it has already pushed the
-        entry to us.
+        wait is shorter if the author is a witness that is linked to the same witnesses as we are,
+        because such an author has already pushed the entry to us.
         """
         direct = self._peering.by_peer.get(author)
         if direct is not None and self._peering.is_in_mesh(direct):
@@ -310,12 +313,12 @@ class Relay:
     # ---------------------------------------------------------------- forwarding
 
     def spread(self, author: PeerId, mode: int, *, reached: int = NO_MESH) -> None:
-        """Schedule a log's new entries for the next gossip round. ``reached`` is the mesh digest of
-        the witnesses to which the author has already pushed them.
+        """Schedule a log's new entries for the next gossip round. ``reached`` is the digest of the
+        set of witnesses to which the author has already pushed the entries.
 
-        Our own entries, and any entries after an idle period, are sent almost at once. Under load,
-        other authors' entries are forwarded at regular intervals; our own are batched for longer
-        only if the CPU is busy.
+        After an idle period, any entries are sent almost at once. Under load, other authors'
+        entries are forwarded at regular intervals. Our own entries are still sent almost at once,
+        unless the CPU is busy.
         """
         self._pushed_mesh[author] = (
             reached if self._pushed_mesh.get(author) in (None, reached) else NO_MESH
@@ -346,9 +349,9 @@ class Relay:
             self._outbox.at("push", self._last_round_us + self._gap_us())
 
     def _gap_us(self) -> int:
-        """Return the minimum interval between gossip rounds for other authors' entries. It is
-        longer if only announcements are pending, since those entries were fetched, or pushed to
-        every peer by their author.
+        """Return the minimum interval between gossip rounds for other authors' entries. The
+        interval is longer if only announcements are pending. Announcements are less urgent, because
+        they concern entries that we fetched, or that the author has pushed to every peer.
         """
         if all(
             mode == ANNOUNCE for author, mode in self._pending.items() if author != self._own_id
@@ -383,9 +386,11 @@ class Relay:
                 yield link, News((), more, complete=complete)
 
     def _take_due(self) -> dict[PeerId, int]:
-        """Remove and return the authors whose new entries are due to be sent, with their
-        dissemination modes. Between regular gossip rounds, only our own entries are due and, in a
-        network with witnesses, those on which they may causally depend.
+        """Remove and return the authors whose new entries are due to be sent, each with its
+        dissemination mode (announce or push).
+
+        Between regular gossip rounds, only our own entries are due. In a network with witnesses,
+        their possible causal dependencies are sent with them.
         """
         own, now_us, config = self._own_id, self._outbox.now_us, self._config
         is_regular = now_us >= self._last_round_us + self._gap_us()
@@ -408,28 +413,32 @@ class Relay:
         return {author: self._pending.pop(author) for author in due}
 
     def _covered(self, links: list[Link], mesh: int) -> dict[LinkId, Link]:
-        """Return the links to witnesses with this mesh digest. The author has pushed its entries to
-        them directly, so they need no forwarding.
+        """Return the links that need no forwarding, because the author has pushed its entries to
+        those witnesses directly. ``mesh`` is the digest of the set of witnesses that the author is
+        linked to.
         """
         return {link.id: link for link in links if link.mesh == mesh != NO_MESH}
 
     def _hinted(self, covered: Iterable[Link]) -> set[LinkId]:
-        """Return the links to which an entry is announced although its author has pushed it to
-        them, in case that push was lost: the next few witnesses after us in key order.
+        """Choose the links on which to announce an entry, in case the author's own push was lost.
+        These links lead to the next few ``covered`` witnesses after us in key order.
         """
         ring = sorted(covered, key=lambda link: (link.peer_id < self._own_id, link.peer_id))
         return {link.id for link in ring[:HINTED_LINKS]}
 
     def _reaches_everyone(self, link: Link) -> bool:
-        """Return whether the remote peer pushes its own entries to all peers. A witness must also
-        have the same mesh digest as we do, because the digest reveals a dead link sooner than the
-        flag ``News.complete`` does.
+        """Return whether the remote peer pushes its own entries to all peers, as its flag
+        ``News.complete`` claims.
+
+        A witness must also be linked to the same witnesses as we are. That check detects a dead
+        link sooner than the flag does.
         """
         return self._is_complete[link] and (link.mesh == NO_MESH or self._peering.is_in_mesh(link))
 
     def _choose(self, lacking: list[Link], author: PeerId, mode: int) -> list[Link]:
-        """Return the links to push to. A witness's own entries go to every witness, since one that
-        lacks them cannot accept the seal."""
+        """Return the links over which to push the author's new entries. A witness pushes its own
+        entries to every witness, because a witness cannot vote for a seal whose entries it lacks.
+        """
         if mode != PUSH:
             return lacking if mode == PUSH_TO_ALL else []
         witnesses = self._replica.sealed.membership.witnesses

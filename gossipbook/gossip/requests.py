@@ -22,8 +22,8 @@ _NEVER_US = 1 << 62
 WHOLE_LOG = 1 << 62
 
 BUSY_US = 100_000
-"""The delay before missing entries are requested again, if every link that has them already has its
-maximum of requests in flight.
+"""The delay before missing entries are requested again when all suitable links are busy. A link is
+busy if it has the maximum number of requests in flight.
 """
 
 
@@ -105,8 +105,8 @@ class Requests:
     def expired(
         self, now_us: int, may_arrive: Callable[[Range], bool] = lambda _: False
     ) -> list[tuple[PeerId, LinkId]]:
-        """Drop the requests that have timed out, and return (author, link) for each. Those that
-        still ``may_arrive`` get more time.
+        """Drop the requests that have timed out, and return (author, link) for each. If
+        ``may_arrive`` returns True for a request, that request gets more time instead.
         """
         if now_us < self._expiry_us:
             return []
@@ -127,7 +127,8 @@ class Requests:
 
     def _deadline_us(self, request: Range) -> int:
         """Return a request's effective deadline. Requests on one link queue behind each other, so
-        the deadline is extended while responses keep arriving, unless the queue is short.
+        each response on the link extends the deadline. There is no extension if few entries are in
+        flight on the link.
         """
         answered_us = self._answered_us.get(request.link)
         is_short = self._link_load.get(request.link, 0) <= self._config.quick_fetch_entries
@@ -136,8 +137,8 @@ class Requests:
         return max(request.deadline_us, answered_us + self._config.fetch_timeout_us)
 
     def arrived(self, author: PeerId, link: LinkId, first: int, end: int, now_us: int) -> bool:
-        """Record that the entries [first, end) arrived on ``link``. Return whether any of them had
-        been requested from it.
+        """Record that the entries [first, end) arrived on ``link``. Return whether any of the
+        entries had been requested from that link.
         """
         before = self.in_flight.get(author)
         if before is None:
@@ -241,7 +242,7 @@ class Requests:
 
     def _room(self, link: LinkId) -> int:
         """Return how many entries to request from a link at once: ``chunk_entries``, or fewer if
-        many are already in flight on it.
+        the link already has many entries in flight.
         """
         config = self._config
         limit = config.chunk_entries * config.fetches_per_link

@@ -39,8 +39,8 @@ from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 MAX_RELAYS = 4
-"""The maximum number of relays that a witness lists in one ``Seeking`` message. If it has more,
-each message lists a new sample.
+"""The maximum number of relays that a witness lists in one ``Seeking`` message. If the witness has
+more relays, each message lists a new sample of them.
 """
 
 SEEK_US = 1_000_000
@@ -55,17 +55,20 @@ MAX_AHEAD_MS = 60_000
 DIRECT_FIRST_US = 300_000
 """The head start that a direct dial gets over a tunnel, if its address has not failed."""
 HIGHER_KEY_WAITS_US = 6_000_000
-"""The witness with the lower key opens the tunnel, so that only one forms. The other tries after
-this delay, since it may be the only one that can reach a common relay.
+"""The extra delay before the witness with the higher key opens a tunnel. The witness with the lower
+key goes first, so that only one tunnel forms. Both must try, because only one of them may be able
+to reach a common relay.
 """
 
 RETRY_US = 1_000_000
 LONGEST_RETRY_US = 30_000_000
-"""The maximum backoff before a relay is retried for a witness after a failed tunnel."""
+"""The maximum backoff after a failed tunnel, before the same relay is tried again for the same
+witness.
+"""
 
 SLOW_US = 2_000_000
-"""A tunnel whose round trip exceeds this is moved to another relay, if there is one, since its
-current relay may be delaying it.
+"""The round trip above which a tunnel is moved to another relay, if one is available. The current
+relay may be delaying the traffic.
 """
 
 WAIT_US = 30_000_000
@@ -136,8 +139,8 @@ class _Route:
 
 @dataclass(eq=False)
 class _Witness:
-    """What another witness announced in its latest ``Seeking`` message, and the state of our
-    attempts to reach it through each relay.
+    """Our state for reaching another witness: the content of its latest ``Seeking`` message, and
+    our attempts to open a tunnel through each relay.
     """
 
     time_ms: int = 0  # of its latest `Seeking`
@@ -289,8 +292,8 @@ class Tunnels:
         ]
 
     def _relays_to_advertise(self) -> tuple[tuple[PeerId, Address], ...]:
-        """Return a sample of the linked relays. Those that we dialled come first, because they are
-        known to be reachable.
+        """Return a sample of the linked relays to advertise to other witnesses. Relays that we
+        dialled come first, because they are known to be reachable.
         """
         links = [link for link in self._links_for_seeking() if link.has(Capability.RELAY)]
         links = self._random.sample(links, len(links)) if self._can_open else []
@@ -337,8 +340,8 @@ class Tunnels:
             self._answer(seeking, other)
 
     def _answer(self, seeking: Seeking, other: _Witness) -> None:
-        """Dial an unlinked witness whose ``Seeking`` message has arrived, and fall back to a
-        tunnel.
+        """Answer the ``Seeking`` message of a witness to which we have no link. Dial the witness,
+        and open a tunnel if no direct link forms.
         """
         key, book = seeking.witness, self._peering.address_book
         if seeking.address:
@@ -403,7 +406,8 @@ class Tunnels:
 
     def on_call(self, link: Link, call: TunnelCall) -> None:
         """Connect to the relay to complete a tunnel that another witness has requested. The request
-        is ignored if a working link to that witness exists, so a relay cannot displace one.
+        is ignored if we have a working link to that witness, so that a relay cannot displace the
+        link.
         """
         caller, witnesses = call.caller, self._witnesses
         if not (self._can_open and self._own_id in witnesses and caller in witnesses):
@@ -460,8 +464,9 @@ class Tunnels:
         return self._can_relay and len(pair) == 2 and pair <= {*self._witnesses}
 
     def can_call(self, target: PeerId) -> bool:
-        """Return whether this relay can send the witness a ``TunnelCall``: it must be directly
-        linked, and support tunnels. A relay never dials a witness for this.
+        """Return whether this relay can send a ``TunnelCall`` to the witness ``target``. The
+        witness must support tunnels, and must already be linked directly: a relay never dials a
+        witness for this purpose.
         """
         link = self._peering.by_peer.get(target)
         return link is not None and link.via is None and link.has(Capability.TUNNELS)

@@ -26,8 +26,8 @@ class WriteQueue:
         self._config = config
         self._outbox = outbox
         self.own_token: int | None = None
-        """The ``token`` that identifies the ``Persist`` request for our own entry, while one is in
-        flight.
+        """The ``token`` of the ``Persist`` request that is writing one of our own entries; None if
+        no such write is in flight.
         """
         self.is_failing = False
         """Whether the latest write failed. Writes are retried until one succeeds."""
@@ -101,8 +101,9 @@ class WriteQueue:
         return True
 
     def failed(self, first_token: int) -> bool:
-        """Record that this write and all later ones failed, and queue them again. The write of our
-        own entry is not retried; return whether it was among them.
+        """Record that the write ``first_token`` and all later writes have failed, and queue them
+        again. A write of one of our own entries is not retried. Return whether such a write was
+        among the failed ones.
         """
         self.is_failing = True
         lost = [token for token in self._in_flight if token >= first_token]

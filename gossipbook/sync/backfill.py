@@ -28,8 +28,8 @@ BLOCKS_AT_ONCE = 4
 
 RETRY_US = 5_000_000
 LONGEST_RETRY_US = 600_000_000
-"""The maximum backoff before ledger blocks that no linked peer had are requested again. A new link
-resets the backoff.
+"""The maximum backoff before requesting a ledger block again, after no linked peer could supply it.
+A new link resets the backoff.
 """
 
 
@@ -142,8 +142,9 @@ class Backfill:
             self._drop_anchors_if_complete()
 
     def _is_wanted(self, visit: _Visit) -> bool:
-        """Return whether a block is within the retention limits, or may hold trades of this peer's
-        orders that it missed while offline.
+        """Return whether the backfill should load this ledger block. It should if the block is
+        within the retention limits. It also should if the block may hold trades of this peer's
+        orders from while the peer was offline.
         """
         span = visit.reference.span
         has_room = self._max_bytes is None or self._pass.seen_bytes < self._max_bytes

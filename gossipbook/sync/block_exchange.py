@@ -136,7 +136,9 @@ class BlockExchange:
         return is_linking and self._outbox.now_us < fetch.began_us + LINK_WAIT_US
 
     def _ask(self, id: bytes, fetch: _Fetch, links: list[Link]) -> None:
-        """Send the request to an idle link, among those with the fewest attempts."""
+        """Request the block from an idle link. Only the links that have been asked least often for
+        this block are considered.
+        """
         if not links:
             return
         now_us, attempts = self._outbox.now_us, min(fetch.asked.get(link.id, 0) for link in links)
@@ -183,9 +185,10 @@ class BlockExchange:
         self._outbox.after("fetch blocks", 0)
 
     def _finish(self, id: bytes, data: bytes | None) -> None:
-        """Pass the result of a block fetch to its callers. If it failed, fetch again for callers
-        that arrived after it began, because a peer may have obtained the block since it reported it
-        missing.
+        """Pass the result of a block fetch to the waiting callers.
+
+        If the fetch failed, start a new fetch for the callers that joined after it began. A peer
+        that reported the block missing may have obtained it in the meantime.
         """
         fetch = self._fetches.pop(id)
         for since_us, then in fetch.waiting:

@@ -1,15 +1,16 @@
-"""Checkpoint certification: collects votes on checkpoints, and prunes history once one is
+"""Checkpoint certification: collects votes on checkpoints, and prunes history once a checkpoint is
 certified.
 
 Every peer takes a snapshot of the replicated state after the same seals
-(``replica/checkpoint.py``). Each witness signs the root of that checkpoint, and the signatures of a
-quorum certify it (``Vouched``). History is then pruned from memory and disk, up to one checkpoint
-interval before it. A peer that was briefly offline can therefore still fetch entries; a peer that
-needs pruned entries installs a checkpoint instead (``state_sync``).
+(``replica/checkpoint.py``). Each witness signs the Merkle root of that checkpoint, and the
+signatures of a quorum certify the checkpoint (``Vouched``). Older history is then pruned from
+memory and disk, except for the last checkpoint interval. A peer that was briefly offline can
+therefore still fetch entries. A peer that needs pruned entries installs a checkpoint instead
+(``state_sync``).
 
-A vote for a different root means that some peer is corrupt or Byzantine. This peer then recomputes
-its checkpoint from the previous one, and installs the result if it differs. If the result is
-unchanged but a quorum has signed another root, it fetches the certified checkpoint.
+A vote for a root that differs from ours means that some peer is corrupt or Byzantine. We then
+recompute our checkpoint from the previous one, and install the result if it has changed. If the
+result is unchanged but a quorum has signed another root, we fetch the certified checkpoint.
 """
 
 from collections.abc import Iterable
@@ -79,11 +80,12 @@ class Checkpoints:
         self._peering = peering
         self._keypair = keypair
         self.vouched: dict[int, Vouched] = {}
-        """The certified checkpoints, by number. Their votes are kept only if state sync needs them.
+        """The certified checkpoints, by number. A checkpoint's votes are kept only if state sync
+        needs those votes.
         """
         self.mismatch: tuple[int, bytes] | None = None
-        """The number and certified Merkle root of a checkpoint that differs from our own version,
-        and must therefore be fetched.
+        """The number and Merkle root of a certified checkpoint that we must fetch, because our own
+        version of it differs.
         """
         self.repaired: Checkpoint | None = None
         """A recomputed checkpoint that differs from the original, and must be installed."""
@@ -95,8 +97,7 @@ class Checkpoints:
         self.pins = Pins()
         outbox.add_timer("prune", self.prune)
         self.latest_of = PerLink(lambda _: 0)
-        """The number of the remote peer's latest certified checkpoint that has no uncertified one
-        before it.
+        """The number of the checkpoint up to which all the remote peer's checkpoints are certified.
         """
 
     def restore(self, stored: StoredState) -> None:
@@ -106,7 +107,7 @@ class Checkpoints:
 
     @property
     def number(self) -> int:
-        """The number of our latest certified checkpoint that has no uncertified one before it."""
+        """The number of the checkpoint up to which all our checkpoints are certified."""
         latest = 0
         for checkpoint in self._replica.checkpoints:
             if checkpoint.number not in self.vouched:
@@ -192,8 +193,9 @@ class Checkpoints:
             self._count(checkpoints[number])
 
     def _count(self, checkpoint: Checkpoint) -> None:
-        """Count the votes on a checkpoint. Certify it if a quorum has signed our Merkle root; if a
-        witness has signed another root, check our state.
+        """Count the votes on a checkpoint. If a quorum has signed our Merkle root, certify the
+        checkpoint. Otherwise, if a witness has signed a different root, check our state for
+        corruption.
         """
         genesis, ours = self._replica.genesis, checkpoint.vouched
         root = ours.root(genesis.network_id)
@@ -235,8 +237,9 @@ class Checkpoints:
             self._peering.drop_non_members()
 
     def prune(self) -> None:
-        """Drop the history that certified checkpoints replace, once its trades are in the
-        ledger and no syncing peer needs it."""
+        """Prune the history that certified checkpoints replace. History is kept until its trades
+        have been written to the ledger, and while a syncing peer needs it.
+        """
         replica = self._replica
         first, *later = replica.checkpoints
         certified = takewhile(lambda checkpoint: checkpoint.number in self.vouched, later)
@@ -251,8 +254,8 @@ class Checkpoints:
             self.save_oldest()
 
     def on_seal_number(self, link: Link, number: int) -> None:
-        """Record the latest seal of a peer that is in state sync, and prune the history that we
-        retained only for that peer and that it no longer needs.
+        """Record the latest seal that a peer in state sync has reached. Then prune any history that
+        we no longer need to retain for that peer.
         """
         if self.pins.advance(link.peer_id, number, self._outbox.now_us, latest=self.number):
             self.prune()
@@ -263,8 +266,8 @@ class Checkpoints:
         self._write_queue.add_write(Write(checkpoint=beginning))
 
     def add_certified(self, certified: Iterable[Vouched]) -> None:
-        """Record and persist certified checkpoints. Votes are kept only for the latest one and for
-        those at which the witnesses changed, which state sync needs.
+        """Record and persist certified checkpoints. Votes are kept only where state sync needs
+        them: for the latest checkpoint, and for each checkpoint at which the witnesses changed.
         """
         for vouched in certified:
             self._votes.pop(vouched.number, None)
@@ -301,9 +304,9 @@ class Checkpoints:
     # ---------------------------------------------------------------- corruption
 
     def _recompute(self, checkpoint: Checkpoint) -> None:
-        """Recompute a checkpoint for which a witness has signed a different Merkle root than ours.
-        The witness may be Byzantine; our state was corrupt only if the result differs from the
-        original.
+        """Recompute a checkpoint, because a witness has signed a Merkle root that differs from
+        ours. That witness may be Byzantine. Our own state was corrupt only if recomputing changes
+        the checkpoint.
         """
         recomputed = self._replica.recompute_checkpoint(checkpoint)
         if recomputed.vouched != checkpoint.vouched:

@@ -33,7 +33,8 @@ class _Source:
     window: Window = field(default_factory=Window)
     pending: dict[int, _Request] = field(default_factory=dict)
     overdue: dict[int, _Request] = field(default_factory=dict)
-    """Timed-out requests. They may still be answered, but their chunks can be requested elsewhere.
+    """The requests that have timed out. A late answer is still accepted, but the chunks may now be
+    requested from other links.
     """
 
 
@@ -120,8 +121,8 @@ class ChunkDownload:
         return requests
 
     def _rank(self, link: Link) -> tuple[bool, int]:
-        """Return a link's sort key: links whose delivery rate is not measured yet first, then the
-        fastest.
+        """Return a link's sort key. Links whose delivery rate has not been measured come first. The
+        other links follow, fastest first.
         """
         bytes_per_s = self._sources[link].window.bytes_per_s
         return bytes_per_s > 0, -bytes_per_s
@@ -136,7 +137,9 @@ class ChunkDownload:
         )
 
     def _expire(self, link: Link, now_us: int) -> None:
-        """Drop the link's lost requests, and release its overdue ones to other links."""
+        """Drop the link's lost requests. Allow the chunks of its overdue requests to be requested
+        from other links.
+        """
         source, late_us = self._sources[link], now_us - timeout_us(link, TRANSFER_TIMEOUT_US)
         for index, request in list(source.pending.items()):
             if request.own.asked_us <= late_us or is_lost(link, request.own.asked_us):

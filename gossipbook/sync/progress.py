@@ -38,15 +38,15 @@ from gossipbook.sync.state_sync import StateSync
 from gossipbook.sync.trade_totals import TradeTotals
 
 MAX_LAG_US = 1_000_000
-"""If our clock is slow by less than this, the entries that it delays as future-dated do not count
-as missing.
+"""The tolerance for a slow local clock. A slow clock makes us hold back entries as future-dated. If
+the clock is slow by less than this, those entries do not prevent catching up.
 """
 
 
 @dataclass(slots=True)
 class _Backlog:
-    """The entries and seals that a linked peer has announced but we lack, and the deadline by which
-    it must deliver them.
+    """The entries and seals that we lack and that a linked peer has announced, with that peer's
+    deadline for delivering them.
     """
 
     asked_us: int
@@ -99,8 +99,8 @@ class CatchUp:
 
     @property
     def _has_own_log(self) -> bool:
-        """Whether another peer has confirmed our own log, and no more of its entries are expected
-        from other peers.
+        """Whether our copy of our own log is complete: another peer has confirmed the log, and we
+        expect no more of our own entries from other peers.
         """
         guard = self._own.guard
         return guard.is_confirmed and (guard.has_ended or not self._own.has_late_entries)
@@ -136,10 +136,10 @@ class CatchUp:
 
     def _check_caught_up(self) -> None:
         """Emit ``CaughtUp`` if we have received everything that the linked peers announced.
-        Otherwise, request the frontiers that they have not reported yet.
+        Otherwise, request the frontier of each peer that has not reported it yet.
 
-        A peer that is still being dialled may have more than the linked peers, so it gets a grace
-        period of a second.
+        Dials in progress get a grace period of a second, because the dialled peer may hold more
+        entries than the linked peers.
         """
         if self.is_done or self._peering.is_cut_off:
             return
@@ -208,9 +208,9 @@ class CatchUp:
             self._outbox.after("catch up", self._config.coalesce_us)
 
     def on_delivered(self, link: Link, size_bytes: int) -> None:
-        """Extend the link's catch-up deadline, because it has delivered ``size_bytes`` of new data.
-        If we needed that data to catch up, extend the deadlines of all links, since they may share
-        our bandwidth.
+        """Extend the link's catch-up deadline, because the link has delivered ``size_bytes`` of new
+        data. If we needed that data to catch up, extend the deadlines of all links, since all links
+        may be competing for our bandwidth.
         """
         backlog, now_us, config = self._backlogs[link], self._outbox.now_us, self._config
         earned_us, limit_us = size_bytes * config.patience_us_per_byte, now_us + config.patience_us
@@ -250,8 +250,9 @@ class CatchUp:
         return not self._has_missing_entries(link) and has_seals
 
     def _is_old(self, link: Link, trip_us: int) -> bool:
-        """Return whether the link's announcements were last added to its backlog long enough ago
-        for those entries to have arrived.
+        """Return whether the entries that we await from this link have had enough time to arrive.
+        The time counts from the last update of the link's backlog (its announced entries that we
+        lack).
         """
         age_us = self._outbox.now_us - self._backlogs[link].refilled_us
         return age_us >= max(self._config.missing_us, 4 * trip_us)

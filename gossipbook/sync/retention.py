@@ -1,8 +1,9 @@
 """State sync, server side: postpones pruning while a peer fetches a checkpoint and later history.
 
-A *pin* starts at the checkpoint that a peer was offered or is fetching, and follows the seal number
-that the peer announces. It is released when the peer has reached our latest checkpoint, has been
-idle for a minute, or is too far behind.
+A *pin* marks the history that is retained for one syncing peer. The pin starts at the checkpoint
+that the peer was offered or is fetching, and advances with the seal number that the peer announces.
+The pin is released when the peer has reached our latest checkpoint, has been idle for a minute, or
+is too far behind.
 """
 
 from collections.abc import Sequence
@@ -15,8 +16,8 @@ MAX_PINNED_INTERVALS = 32
 """The maximum number of checkpoint intervals by which a syncing peer can postpone our pruning."""
 
 PIN_US = 60_000_000
-"""How long history is retained for an idle syncing peer. This also applies after its link closes,
-so that it can reconnect and resume.
+"""How long history is retained for an idle syncing peer. The history is retained even after the
+peer's link closes, so that the peer can reconnect and resume.
 """
 
 MAX_PINS = 1_024
@@ -28,7 +29,9 @@ class _Pin(NamedTuple):
 
 
 class Pins:
-    """For each syncing peer, the seal after which it needs our history."""
+    """Tracks how much of our history each syncing peer still needs, as the seal number at which
+    that history starts.
+    """
 
     def __init__(self) -> None:
         self._pins: dict[PeerId, _Pin] = {}
@@ -49,16 +52,16 @@ class Pins:
             self.pin(peer_id, number, now_us)
 
     def renew(self, peer_id: PeerId, now_us: int) -> None:
-        """Restart the idle timeout of the history that is retained for a syncing peer, if there is
-        any.
+        """Restart the idle timeout after which we stop retaining history for this syncing peer. Do
+        nothing if no history is retained for the peer.
         """
         if pin := self._live(peer_id, now_us):
             self.pin(peer_id, pin.number, now_us)
 
     def advance(self, peer_id: PeerId, number: int, now_us: int, *, latest: int) -> bool:
-        """Retain history for a syncing peer only from seal ``number`` on, which it has reached, or
-        none if it has reached our ``latest`` checkpoint. Return whether the retained range has
-        changed.
+        """Record that a syncing peer has reached seal ``number``, and stop retaining earlier
+        history for that peer. If the peer has reached our ``latest`` checkpoint, retain nothing for
+        it. Return whether the retained range has changed.
         """
         pin = self._live(peer_id, now_us)
         if pin is None or number <= pin.number < latest or number < pin.number:

@@ -56,15 +56,15 @@ checkpoint.
 """
 
 MIN_GAIN_MS = 1_000
-"""After a checkpoint is installed, the replay of later history counts as progressing each time the
-age of our latest seal shrinks by this much.
+"""The progress threshold for replaying the history after an installed checkpoint. The replay has
+made progress when our latest seal has moved this much closer to the current time.
 """
 
 ANSWER_TIMEOUT_US = 2_000_000
 PAUSE_EVERY_US = 20_000_000
-"""Fetching entries pauses when a new link claims to have pruned those that we need. This is the
-minimum interval between such pauses, so that false claims can block fetching for at most a tenth of
-the time.
+"""The minimum interval between two pauses in fetching entries. Fetching pauses when a newly linked
+peer claims to have pruned the entries that we need. With this interval, false claims can block
+fetching for at most a tenth of the time.
 """
 
 POLL_US = 100_000
@@ -77,9 +77,11 @@ class GetHandovers(NamedTuple):
 
 
 class Handovers(NamedTuple):
-    """A chain of certified checkpoints: the requested one, if it is known; those at which the
-    witnesses changed; and the latest. ``contents`` describes the chunks of the last one, and is
-    empty if another request is needed.
+    """The answer to ``GetHandovers``: a chain of certified checkpoints.
+
+    The chain consists of the requested checkpoint (if it is known), each checkpoint at which the
+    witnesses changed, and the latest checkpoint. ``contents`` describes the chunks of the last
+    checkpoint in the chain. That field is empty if another request is needed.
     """
 
     contents: bytes
@@ -154,9 +156,9 @@ class StateSync:
         self._fetching = fetching
         self._checkpoints = checkpoints
         self.trusted = trusted
-        """The number and Merkle root of a checkpoint that the user trusts; None once it or a later
-        one is installed. Until then no seals are accepted, since they may have been signed with the
-        keys of former witnesses.
+        """The number and Merkle root of a checkpoint that the user trusts; None once that
+        checkpoint or a later one is installed. Until then, no seals are accepted, because they
+        could be forged with the keys of former witnesses.
         """
         self._download: ChunkDownload | None = None
         self._replay: _Replay | None = None
@@ -237,15 +239,18 @@ class StateSync:
     # ---------------------------------------------------------------- choosing a checkpoint
 
     def on_history(self, link: Link, begins: int) -> None:
-        """Record up to which seal the peer has pruned, and start a state sync if one is needed."""
+        """Record the seal up to which the linked peer has pruned its history. Start a state sync if
+        one is needed.
+        """
         self.history_begins[link] = begins
         is_wanted = self.trusted is not None or self._checkpoints.mismatch is not None
         if (is_wanted or begins > self._replica.sealed.number) and not self._is_progressing(link):
             self._request_if_due(link)
 
     def _is_progressing(self, other: Link) -> bool:
-        """Return whether the current checkpoint download, or the replay of the history after it, is
-        progressing. If so, we do not switch to the checkpoint that the ``other`` link offers.
+        """Return whether the current state sync is making progress, in downloading the checkpoint
+        or in replaying later history. If so, we do not switch to the checkpoint that the ``other``
+        link offers.
         """
         sealed, now_us = self._replica.sealed, self._outbox.now_us
         stalled_us = now_us - timeout_us(other, STALL_US)
@@ -288,7 +293,9 @@ class StateSync:
         # Since the request, another link may have supplied a later checkpoint than this one has.
         offered = message.vouched[-1] if message.vouched[-1].number < latest.number else latest
         if contents_hash(message.contents) != offered.contents_hash:
-            raise ProtocolViolation("its chunk list does not match the certified checkpoint")
+            raise ProtocolViolation(
+                "it sent a chunk list that does not match the certified checkpoint"
+            )
         if offered is not latest:
             return
         is_later = self._download is None or self._download.vouched.number < latest.number
@@ -306,12 +313,12 @@ class StateSync:
             self._request_chunks()
 
     def _verify_chain(self, chain: Iterable[Vouched]) -> tuple[Vouched | None, bool]:
-        """Verify a chain of checkpoint certificates. Return the latest checkpoint that could be
-        installed, if any, and whether the chain had certificates that were new to us.
+        """Verify a chain of checkpoint certificates. Return the latest installable checkpoint (or
+        None), and whether the chain had any certificates that were new to us.
 
-        Each checkpoint must be signed by the witnesses that the previous one lists. The first one
-        after our own history must be signed by our current witnesses, which defeats a long-range
-        attack with stolen keys of former witnesses.
+        Each checkpoint must be signed by the witnesses that the previous checkpoint lists. The
+        first checkpoint after our own history must be signed by our current witnesses. This rule
+        defeats a long-range attack with the stolen keys of former witnesses.
         """
         sealed, known = self._replica.sealed, self._checkpoints.vouched
         network_id = self._replica.genesis.network_id
@@ -327,7 +334,7 @@ class StateSync:
             elif sought is not None:
                 if step.number == sought[0]:
                     raise ProtocolViolation(
-                        f"its checkpoint {step.number} differs from the trusted one"
+                        f"the peer's checkpoint {step.number} differs from the trusted one"
                     )
                 return None, False  # the peer does not have the trusted checkpoint
             elif step.number <= (sealed.number if latest is None else latest.number):
@@ -347,8 +354,8 @@ class StateSync:
     # ---------------------------------------------------------------- download and install
 
     def _request_chunks(self) -> None:
-        """Request missing chunks, and pause the fetching of entries unless the download has
-        stalled.
+        """Request the missing chunks of the checkpoint. While the download is making progress, also
+        pause the fetching of log entries.
         """
         download, now_us = self._download, self._outbox.now_us
         if download is None or download.is_complete:
@@ -366,7 +373,7 @@ class StateSync:
             self._outbox.send(link.id, GetChunk(download.vouched.number, place))
 
     def _sources(self, download: ChunkDownload) -> list[Link]:
-        """Return the links that hold the checkpoint, as far as they have announced."""
+        """Return the links to the peers that have announced that they hold the checkpoint."""
         return [
             link
             for link in self._peering.links.values()
@@ -376,8 +383,8 @@ class StateSync:
         ]
 
     def _is_wanted(self, download: ChunkDownload) -> bool:
-        """Return whether the checkpoint being downloaded is still needed. It is not if we have
-        reached its seal meanwhile, unless our own state is corrupt.
+        """Return whether the checkpoint being downloaded is still needed: either we have not
+        reached its seal yet, or our own state is corrupt.
         """
         is_ahead = download.vouched.number > self._replica.sealed.number
         return is_ahead or self._checkpoints.mismatch is not None

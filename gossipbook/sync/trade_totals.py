@@ -47,24 +47,24 @@ POLL_US = 250_000
 
 RECHECK_US = 2_000_000
 MAX_RECHECK_US = 64_000_000
-"""The maximum backoff between requests for votes on the trade totals, while a peer has totals but
-too few votes. It needs the votes because its state may be corrupt, and because new peers request
-them from it.
+"""The maximum backoff between requests for votes on the trade totals, while this peer has the
+totals but too few votes for them. The votes confirm that this peer's totals are not corrupt, and
+new peers need the votes too.
 """
 
 RESET_AFTER_US = 10_000_000
-"""How long a witness without trade totals tries to fetch them, before it votes to restart the
-totals from zero. A witness with uncertified totals does so after three times as long, which is
-safe: empty totals are always correct.
+"""How long a witness tries to fetch missing trade totals, before it votes to restart the totals
+from zero. A witness whose totals have too few votes casts the same vote after three times as long.
+Restarting is safe, because empty totals are always correct.
 """
 
 AWAIT_US = 5_000_000
-"""The maximum time for which missing totals delay ``CaughtUp``."""
+"""The maximum time for which missing trade totals delay the ``CaughtUp`` event."""
 
 PART_BYTES: Final = 32_768
 PARTS_AT_ONCE = 2
-"""The number of 32 KiB parts of the trade totals that are requested at once. It is small because
-votes queue behind them.
+"""The number of 32 KiB parts of the trade totals that are requested at once. The number is small
+because consensus votes queue behind these parts on the link.
 """
 
 PART_TIMEOUT_US = 4_000_000
@@ -80,7 +80,8 @@ are added.
 MAX_VOTES: Final = 256
 MAX_VOTES_EACH = 4
 """The number of votes on trade totals kept per witness and checkpoint. A correct witness may sign
-its own totals, those that it adopted from others, and empty totals to restart from zero.
+three versions: its own totals, totals adopted from other peers, and empty totals that restart from
+zero.
 """
 
 _VOTE = Struct(">QQ32s32s64s")
@@ -213,8 +214,8 @@ class TradeTotals:
         self._refused: dict[bytes, None] = {}
         self._download: _Download | None = None
         self._required: tuple[int, int, bytes] | None = None
-        """The trade totals that a final upgrade seal refers to but we lack, as (last checkpoint,
-        first checkpoint, digest).
+        """The trade totals that we must fetch because the final upgrade seal refers to them, as
+        (last checkpoint, first checkpoint, digest).
         """
         self._pinned_at = 0  # the number of an upgrade seal that we voted for
         self._seen: object = None
@@ -227,7 +228,7 @@ class TradeTotals:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the totals are missing, and catching up should still wait for them."""
+        """Whether catching up should still wait for missing trade totals."""
         if self._replica.pruned_history.is_certified:
             return False
         since_us = self._lacking_since_us
@@ -236,20 +237,20 @@ class TradeTotals:
     @property
     def _slack_us(self) -> int:
         """The extra time allowed for obtaining the trade totals: four round trips on the slowest
-        link, enough to request the votes and then the totals twice.
+        link. That is enough for two attempts, each of which requests the votes and then the totals.
         """
         return 4 * slowest_round_trip_us(self._peering.links.values())
 
     def greet(self, link: Link) -> None:
-        """Register a new link, and request its votes if any are needed."""
+        """Register a new link, and request votes on the trade totals if any are needed."""
         self._links[link.id] = None
         if self._recheck_us or not self._replica.pruned_history.is_certified:
             self._recheck_us = RECHECK_US
             self._outbox.after("sums", 0)
 
     def after_step(self) -> None:
-        """Schedule a check if the totals are missing, or the certified checkpoints have changed.
-        Runs after each step.
+        """Schedule a check of the trade totals if they are missing, or if the certified checkpoints
+        have changed. Runs after each protocol step.
         """
         if not self._replica.pruned_history.is_certified and self._outbox.due_us("sums") is None:
             self._outbox.after("sums", POLL_US if self._lacking_since_us else 0)
@@ -260,7 +261,7 @@ class TradeTotals:
             self._outbox.after("sums", POLL_US)
 
     def _advance(self) -> None:
-        """Sign our totals, count the votes, and request the votes or totals that are missing."""
+        """Sign our trade totals, count the votes, and request any missing votes or totals."""
         history, number = self._replica.pruned_history, self._checkpoints.number
         if self._replica.is_upgraded:
             self._download = self._required = None
@@ -294,13 +295,15 @@ class TradeTotals:
     # ---------------------------------------------------------------- the upgrade seal
 
     def pin(self, seal: UpgradeSeal) -> None:
-        """Keep our totals unchanged while this seal, which we vote for, may become final: other
-        peers may need to fetch them.
+        """Freeze our trade totals while this upgrade seal may still become final. We vote for the
+        seal, so other peers may need to fetch from us the totals that the seal refers to.
         """
         self._pinned_at = seal.number
 
     def obtain(self, seal: UpgradeSeal) -> bool:
-        """Return whether we have the totals that this final seal refers to. If not, fetch them."""
+        """Return whether we have the trade totals that this final upgrade seal refers to. If not,
+        start fetching the totals.
+        """
         history, number = self._replica.pruned_history, self._replica.checkpoints[-1].number
         required = number, seal.sums_since, seal.sums_digest
         if required == self._required:
@@ -364,7 +367,7 @@ class TradeTotals:
         return None
 
     def _encode(self, number: int, sums: TradeSums) -> tuple[bytes, bytes]:
-        """Return the encoded totals and their digest. The latest result is cached."""
+        """Return the encoded trade totals and their digest. The latest result is cached."""
         if self._encoded is None or self._encoded[0] is not sums or self._encoded[1] != number:
             encoded = sums.encode()
             digest = digest_of(self._replica.genesis, number, encoded)
@@ -407,7 +410,9 @@ class TradeTotals:
     # ---------------------------------------------------------------- counting votes
 
     def _count(self, number: int) -> None:
-        """Count the votes, and adopt or fetch the certified totals if they differ from ours."""
+        """Count the votes on the trade totals. If the certified totals differ from ours, adopt or
+        fetch the certified ones.
+        """
         found = self._signed_by_enough(number)
         ours, history = self._replica.pruned_history.sums_at(number), self._replica.pruned_history
         if not found or ours is None or self._is_decided_by_seal:
@@ -427,12 +432,12 @@ class TradeTotals:
             self._request_parts(self._download)
 
     def _signed_by_enough(self, number: int) -> list[tuple[int, bytes]]:
-        """Return (first checkpoint, digest) of each version of the trade totals at checkpoint
-        ``number`` that has enough votes, sorted by first checkpoint.
+        """Return the versions of the trade totals that have enough votes at checkpoint ``number``.
+        Each version is a pair (first checkpoint, digest), and the list is sorted.
 
-        Totals need f + 1 votes, where f witnesses may be Byzantine. Empty totals that restart from
-        zero need a full quorum, because any witness can truthfully vote for them: a quorum shows
-        that too few witnesses remain to certify older totals.
+        Totals need f + 1 votes, where f witnesses may be Byzantine. Empty totals, which restart
+        from zero, need a full quorum, because any witness can truthfully vote for them. A quorum
+        for empty totals shows that too few witnesses remain to certify older totals.
         """
         before = self._replica.genesis.continues
         if before is not None and before.number == number and before.sums_digest:
@@ -527,7 +532,7 @@ class TradeTotals:
         max_bytes = most_bytes(self._replica.genesis, len(checkpoint.begins))
         require(
             (part.part_count - 1) * PART_BYTES <= max_bytes,
-            "its trade totals are too large for the number of authors",
+            "it sent trade totals that are too large for the number of authors",
         )
         download.count = part.part_count
         download.parts[part.place] = part.data
@@ -538,7 +543,7 @@ class TradeTotals:
         self._download = None
         encoded = b"".join([download.parts[place] for place in sorted(download.parts)])
         if digest_of(self._replica.genesis, download.number, encoded) != download.digest:
-            raise ProtocolViolation("its trade totals do not match the certified digest")
+            raise ProtocolViolation("it sent trade totals that do not match the certified digest")
         try:
             sums = TradeSums.decode(encoded, self._replica.genesis)
             is_valid = sums.since == download.since and (

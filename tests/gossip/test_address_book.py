@@ -55,7 +55,7 @@ def test_gossiped_address_replaces_address_that_failed() -> None:
     assert addresses(book) == [b"named", b"a2", b"b2"], "a bootstrap address is never evicted"
 
 
-def test_linked_peer_can_update_own_address_but_not_claim_address_of_other_peer() -> None:
+def test_peer_can_advertise_only_its_own_address() -> None:
     book = new_book(b"named")
     book.record_success(A, b"a")
     book.record_success(B, b"named")
@@ -160,7 +160,7 @@ def test_own_address_is_removed_even_if_given_as_bootstrap() -> None:
     assert (book.peer_count, addresses(book)) == (1, [b"seed"])
 
 
-def test_candidates_exclude_linked_dialling_banned_and_backed_off_peers() -> None:
+def test_dial_candidates_are_only_the_peers_that_may_be_dialled_now() -> None:
     book = new_book(b"seed")
     for peer_id, address in ((A, b"a"), (B, b"b"), (C, b"c")):
         book.learn(peer_id, address)
@@ -207,7 +207,7 @@ def test_sample_excludes_failing_peers_and_recipient() -> None:
     assert len(book.sample(1, leave_out=OWN)) == 1
 
 
-def test_peer_needed_for_finality_is_redialled_every_second_and_never_evicted() -> None:
+def test_peer_needed_for_finality_is_redialled_quickly_and_never_evicted() -> None:
     config = GossipConfig(link_target=1, forget_after_failures=3)
     book = AddressBook(OWN, config, SeededRandom(1))
     for peer_id in (A, B):

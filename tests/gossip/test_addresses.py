@@ -39,7 +39,7 @@ def dials_in_an_hour(book, now_us):
     return count
 
 
-def test_dials_back_off_for_witness_address_that_never_worked():
+def test_witness_address_that_never_worked_is_redialled_with_backoff():
     book = AddressBook(OWN, GossipConfig(), SeededRandom(1))
     book.learn(WITNESS, b"there")
     assert dials_in_an_hour(book, 0) < 40
@@ -68,12 +68,12 @@ def test_many_dead_addresses_cause_about_one_dial_per_minute():
     assert 5 <= sum(second >= 300 for second in dialled_s) <= 12
 
 
-def test_scope_of_classifies_non_public_addresses():
+def test_non_public_addresses_are_classified_by_network_scope():
     assert {address: scope_of(address) for address in NON_PUBLIC} == NON_PUBLIC
     assert {scope_of(address) for address in PUBLIC} == {""}
 
 
-def test_private_address_advertised_from_public_ip_is_dialled_at_that_public_ip():
+def test_private_advertised_host_is_replaced_by_observed_public_ip():
     assert dial_address_of(b"192.168.1.2:7000", "203.0.113.9") == b"203.0.113.9:7000"
     assert dial_address_of(b"192.168.1.2:7000", "192.168.1.2") == b"192.168.1.2:7000"
 

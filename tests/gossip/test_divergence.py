@@ -1,5 +1,5 @@
-"""Divergence detection: if replicas have equal entries but different books, each audits itself by
-replaying its history.
+"""Divergence detection: if two replicas have equal entries but different books, each replica audits
+itself by replaying its history.
 """
 
 from types import SimpleNamespace
@@ -61,8 +61,8 @@ class Harness:
     def receive_cuts(
         self, theirs: list[Cut], peer_id: PeerId = ALICE, now_us: int = 0
     ) -> list[Divergence]:
-        """Compare our cuts (Merkle roots of log prefixes and their books) with a peer's, run the
-        audits that are due, and return the ``Divergence`` events.
+        """Compare a peer's cuts (Merkle roots of log prefixes and of their books) with ours. Run
+        any audits that are due, and return the ``Divergence`` events.
         """
         self.outbox.now = Instant(now_us, 0)
         self.detector.compare(SimpleNamespace(peer_id=peer_id, states={}), theirs)
@@ -81,7 +81,7 @@ def statuses(events: list[Divergence]) -> list[str]:
     return [event.status for event in events]
 
 
-def test_equal_replicas_or_replicas_with_different_entries_report_no_divergence() -> None:
+def test_no_divergence_is_reported_if_books_match_or_entries_differ() -> None:
     healthy, other = Harness(), Harness(ENTRIES[:-5])
     assert healthy.cuts() == Harness().cuts()
     assert healthy.detector.compare(
@@ -96,7 +96,7 @@ def test_equal_replicas_or_replicas_with_different_entries_report_no_divergence(
     )
 
 
-def test_audit_locates_and_repairs_corruption_at_corrupt_replica_only() -> None:
+def test_audit_repairs_only_the_corrupt_replica() -> None:
     for market, target in (("BBB", "trades"), ("AAA", "book")):
         healthy, corrupted = Harness(), Harness()
         assert corrupt(corrupted.replica.market(market).engine, target, SeededRandom(19))
@@ -115,7 +115,7 @@ def test_audit_locates_and_repairs_corruption_at_corrupt_replica_only() -> None:
         assert corrupted.replica.queries.trades("BBB") == healthy.replica.queries.trades("BBB")
 
 
-def test_peer_that_falsely_reports_divergence_cannot_trigger_audit_for_ten_minutes() -> None:
+def test_peer_is_ignored_for_ten_minutes_after_false_divergence_report() -> None:
     healthy = Harness()
     assert statuses(healthy.receive_cuts(falsified(healthy.cuts()))) == ["claimed", "unresolved"]
     over_us = CONFIG.audit_per_link_us
@@ -129,7 +129,7 @@ def test_peer_that_falsely_reports_divergence_cannot_trigger_audit_for_ten_minut
     ]
 
 
-def test_false_divergence_reports_from_different_peers_share_one_audit_rate_limit() -> None:
+def test_audit_rate_limit_is_shared_by_all_peers() -> None:
     healthy = Harness()
     false_cuts = falsified(healthy.cuts())
     assert statuses(healthy.receive_cuts(false_cuts)) == ["claimed", "unresolved"]

@@ -1,4 +1,4 @@
-"""Duplicate keys: which of two linked processes with the same key counts as its owner."""
+"""Duplicate keys: which of two linked processes may sign with the key that both use."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.link import FailureDetector
 
 
-def test_phi_is_proportional_to_silence_divided_by_mean_arrival_interval() -> None:
+def test_phi_is_proportional_to_silence_over_mean_arrival_interval() -> None:
     detector = FailureDetector(0, expected_interval_us=1_000_000)
     assert detector.phi_milli(0) == 0
     assert detector.phi_milli(1_000_000) == 434  # e^-1 is 10^-0.434

@@ -44,7 +44,7 @@ def test_new_link_has_no_known_log_lengths_or_clock_offset() -> None:
     assert link.known_length(author) == 7
 
 
-def test_bulk_transfer_extends_silence_timeout_until_later_ping_is_answered() -> None:
+def test_silence_timeout_is_extended_while_bulk_transfer_is_pending() -> None:
     link = Link(1, bytes(32), None, True, 0, GossipConfig())
     allowances_us = [link.transfer_us]
     link.trips.sent(1, 10)

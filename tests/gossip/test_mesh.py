@@ -1,5 +1,5 @@
-"""The witness mesh: witnesses do not forward broadcasts that the others receive directly, but do
-forward them between witnesses that are not linked to each other.
+"""The witness mesh: a witness forwards a broadcast only to the witnesses that are not linked to the
+broadcast's author.
 """
 
 from collections import Counter
@@ -35,7 +35,7 @@ def test_ping_token_carries_flags_and_mesh_digest_even_with_large_counter():
     assert (flags_in(token), mesh_in(token)) == (1, 0xABCD)
 
 
-def test_large_ping_counter_from_old_release_is_not_read_as_mesh_digest():
+def test_ping_counter_from_old_release_is_not_mistaken_for_mesh_digest():
     assert mesh_in(1 << 30) == NO_MESH
 
 
@@ -86,7 +86,7 @@ def test_votes_in_excess_of_quorum_are_not_verified(monkeypatch):
 
 
 @pytest.mark.parametrize("minority", [2, 3])
-def test_witness_linked_to_both_sides_of_partition_forwards_entries_at_once(minority):
+def test_witness_bridging_a_partition_forwards_entries_at_once(minority):
     """Only peer 0 is linked to both sides. If the smaller side has two witnesses, the larger side
     and peer 0 form a quorum.
     """
@@ -105,7 +105,7 @@ def test_witness_linked_to_both_sides_of_partition_forwards_entries_at_once(mino
     assert max(arrival.at_s for arrival in across) - began < 0.05
 
 
-def test_entry_whose_push_was_lost_is_fetched_after_announcement_even_without_seal():
+def test_announced_entry_is_fetched_if_its_push_was_lost():
     cluster = witnesses(7, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
     for peer in cluster.peers:
         peer.outgoing = lambda frame: frame[1] != KINDS.index(Votes)
@@ -116,7 +116,7 @@ def test_entry_whose_push_was_lost_is_fetched_after_announcement_even_without_se
     assert arrival.at_s - began < 0.13, "push, hint, a wait of one round trip, request and answer"
 
 
-def test_proposal_makes_witnesses_fetch_what_only_the_leader_holds():
+def test_witnesses_fetch_proposed_entries_that_only_the_leader_holds():
     cluster = witnesses(4, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
     voting = cluster.peers[0].running.consensus.voting
     (leader,) = [peer for peer in cluster.peers if peer.peer_id == voting.leader(0)]

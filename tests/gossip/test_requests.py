@@ -81,7 +81,7 @@ def test_unanswered_request_expires_and_moves_to_another_link() -> None:
     assert harness.plan(late_us) == [(2, A, 0, 5)]
 
 
-def test_requests_of_closed_link_move_to_another_link() -> None:
+def test_request_is_moved_to_another_link_when_its_link_closes() -> None:
     harness = Harness()
     harness.claimed[A] = {1: 5}
     harness.fetcher.want(A, 0)
@@ -91,7 +91,7 @@ def test_requests_of_closed_link_move_to_another_link() -> None:
     assert harness.plan(7) == [(2, A, 0, 5)]
 
 
-def test_reply_completes_request_and_next_range_is_requested() -> None:
+def test_next_range_is_requested_after_reply() -> None:
     harness = Harness()
     harness.claimed[A] = {1: 30}
     harness.fetcher.want(A, 0)

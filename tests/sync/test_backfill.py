@@ -41,7 +41,7 @@ def requests(peer):
     return peer.statistics().gossip.sent_count.get("GetBlock", 0)
 
 
-def test_new_peer_backfills_ledger_in_background_only_after_catching_up():
+def test_new_peer_backfills_ledger_only_after_catching_up():
     cluster, trades = traded()
     newcomer = cluster.peers[cluster.join()]
     while not newcomer.caught_up:
@@ -72,7 +72,7 @@ def test_ledger_read_succeeds_if_one_linked_peer_is_honest(forge):
     assert newcomer.ledger("ONE") == trades
 
 
-def test_unavailable_block_fails_read_quickly_and_is_backfilled_once_available():
+def test_unavailable_ledger_block_is_reported_quickly_and_fetched_later():
     cluster, trades = traded()
     cluster.crash(1)
     cluster.peers[0].store.blocks.clear()
@@ -103,7 +103,7 @@ def test_ledger_read_fails_by_deadline_if_links_do_not_reply():
     assert cluster.now - began <= DEADLINE_US / 1e6 + 0.5
 
 
-def test_ledger_read_succeeds_despite_failing_backfill_fetch_of_same_block():
+def test_ledger_read_is_not_affected_by_failed_backfill_of_same_block():
     cluster, trades = traded()
     answer_with(cluster, 0, lambda _: None)
     answer_with(cluster, 1, lambda block: Block(block.id, b""))
@@ -137,7 +137,7 @@ def test_nothing_is_pruned_before_its_trades_are_on_disk(monkeypatch):
     assert peer.ledger("ONE") == trades
 
 
-def test_block_request_flood_is_throttled_without_consuming_rate_limit_for_votes():
+def test_ledger_block_requests_are_rate_limited_separately_from_votes():
     cluster, _ = traded()
     ((link, _),) = cluster.links_of(1)
     for id in [*cluster.peers[0].store.blocks] * 100:
@@ -148,7 +148,7 @@ def test_block_request_flood_is_throttled_without_consuming_rate_limit_for_votes
     assert link.requests.refused_count == 0
 
 
-def test_archive_serves_trades_it_holds_while_later_trades_are_unavailable():
+def test_archive_serves_its_trades_even_if_later_ones_are_unavailable():
     cluster, trades = traded(rounds=7)
     witness, archive = cluster.peers
     witness.place(ROUND[:2])

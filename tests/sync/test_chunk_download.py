@@ -31,8 +31,8 @@ def link_of(number, round_trip_us=100_000):
 def transfer(chunks, links, bytes_per_s, round_trip_us):
     """Simulate a download through one bottleneck that all links share.
 
-    Return the duration in seconds, the longest queueing delay in its second half in seconds, and
-    the number of requests.
+    Return the download's duration, the longest queueing delay in the second half of the download,
+    and the number of requests. Times are in seconds.
     """
     checkpoint = checkpoint_of(range(chunks))
     download, arriving = download_of(checkpoint), []
@@ -52,7 +52,7 @@ def transfer(chunks, links, bytes_per_s, round_trip_us):
 
 
 @pytest.mark.parametrize("links", [1, 8])
-def test_download_saturates_slow_bottleneck_and_queues_at_most_one_second(links):
+def test_download_saturates_slow_link_with_at_most_one_second_of_queueing(links):
     took_s, queue_s, requests = transfer(50, links, CHUNK_BYTES, 300_000)
     assert took_s < 52 and queue_s <= 1 and requests == 50
 
@@ -65,7 +65,7 @@ def test_download_saturates_link_with_high_bandwidth_delay_product():
     assert took_s < 14 and queue_s <= 1 and requests == 600
 
 
-def test_chunk_is_requested_again_on_same_link_only_after_pong_proves_loss():
+def test_chunk_is_requested_again_from_same_link_only_if_proven_lost():
     download, link = download_of(checkpoint_of([0])), link_of(1)
     assert download.plan([link], 0) == [(link, 0)]
     assert download.plan([link], 60_000_000) == []
@@ -81,7 +81,7 @@ def test_overdue_chunk_is_requested_from_another_link():
     assert download.plan(links, 4_200_000) == [(links[1], 0)]
 
 
-def test_download_of_later_checkpoint_reuses_identical_chunks_at_any_index():
+def test_identical_chunks_of_earlier_checkpoint_are_reused():
     old, link = checkpoint_of([1, 2, 3]), link_of(1)
     before = download_of(old)
     for index in (0, 1):

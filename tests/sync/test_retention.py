@@ -6,7 +6,7 @@ ANN, BEN = b"a" * 32, b"b" * 32
 CHECKPOINTS = [10, 20, 30, 40]
 
 
-def test_retained_history_shrinks_as_syncing_peer_advances_and_is_released_at_latest_checkpoint():
+def test_retained_history_is_released_as_syncing_peer_advances():
     pins = Pins()
     pins.pin(ANN, 10, 0)
     needed = []
@@ -16,7 +16,7 @@ def test_retained_history_shrinks_as_syncing_peer_advances_and_is_released_at_la
     assert needed == [10, 10, 20, 20, None]
 
 
-def test_retention_for_idle_peer_expires_and_new_offer_does_not_change_active_retention():
+def test_history_retained_for_idle_peer_is_released_after_timeout():
     pins = Pins()
     pins.pin(ANN, 10, 0)
     pins.offer(ANN, 40, 1)
@@ -26,7 +26,7 @@ def test_retention_for_idle_peer_expires_and_new_offer_does_not_change_active_re
     assert pins.oldest_needed(CHECKPOINTS, PIN_US + 5) is None
 
 
-def test_peer_over_32_checkpoints_behind_cannot_postpone_pruning_but_others_can():
+def test_peer_over_32_checkpoints_behind_cannot_postpone_pruning():
     pins = Pins()
     pins.pin(ANN, 0, 0)
     pins.pin(BEN, 7, 0)

@@ -14,7 +14,7 @@ FILLER = [gb.MarketOrder("ONE", "buy", quantity=1)] * GENESIS.checkpoint_every
 
 
 @pytest.mark.parametrize("is_forged", [False, True])
-def test_offer_of_older_checkpoint_is_ignored_but_drops_link_if_forged(is_forged: bool) -> None:
+def test_older_checkpoint_is_ignored_and_forged_one_closes_the_link(is_forged: bool) -> None:
     """The new peer is already downloading a later checkpoint when the older one is offered."""
     cluster = gb.sim.Cluster(GENESIS, peers=1, witnesses=1)
     witness = cluster.peers[0]

@@ -51,7 +51,9 @@ SIGNED_BY_NON_WITNESS = LATEST._replace(votes=(vote(NON_WITNESS, STATE, ROOT),))
 
 
 class Newcomer:
-    """A peer with an empty store, linked to one witness whose messages the test supplies."""
+    """A new peer with an empty store. The peer is linked to one witness, and the test supplies that
+    witness's messages.
+    """
 
     def __init__(self, trusted: tuple[int, bytes] | None = None) -> None:
         self.protocol = GossipProtocol(
@@ -124,14 +126,14 @@ def test_new_peer_installs_certified_checkpoint() -> None:
         ),
     ],
 )
-def test_uncertified_checkpoint_drops_link(reply: Handovers, reason: str) -> None:
+def test_link_is_dropped_after_uncertified_checkpoint(reply: Handovers, reason: str) -> None:
     newcomer = Newcomer()
     newcomer.receive(HAS_PRUNED_SEAL_1)
     assert not newcomer.receive(reply)
     assert reason in newcomer.drop_reason
 
 
-def test_chunk_with_wrong_hash_drops_link() -> None:
+def test_link_is_dropped_after_chunk_with_wrong_hash() -> None:
     newcomer = Newcomer()
     newcomer.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), CHUNKS[0])
     newcomer.receive(Chunk(1, 1, CHECKPOINT.parts[0]))
@@ -164,8 +166,10 @@ def test_peer_with_trusted_checkpoint_rejects_other_checkpoints() -> None:
     assert later.seal_number == 0
 
 
-def test_peer_started_from_trusted_checkpoint_does_not_serve_earlier_certificates() -> None:
-    """Such a peer has no chain of certificates from the genesis to the trusted checkpoint."""
+def test_certificates_from_before_trusted_checkpoint_are_not_served() -> None:
+    """A peer that started from a trusted checkpoint has no chain of certificates from the genesis
+    to that checkpoint.
+    """
     trusting, following = Newcomer(trusted=TRUSTED), Newcomer()
     trusting.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,)), *CHUNKS)
     following.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
@@ -184,7 +188,7 @@ def test_unsolicited_state_sync_replies_are_ignored() -> None:
     assert peer.protocol.replica.checkpoints[0] is installed and not peer.drop_reason
 
 
-def test_entries_are_fetched_despite_repeated_false_claims_that_they_are_pruned() -> None:
+def test_false_claims_of_pruning_cannot_block_fetching_of_entries() -> None:
     """The Byzantine peer reconnects for each claim."""
     peer, (alice, bob) = Newcomer(), WITNESSES
     claim = News((), (Head(alice.author, 2, alice.entries[1].id),))
@@ -220,8 +224,8 @@ def pruned_cluster() -> gb.sim.Cluster:
 def tamper(
     cluster: gb.sim.Cluster, index: int, kind: type, change: Callable[[Message], Message | None]
 ) -> None:
-    """Make a peer send the new peer ``change(message)`` in place of each message of this ``kind``,
-    or nothing if that is None.
+    """Replace each message of this ``kind`` that peer ``index`` sends to the new peer with
+    ``change(message)``. If ``change`` returns None, drop the message.
     """
     peer = cluster.peers[index]
     peer.correct = False
@@ -239,7 +243,7 @@ def tamper(
     peer.outgoing = may_send
 
 
-def test_forged_chunk_drops_sender_and_is_fetched_from_another_peer() -> None:
+def test_forged_chunk_is_rejected_and_fetched_from_another_peer() -> None:
     cluster = pruned_cluster()
     for adversary in (1, 2):
         tamper(cluster, adversary, Chunk, lambda chunk: chunk._replace(data=b"false"))  # type: ignore[attr-defined]

@@ -1,5 +1,5 @@
-"""Certified totals of pruned trades before the upgrade from 0.3: all peers agree on them, despite
-Byzantine or outdated peers.
+"""Certified trade totals in a network that has not been upgraded from release 0.3. All peers must
+agree on the totals of pruned trades, despite Byzantine or outdated peers.
 
 ``tests/consensus/test_activation.py`` covers the upgrade seal, after which checkpoints hold the
 totals.
@@ -97,7 +97,7 @@ def test_positions_survive_pruning_downtime_and_store_loss(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", repeated(range(30)))
-def test_aggregates_stay_correct_after_partitioned_peer_misses_pruned_trades(seed: int) -> None:
+def test_aggregates_stay_correct_at_peer_that_missed_pruned_trades(seed: int) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
     cluster.run_for(0.5)
     trade(cluster, 60, at=[0, 1, 2, 4], seed=seed)
@@ -131,7 +131,9 @@ def test_aggregates_stay_correct_after_partitioned_peer_misses_pruned_trades(see
 
 
 def recorded_rows(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> dict[Any, Any]:
-    """Feed the updates to the aggregate, and return the table that upserting its changes yields."""
+    """Feed the updates to the aggregate. Upsert each changed row into a table, and return that
+    table.
+    """
     rows: dict[Any, Any] = {}
     for update in updates:
         changes = aggregate.feed(update) or {}
@@ -139,7 +141,7 @@ def recorded_rows(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> di
     return rows
 
 
-def test_position_raises_position_unknown_while_totals_are_missing() -> None:
+def test_position_is_unknown_while_trade_totals_are_missing() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4)
     cluster.run_for(0.5)
     trade(cluster, 80, at=[0, 1, 2, 3])
@@ -156,7 +158,7 @@ def test_position_raises_position_unknown_while_totals_are_missing() -> None:
         newcomer.position_since("ONE")
 
 
-def test_totals_restart_from_later_checkpoint_if_only_one_witness_signs_them() -> None:
+def test_trade_totals_are_reset_if_only_one_witness_signs_them() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, watched=True)
     cluster.run_for(0.5)
     trade(cluster, 80, at=[0, 1, 2, 3])
@@ -177,11 +179,11 @@ def is_not_sum_vote(data: bytes) -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_peers_whose_software_is_updated_in_two_groups_agree_on_first_checkpoint_of_totals(
+def test_peers_agree_on_start_of_trade_totals_after_staggered_update(
     seed: int,
 ) -> None:
-    """The first group to be updated is a quorum, and keeps trading. The second group is partitioned
-    from it until its own update.
+    """The peers' software is updated in two groups. The first group is a quorum, and keeps trading.
+    The second group is partitioned from the first until it is updated too.
     """
     cluster = gb.sim.Cluster(GENESIS, peers=6, witnesses=4, seed=seed)
     trade(cluster, 90, at=range(6), seed=seed)
@@ -208,7 +210,7 @@ def test_peers_whose_software_is_updated_in_two_groups_agree_on_first_checkpoint
     assert all(theirs == after[0] for theirs in after.values()) and after != before, bid
 
 
-def test_sole_witness_resumes_totals_after_software_update() -> None:
+def test_sole_witness_resumes_trade_totals_after_software_update() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=1, witnesses=1)
     trade(cluster, 80, at=[0])
     restart_without_totals(cluster, 0)
@@ -219,7 +221,9 @@ def test_sole_witness_resumes_totals_after_software_update() -> None:
     assert cluster.peers[0].position("ONE").bought == first.bought + 7
 
 
-def test_totals_download_in_parts_over_lossy_links(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(trade_totals, "PART_BYTES", 100)
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=5)
     cluster.run_for(0.5)
@@ -253,7 +257,7 @@ class HoldingCluster(gb.sim.Cluster):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
-def test_totals_are_requested_again_if_their_checkpoint_is_pruned_during_download(
+def test_trade_totals_are_requested_again_if_pruned_during_download(
     seed: int,
 ) -> None:
     cluster = HoldingCluster(4, seed)
@@ -272,9 +276,9 @@ def test_totals_are_requested_again_if_their_checkpoint_is_pruned_during_downloa
     assert positions(newcomer) == positions(cluster.peers[0])
 
 
-def test_peer_keeps_asking_all_links_for_missing_votes_on_totals() -> None:
-    """The peer must obtain the votes, because a new peer that links only to it needs them, however
-    late that peer joins.
+def test_missing_votes_on_trade_totals_are_requested_until_they_arrive() -> None:
+    """The peer must obtain the votes in order to pass them on. A new peer may join at any time, and
+    may be linked to this peer only.
     """
     cluster = HoldingCluster(8, seed=0)
     unblocked: set[int] = set()
@@ -301,7 +305,7 @@ def vote(witness: int, since: int = 0, digest: bytes = SUMS_DIGEST) -> SumVote:
     return SumVote(1, since, digest, author.author).signed_by(author.keypair, SEALED.network_id)
 
 
-def test_signature_of_vote_on_totals_covers_network_checkpoint_digest_and_witness() -> None:
+def test_trade_totals_vote_is_invalid_if_any_signed_field_is_changed() -> None:
     valid = vote(0)
     assert valid.is_good(SEALED.network_id)
     assert not valid.is_good(bytes(32))
@@ -314,13 +318,13 @@ def test_signature_of_vote_on_totals_covers_network_checkpoint_digest_and_witnes
         assert not changed.is_good(SEALED.network_id)
 
 
-def test_vote_on_totals_that_start_after_their_checkpoint_is_protocol_violation() -> None:
+def test_trade_totals_vote_is_rejected_if_it_starts_after_its_checkpoint() -> None:
     frame = encode_message(SumVotes((vote(0, since=2),)))
     with pytest.raises(gb.ProtocolViolation, match="later"):
         decode_message(frame, max_size=1 << 20)
 
 
-def test_totals_survive_encoding_and_encode_independently_of_insertion_order() -> None:
+def test_encoding_of_trade_totals_is_lossless_and_canonical() -> None:
     sums = TradeSums.decode(SUMS, SEALED)
     backwards = replace(sums, markets=(dict(reversed(sums.markets[0].items())),))
     assert backwards.encode() == SUMS
@@ -328,6 +332,6 @@ def test_totals_survive_encoding_and_encode_independently_of_insertion_order() -
 
 
 @pytest.mark.parametrize("malformed", [b"", b"\0", SUMS[:-1], SUMS + b"\0"])
-def test_decode_rejects_malformed_totals(malformed: bytes) -> None:
+def test_decode_rejects_malformed_trade_totals(malformed: bytes) -> None:
     with pytest.raises(gb.EncodingError):
         TradeSums.decode(malformed, SEALED)
