@@ -60,10 +60,10 @@ log = logging.getLogger("gossipbook.peer")
 
 
 class _TrioThread(anyio.from_thread.BlockingPortalProvider):
-    """The shared trio thread, which runs while it has users.
+    """The trio thread that all asyncio peers share. It runs as long as any of them is open.
 
     During interpreter shutdown the thread is frozen, so waiting for it would hang. Finalizers still
-    run then, so all code that they can reach checks ``sys.is_finalizing``.
+    run during shutdown, so all code that a finalizer can call checks ``sys.is_finalizing``.
     """
 
     def __exit__(self, *error: Any) -> None:
@@ -92,13 +92,13 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
     In a notebook, an ``AsyncExitStack`` keeps the peer open across cells:
     ``peer = await stack.enter_async_context(aio.open_peer(genesis, keypair))``.
 
-    Opening and closing do not block the event loop. A task that is cancelled during either waits
-    for it to finish. Raises everything that ``gossipbook.open_peer`` raises, and UsageError if
-    asyncio is not running.
+    Opening and closing do not block the event loop. A task that is cancelled meanwhile still waits
+    until the peer has opened or closed. Raises everything that ``gossipbook.open_peer`` raises, and
+    UsageError if asyncio is not running.
 
     If one of the peer's internal tasks fails, the peer closes and logs the cause. Pending calls and
     subscriptions, and all later calls in the ``async with`` block, raise the cause in an
-    ExceptionGroup. If none of them has raised it, leaving the block does.
+    ExceptionGroup. If no call has raised the cause, it is raised when the block ends.
     """
     try:
         asyncio.get_running_loop()
@@ -114,15 +114,16 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
 
 
 class _Aborted(Exception):
-    """The exception that aborts a peer, with no goodbye to linked peers, after the body of its
-    ``async with`` block has raised in asyncio.
+    """The exception that aborts a peer, without a goodbye to linked peers. It is used when asyncio
+    code raises inside the peer's ``async with`` block.
     """
 
 
 class _Supervisor:
-    """The owner of a peer's trio task, which propagates the peer's failure to asyncio callers.
+    """A supervisor that runs a peer's trio task, and passes the peer's failure to asyncio callers.
 
-    Entering and exiting block, so both run in a worker thread. The coroutines run in trio's thread.
+    Entering and exiting this context manager are blocking calls, so both run in a worker thread.
+    The coroutines run in trio's thread.
     """
 
     def __init__(
@@ -207,8 +208,8 @@ class _Supervisor:
 class _BlockingContext(Generic[T]):
     """An async wrapper that enters and exits a blocking context manager in a worker thread.
 
-    It is not a generator: a loop that shuts down closes all its generators at once, which would
-    stop trio's thread while the peer is still closing.
+    The wrapper is a class, not an async generator. An event loop closes all its generators at once
+    on shutdown, which would stop trio's thread while the peer is still closing.
     """
 
     def __init__(self, context: AbstractContextManager[T]) -> None:
@@ -298,9 +299,9 @@ class Peer:
     ``events``, each is an async method: ``await peer.submit(order)``, ``await peer.root()``. A
     closed peer can still be read.
 
-    Cancelling a task also cancels its call in trio's thread, and the task waits for the call to
-    finish there. A second cancellation ends that wait. A cancelled ``submit`` may still have
-    succeeded: pass a ``client_id``, and check with ``receipts``.
+    Cancelling an asyncio task also cancels its pending call in trio's thread. The task then waits
+    for that call to finish. A second cancellation ends that wait. A cancelled ``submit`` may still
+    have succeeded: pass a ``client_id``, and check with ``receipts``.
     """
 
     def __init__(
@@ -427,7 +428,7 @@ class Subscription(Generic[T]):
         self._peer = peer
         self._feed = _Feed(subscribing)
         self.final_position: int | None = None
-        """The cursor into final history after the latest update that was read. Pass it as
+        """A cursor into final history, pointing just past the last update that was read. Pass it as
         ``since=`` to resume, as with ``gossipbook.Subscription``.
         """
 
@@ -507,8 +508,8 @@ class _Feed(Generic[T]):
 
 
 class _AggregateProxy:
-    """A stand-in for a market data aggregate in trio's thread. It defers each call for the reader
-    to run, so the real aggregate changes only in the asyncio thread, when an item is read.
+    """A proxy that replaces a market data aggregate in trio's thread. Each call is deferred until
+    the reader takes the item, so the real aggregate changes only in the asyncio thread.
     """
 
     def __init__(self, aggregate: Aggregate[Any]) -> None:

@@ -73,7 +73,7 @@ class PeerStatistics:
 
     entries: int
     held_back_entries: int
-    """Entries with a future timestamp, which are held back until that time."""
+    """Entries that are held back because their timestamp is in the future."""
     authors: int
     trades: int
     busted_trades: int
@@ -111,8 +111,8 @@ class PeerStatistics:
     unsigned_checkpoints: int = 0
     """Recent checkpoints that too few witnesses have signed. Pruning pauses while there are any."""
     guests: int = 0
-    """The number of links beyond ``GossipConfig.link_limit``. The remote peers are asked to link to
-    other peers if they can.
+    """The number of links beyond ``GossipConfig.link_limit``. The peers on these links are asked to
+    link to other peers if they can.
     """
     tunnels: int = 0
     """Links of this peer that run through a relay."""
@@ -125,8 +125,8 @@ class PeerStatistics:
 class Reachability:
     """Whether other peers can dial this one, based on the inbound links that it has had.
 
-    A peer that dials all others first is never dialled, so None does not prove that its port is
-    closed.
+    A ``reached_from`` of None does not prove that the port is closed: a peer that dials all others
+    first is never dialled itself.
     """
 
     address: str | None
@@ -134,8 +134,8 @@ class Reachability:
     0.0.0.0, other peers substitute the source address of this peer's connection.
     """
     reached_from: Literal["internet", "private network", "this machine"] | None
-    """The most distant kind of network from which this peer has been dialled since it started: the
-    internet, a private network or this machine. None if it has not been dialled.
+    """The most distant origin of an inbound link since this peer started: the internet, a private
+    network or this machine. None if this peer has not been dialled.
     """
     reached_at: datetime | None
     """The time of the latest inbound link from the kind of network in ``reached_from``."""
@@ -163,8 +163,8 @@ class LinkStatus:
     clock_offset_s: float | None
     """The remote clock minus the local clock, estimated from the fastest recent ping."""
     entries_ahead: int | None
-    """Entries that the remote peer claims to have and this peer lacks; None until it has announced
-    its frontier.
+    """Entries that the remote peer claims to have and this peer lacks; None until the remote peer
+    has announced its frontier.
     """
     entries_behind: int
     """Entries that this peer has and the remote peer is not known to have."""
@@ -304,12 +304,12 @@ class PeerView:
     def caught_up(self) -> bool:
         """Whether the books are up to date with the linked peers.
 
-        True once every entry that those peers had when they were linked has been received and
-        matched, and they have confirmed the length of this peer's own log. A peer that knows of no
-        other peers is caught up immediately.
+        True once this peer has applied every entry that the linked peers had when their links
+        opened. The linked peers must also have confirmed the length of this peer's own log. A peer
+        that knows of no other peers is caught up immediately.
 
-        Becomes false when the last link closes, or when entries that a linked peer has are missing
-        for a second, as after a partition. Orders that are merely in transit do not affect it.
+        Becomes false when the last link closes, or when this peer has lacked a linked peer's
+        entries for a second, as after a partition. Orders that are merely in transit do not count.
         Entries with a future timestamp and entries beyond a proven fork are ignored. So are entries
         that a peer claims but never sends, provided that another linked peer has sent all of its
         entries.
@@ -367,7 +367,7 @@ class PeerView:
     def stall(self) -> FinalityStalled | None:
         """The reason why finality is stalled, with a remedy; None if it is not stalled.
 
-        A witness also reports a stall with no orders pending, once it has lacked a quorum for 10 s.
+        A witness that has lacked a quorum for 10 s reports a stall even if no orders are pending.
         """
         consensus = self.running.consensus
         if consensus.is_stalled or consensus.witness_monitor.lacks_quorum:
@@ -383,8 +383,8 @@ class PeerView:
 
     @property
     def checkpoint(self) -> str | None:
-        """The latest certified checkpoint, as ``number:root``; None before the first. A new peer
-        whose operator trusts you can pass it to ``open_peer(checkpoint=...)``.
+        """The latest certified checkpoint, as ``number:root``; None before the first. An operator
+        who trusts you can start a new peer from it with ``open_peer(checkpoint=...)``.
         """
         known = self.running.checkpoints
         latest = known.vouched[max(known.vouched)]
@@ -444,8 +444,8 @@ class PeerView:
             )
         if not force and self.running.consensus.would_stall(change):
             raise UsageError(
-                f"if you {change}, too few witnesses are linked to form a quorum, and finality "
-                "stalls until more connect; if you are sure that they will, force the approval"
+                f"if you {change}, too few witnesses are linked to form a quorum. Finality would "
+                "stall until more witnesses connect; if you expect them to, force the approval"
             )
         return data
 
@@ -453,7 +453,7 @@ class PeerView:
         if not self.genesis.witnesses:
             raise NoFinality(
                 f"{self.genesis.name!r} has no witnesses, so nothing is ever final and its members "
-                "never change; list some in the genesis: Genesis(..., witnesses=[...])"
+                "never change; list witnesses in the genesis: Genesis(..., witnesses=[...])"
             )
 
     @property
@@ -524,7 +524,7 @@ class PeerView:
         that the peer retains. With ``final``, returns only final fills.
         """
         if since is not None and not is_position(since):
-            raise UsageError(f"since={since!r}; give the final_position of an update")
+            raise UsageError(f"invalid since={since!r}; give the final_position of an update")
         replica, own_id = self._current_replica(), self.peer_id
         return replica.market(market).fills(own_id, last, since=since, final=final)
 
@@ -533,7 +533,7 @@ class PeerView:
         self._require_witnesses()
         if since is not None:
             if not is_position(since):
-                raise UsageError(f"since={since!r}; give the final_position of an update")
+                raise UsageError(f"invalid since={since!r}; give the final_position of an update")
             query = replace(query, position=unpack_position(since)[0])
         return Reading(self._current_replica().queries.ledger(market), query)
 
@@ -565,12 +565,12 @@ class PeerView:
     def position(
         self, market: str, author: PeerId | None = None, *, final: bool = False
     ) -> Position:
-        """Return the totals that an author, by default this peer, has bought and sold in a market.
+        """Return how much an author, by default this peer, has bought and sold in a market.
 
-        The totals include pruned trades, back to ``position_since``, which is normally the start of
-        the network. With ``final``, they include only final trades. The cost does not depend on the
-        size of the history. Raises PositionUnknown until the totals of pruned trades have been
-        received; ``Peer.wait_until_caught_up`` waits for them.
+        The position includes pruned trades back to ``position_since``, which is normally the start
+        of the network. With ``final``, it includes only final trades. The cost does not depend on
+        the size of the history. Raises PositionUnknown until this peer has received the sums of the
+        pruned trades; ``Peer.wait_until_caught_up`` waits for those sums.
         """
         replica, author = self._current_replica(), self.peer_id if author is None else author
         listed = replica.market(market)
@@ -597,9 +597,10 @@ class PeerView:
         return listed.revision.market.funds_from_units(0, 0)
 
     def position_since(self, market: str) -> datetime:
-        """Return the time from which ``position`` counts trades. That is the start of the network,
-        unless all peers pruned the first trades before they recorded totals. Raises
-        PositionUnknown.
+        """Return the time from which ``position`` counts trades.
+
+        That is normally the start of the network. The time is later if every peer pruned the
+        earliest trades without saving their sums. Raises PositionUnknown.
         """
         self.genesis.market_index(market)
         return self.replica.queries.counted_since
@@ -642,8 +643,9 @@ class PeerView:
         return self._current_replica().queries.order(_checked_order_id(order_id, "order"))
 
     def _receipts_of(self, client_id: int, submitted: Submitted) -> list[Receipt]:
-        """Rebuild the receipts of the ``submit`` call with this ``client_id``, as far as its orders
-        are retained. Raises ClientIdTooOld if it was submitted but all its orders have been pruned.
+        """Rebuild the receipts of the ``submit`` call with this ``client_id``. Orders that this
+        peer no longer retains are left out. Raises ClientIdTooOld if all the call's orders have
+        been pruned.
         """
         own, seen_by = self.running.own, self.running.seen_by
         call = own.calls.find(client_id)
@@ -686,8 +688,9 @@ class PeerView:
         return orders
 
     def _replay_due_us(self, receipts: Sequence[Receipt]) -> int:
-        """Return the monotonic time from which the books of these commands' markets may be brought
-        up to the latest seal. That time is in the future while expensive replays are rate-limited.
+        """Return the earliest monotonic time at which the markets of these receipts may apply
+        pending entries. The time can be in the future, because expensive rollbacks are
+        rate-limited.
         """
         symbols = dict.fromkeys([receipt.order_id.market for receipt in receipts])
         due_us = [self.replica.market(symbol).earliest_apply_us() for symbol in symbols]

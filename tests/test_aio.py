@@ -237,7 +237,7 @@ async def submit_slowly(peer: gb.aio.Peer) -> asyncio.Task[gb.Receipt]:
 
 
 @asyncio_test
-async def test_submit_cancelled_during_the_write_succeeds_and_is_found_by_client_id(
+async def test_submission_cancelled_during_the_write_still_takes_effect(
     clock: MockClock,
 ) -> None:
     async with slow_peer() as peer:
@@ -255,7 +255,7 @@ async def test_submit_cancelled_during_the_write_succeeds_and_is_found_by_client
 
 
 @asyncio_test
-async def test_submit_cancelled_twice_does_not_wait_for_the_store(
+async def test_submission_cancelled_twice_does_not_wait_for_the_store(
     clock: MockClock,
 ) -> None:
     async with slow_peer() as peer:
@@ -271,7 +271,7 @@ async def test_submit_cancelled_twice_does_not_wait_for_the_store(
 
 
 @asyncio_test
-async def test_submit_cancelled_while_queued_submits_nothing(
+async def test_submission_cancelled_while_queued_has_no_effect(
     clock: MockClock,
 ) -> None:
     async with slow_peer() as peer:
@@ -325,7 +325,7 @@ async def test_cancelled_reads_lose_no_updates() -> None:
 
 
 @asyncio_test
-async def test_slow_reader_gets_the_buffered_updates_then_raises_subscriber_lagged() -> None:
+async def test_slow_reader_gets_the_buffered_updates_and_then_a_lag_error() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         await peer.submit(limit(quantity=1))
         async with peer.subscribe(buffer=3) as slow, peer.subscribe("ONE", buffer=9) as quick:
@@ -478,7 +478,9 @@ async def test_ledger_read_raises_peer_closed_during_and_after_closing(
 
 
 @asyncio_test
-async def test_trades_older_than_keep_trades_raise_history_forgotten(jumping_clock: None) -> None:
+async def test_reading_trades_beyond_the_retention_raises_history_forgotten(
+    jumping_clock: None,
+) -> None:
     async with peer_with_pruned_trades(keep_trades=timedelta(seconds=10)) as peer:
         await peer.call(lambda _: trio.sleep(11))
         await peer.place([tea("sell", "10", 6), tea("buy", "10", 6)])
@@ -515,7 +517,7 @@ async def test_listing_is_pending_with_a_reason_until_a_quorum_approves(
 
 
 @asyncio_test
-async def test_approved_funds_and_trading_hours_restrict_orders_and_update_available_funds(
+async def test_approved_funds_and_trading_hours_take_effect(
     jumping_clock: None,
 ) -> None:
     async with aio.open_peer(WITNESSED, keypair(1)) as peer, peer.events() as events:
@@ -744,7 +746,7 @@ async def test_peer_crash_is_raised_by_waiting_calls_and_subscriptions(clock: Mo
 
 
 @asyncio_test
-async def test_unreported_peer_crash_is_raised_on_exit_and_does_not_affect_other_peers() -> None:
+async def test_unreported_peer_crash_is_raised_on_exit_and_spares_other_peers() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as other:
         with pytest.raises(ExceptionGroup) as caught:
             async with aio.open_peer(GENESIS, keypair(2)) as peer, peer.events():
@@ -754,7 +756,7 @@ async def test_unreported_peer_crash_is_raised_on_exit_and_does_not_affect_other
 
 
 @asyncio_test
-async def test_handled_peer_crash_does_not_replace_an_exception_from_the_with_block() -> None:
+async def test_handled_peer_crash_does_not_mask_the_callers_own_exception() -> None:
     with pytest.raises(RuntimeError, match="the service stops"):
         async with aio.open_peer(GENESIS, keypair(1)) as peer:
             await crash(peer)
@@ -767,7 +769,7 @@ async def test_handled_peer_crash_does_not_replace_an_exception_from_the_with_bl
 # ---------------------------------------------------------------- unsupported environments
 
 
-def test_aio_open_peer_under_trio_points_to_the_trio_api() -> None:
+def test_using_the_asyncio_api_under_trio_raises_with_a_remedy() -> None:
     async def main() -> None:
         async with aio.open_peer(GENESIS, keypair(1)):
             pass

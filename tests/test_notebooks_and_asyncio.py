@@ -134,7 +134,7 @@ def test_call_from_another_thread_raises_with_a_remedy(use_peer: Callable[[gb.Pe
         assert PAGE in str(caught.value)
 
 
-def test_any_thread_can_print_a_peer_and_read_it_once_closed() -> None:
+def test_any_thread_can_print_a_peer_or_read_a_closed_peer() -> None:
     with peer_in_a_thread() as threaded:
         peer = threaded.peer
         assert repr(peer) == f"<Peer {peer.peer_id.hex()[:8]}, 0 entries, 0 links>"
@@ -157,7 +157,7 @@ def test_returned_values_can_be_read_in_any_thread() -> None:
 # ---------------------------------------------------------------- cancellation
 
 
-def test_portal_submit_cancelled_during_the_write_succeeds() -> None:
+def test_submission_via_portal_succeeds_if_cancelled_during_the_write() -> None:
     async def main(threaded: ThreadedPeer) -> None:
         submit = threaded.portal.call_async(threaded.peer.submit, limit(quantity=1))
         submitting = asyncio.create_task(submit)
@@ -176,7 +176,7 @@ def test_portal_submit_cancelled_during_the_write_succeeds() -> None:
         asyncio.run(main(threaded))
 
 
-def test_portal_submit_cancelled_while_queued_submits_nothing() -> None:
+def test_submission_via_portal_has_no_effect_if_cancelled_while_queued() -> None:
     async def main(threaded: ThreadedPeer) -> None:
         portal, peer = threaded.portal, threaded.peer
         first = asyncio.create_task(portal.call_async(peer.submit, limit(quantity=1)))
@@ -194,7 +194,7 @@ def test_portal_submit_cancelled_while_queued_submits_nothing() -> None:
         asyncio.run(main(threaded))
 
 
-def test_portal_submit_succeeds_although_the_caller_is_interrupted(
+def test_submission_via_portal_succeeds_if_the_caller_is_interrupted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Ctrl-C interrupts ``portal.call`` while it waits in ``Future.result``."""
@@ -211,7 +211,7 @@ def test_portal_submit_succeeds_although_the_caller_is_interrupted(
         assert threaded.quantities() == [1]
 
 
-def test_abandoned_portal_submit_can_be_retried_with_its_client_id() -> None:
+def test_abandoned_submission_via_portal_can_be_retried_by_client_id() -> None:
     with peer_in_a_thread() as threaded:
         submit = partial(threaded.peer.submit, limit(quantity=1), client_id=7)
         first = threaded.portal.start_task_soon(submit)
@@ -239,7 +239,7 @@ def test_notebook_cells_of_the_guide_run_in_order() -> None:
     asyncio.run(notebook())
 
 
-def test_timeout_example_in_the_asyncio_guide_reports_whether_the_order_was_submitted() -> None:
+def test_guides_timeout_example_shows_whether_the_order_was_submitted() -> None:
     (block,) = [block for block in blocks_of("python") if "def submit_within" in block]
     page: dict[str, Any] = {"asyncio": asyncio}
     exec(block, page)

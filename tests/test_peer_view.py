@@ -76,7 +76,7 @@ async def test_returned_books_and_lists_are_snapshots() -> None:
 
 
 @virtual_time
-async def test_unknown_market_or_invalid_order_id_raises_but_unknown_order_returns_none() -> None:
+async def test_lookup_raises_for_bad_arguments_but_not_for_an_unknown_order() -> None:
     async with linked_peers(1) as (alice,):
         await alice.submit(limit())
         for read in (alice.book, alice.trades, alice.commands):

@@ -1,8 +1,8 @@
 """The driver's links: a send queue and two tasks for each connection.
 
 A frame is sent immediately, unless the connection's buffer is full. Then frames wait in a queue.
-Above 1 MiB the queue drops pushed entries, which anti-entropy delivers later. Above 16 MiB the link
-is closed, because the remote peer is not reading.
+When the queue exceeds 1 MiB, messages that push new log entries are dropped; anti-entropy delivers
+those entries later. Above 16 MiB the link is closed, because the remote peer is not reading.
 """
 
 import logging
@@ -27,17 +27,17 @@ DROP_PUSHES_ABOVE_BYTES = 1024 * 1024
 GIVE_UP_ABOVE_BYTES = 16 * 1024 * 1024
 
 TURN_US = 2_000
-"""The longest time spent on one link's frames before yielding to other tasks."""
+"""The longest time that a task processes one link's frames before it yields to other tasks."""
 
 READ_UP_TO_BYTES = 64 * 1024
-"""Backpressure: a link is not read while more than this many of its bytes await signature
-verification. The sender then waits instead of retransmitting dropped entries, and a forged entry is
-detected before many more are decoded.
+"""The limit on a link's received bytes that await signature verification. Above the limit, the peer
+stops reading from the link. The sender then waits instead of retransmitting dropped entries, and a
+forged entry is detected before many more are decoded.
 """
 
 ALL_QUEUES_BYTES = 16 * GIVE_UP_ABOVE_BYTES
-"""The size limit for all send queues together. Above it, a link whose own queue exceeds
-``DROP_PUSHES_ABOVE_BYTES`` is closed.
+"""The size limit for all send queues together. Above this limit, a link is closed if its own queue
+exceeds ``DROP_PUSHES_ABOVE_BYTES``.
 """
 
 FLUSH_POLL_S = 0.005

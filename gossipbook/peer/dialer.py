@@ -19,9 +19,9 @@ from gossipbook.util.limits import drop_oldest
 log = logging.getLogger("gossipbook.links")
 
 SLOW_DIAL_S = 20.0
-"""How long a connection attempt stays open after the protocol has timed it out (at most one per
-address). The old attempt can still succeed on a slow network, while a new one reaches a restarted
-peer sooner.
+"""How long a connection attempt stays open after the protocol has timed it out. At most one such
+attempt is kept per address. The old attempt can still succeed on a slow network, whereas a new
+attempt reaches a restarted peer sooner.
 """
 
 
@@ -40,7 +40,8 @@ class Dialer:
         emit: Callable[[Event], None],
     ) -> None:
         self.refusals: dict[Address, DialRefused] = {}
-        """The latest refused connection attempt for each address, kept until one succeeds."""
+        """The latest refused connection attempt for each address. A successful attempt clears it.
+        """
         self._protocol = protocol
         self._endpoint = endpoint
         self._connections = connections

@@ -148,8 +148,8 @@ class Driver:
     async def close(self, *, orderly: bool) -> None:
         """Flush the write queue and stop. The caller must shield this call from cancellation.
 
-        With ``orderly``, first send pending entries and a goodbye to each linked peer, within about
-        a second plus one round trip.
+        With ``orderly``, first send pending entries and a goodbye to each linked peer. That takes
+        at most about a second plus one round trip.
         """
         self.closing = True
         self.writer.stop_retrying()
@@ -180,8 +180,8 @@ class Driver:
     def give(self, message: gossip.Input) -> None:
         """Feed an input to the protocol, and execute its outputs.
 
-        An input that arises while outputs are executed is queued until they are done. This
-        preserves their order: an earlier ``SetTimer`` must not replace a later one.
+        An input that arises during that execution is queued until all outputs have been executed.
+        This keeps outputs in order: an earlier ``SetTimer`` must not replace a later one.
         """
         self._inputs.append(message)
         if self._handling:
@@ -216,7 +216,7 @@ class Driver:
     async def submit(
         self, instructions: tuple[Instruction, ...], approval: bytes = b"", client_id: int = 0
     ) -> gossip.Submitted:
-        """Sign and persist commands or an approval.
+        """Sign and persist order commands, or a witness's approval of a network change.
 
         If this raises Cancelled, nothing was submitted. Once the commands are in an entry, the call
         ignores cancellation and waits for the store.

@@ -49,8 +49,8 @@ _links = logging.getLogger("gossipbook.links")
 
 LINES_AT_ONCE = 100
 LINES_PER_S = 5
-"""The rate limit for log lines about links. Its burst allowance covers dozens of peers that start
-together, but throttles a member that reconnects in a loop.
+"""The rate limit for log lines about links. The burst allowance is large enough for dozens of peers
+that start together. A member that reconnects in a loop is throttled.
 """
 
 FULL_WARNING_S = 60.0
@@ -129,7 +129,7 @@ class EventLog:
         _peer.info(str(progress), extra=self._fields(**asdict(progress)))
 
     def refused(self, peer_id: PeerId, reason: str, address: Address | None, now_s: float) -> None:
-        """Log that an authenticated connection was refused as a link."""
+        """Log that a link to another peer was refused after that peer had authenticated."""
         text = f"no link to {short(peer_id)}: {reason}"
         self._link_line(text, now_s, address, peer=short(peer_id), reason=reason)
         if reason == gossip.REFUSED_WHEN_FULL:

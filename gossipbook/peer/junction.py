@@ -47,8 +47,8 @@ class _Rate:
 
 
 class Junction:
-    """The tunnels through this relay, and the witness connections (legs) that are still waiting for
-    the witness at the other end.
+    """The tunnels through this relay. It also holds each witness's connection until the witness at
+    the other end of the tunnel has connected.
     """
 
     def __init__(self, protocol: GossipProtocol, give: Callable[[Input], None]) -> None:
@@ -97,8 +97,8 @@ class Junction:
         return end if end and end.other is None and not end.scope.cancel_called else None
 
     async def _join(self, end: _End) -> None:
-        """Complete a tunnel by pairing one witness's connection with that of the target witness.
-        Until the target has connected, keep asking it to.
+        """Complete a tunnel by pairing one witness's connection with the target witness's
+        connection. If the target has not connected yet, ask it repeatedly to connect.
         """
         leg = end.leg
         if end.other is None and (other := self._waiting(leg.target, leg.peer_id)) is not None:

@@ -38,7 +38,7 @@ class LedgerIo:
         self._report_repairs()
 
     async def load(self, reference: Reference) -> bytes | None:
-        """Return a verified block, or None if neither the store nor a linked peer has it.
+        """Return a verified ledger block, or None if neither the store nor a linked peer has it.
 
         Raises PeerClosed.
         """

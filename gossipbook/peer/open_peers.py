@@ -46,20 +46,23 @@ async def open_peers(
     - ``keypairs``: the keys of the first peers. All other keys are derived from the seed.
     - ``options``: passed to ``open_peer`` for every peer.
 
-    A test does not have the secret keys of a real network's members, so the peers replace them:
-    they become the members, and the first peers become the witnesses, as many as the genesis had.
-    ``peers[0].genesis`` is the resulting network. With ``keypairs``, the members are unchanged.
-    Funds assigned to keys also pass to the peers; ``gossipbook.sim.peer_key`` refers to a peer's
-    key.
+    A test does not have the secret keys of a real network's members, so the new peers replace those
+    members. The first peers replace the witnesses of the genesis. ``peers[0].genesis`` is the
+    resulting network. With ``keypairs``, the members are unchanged. Funds that the genesis assigns
+    to keys also pass to the peers; ``gossipbook.sim.peer_key`` refers to a peer's key.
 
-    Under trio's MockClock, no real time passes. Raises UsageError, NotConverged if the peers are
-    not linked within a minute, and everything that ``open_peer`` raises.
+    Under trio's MockClock, no real time passes. Raises NotConverged if the peers are not linked
+    within a minute. Also raises UsageError and everything that ``open_peer`` raises.
     """
     check_peer_counts(genesis, count, witnesses, function="open_peers")
     if network is not None and link is not None:
-        raise UsageError("link=... is for a new network; call network.set_link(link) for this one")
+        raise UsageError(
+            "link= cannot be combined with network=; call network.set_link(link) instead"
+        )
     if options.get("store") is not None and count > 1:
-        raise UsageError("store=... is for one peer; open each with open_peer and its own store")
+        raise UsageError(
+            "several peers cannot share one store=; open each peer with open_peer and its own store"
+        )
     network = network or MemoryNetwork(seed=seed, link=link)
     transports = [network.transport() for _ in range(count)]
     keys = [
@@ -118,13 +121,14 @@ async def wait_until_linked(
     behind = sum(not peer.caught_up for peer in peers)
     raise NotConverged(
         f"the peers are not ready after {LINK_TIMEOUT_S} s: their link counts are {linked} (each "
-        f"needs {links}), and {behind} have not caught up; check for a partition or a lossy link"
+        f"needs {links}), and {behind} of the peers have not caught up; check for a partition or a "
+        "lossy link"
     )
 
 
 def _keypair(seed: int, address: str) -> Keypair:
-    """Derive a key from the seed and the address, so that peers added to the same network later get
-    different keys.
+    """Derive a key from the seed and the address. The address gives different keys to peers that
+    join the same network later.
     """
     return Keypair.from_seed(
         hash_bytes(b"gossipbook test key", repr(seed).encode(), address.encode())

@@ -76,8 +76,8 @@ from gossipbook.util.clocks import default_clock
 POLL_S = 0.02
 
 CATCH_UP_S = 10.0
-"""The longest time that a resumed subscription with an aggregate waits for the peer to catch up.
-After that, it starts with the entries that the peer has.
+"""The longest wait for the peer to catch up when a subscription resumes a market data aggregate.
+After this time, the subscription starts with the entries that the peer has.
 """
 
 
@@ -108,12 +108,11 @@ async def open_peer(
       and are lost when the block ends.
     - ``alone`` controls the double-sign check, which makes ``submit`` wait until another peer has
       confirmed the length of this key's log. By default the check applies if there is a bootstrap
-      address, if the store lists other peers, or if the store is a file without entries of this key
-      in a network that lists other members (the disk may have been replaced). ``alone=True`` skips
-      the check, for the very first start of a network. ``alone=False`` forces it, for when other
-      peers will be found later (``join``, LAN discovery) or will dial this one.
-    - ``keep="all"`` makes the store at the given path retain the history that checkpoints would
-      otherwise prune, for audits and tapes (exported logs).
+      address, or if the store lists other peers. It also applies if the network lists other members
+      and the store file has no entries of this key, because the disk may have been replaced.
+      ``alone=True`` skips the check, for the very first start of a network. ``alone=False`` forces
+      it, for when other peers will be found later (``join``, LAN discovery) or will dial this one.
+    - ``keep="all"`` disables pruning in a file store. Use it for audits and tapes (exported logs).
     - ``keep_trades`` limits how long the ledger retains final trades; by default, forever. Older
       trades can still be read while a linked peer retains them.
     - ``checkpoint`` is the ``peer.checkpoint`` of an operator you trust. A new peer then accepts no
@@ -140,14 +139,14 @@ async def open_peer(
         raise UsageError(
             "gossipbook.open_peer needs trio, which is not running here. With asyncio and in "
             "notebooks, use gossipbook.aio.open_peer, with the same arguments: `async with "
-            "aio.open_peer(...) as peer`. In plain code, anyio gives trio a thread: "
+            "aio.open_peer(...) as peer`. In synchronous code, run trio in a thread with anyio's "
             '`start_blocking_portal("trio")`. See docs/guides/asyncio.md'
         )
     _check_types(genesis, keypair)
     if not (genesis.is_member(keypair.peer_id) or genesis.witnesses):
         raise NotAMember(
             f"{short(keypair.peer_id)} is not a member of {genesis.name!r}; open the peer with a "
-            "member's key, or make a genesis that lists this one"
+            "member's key, or make a genesis that lists this key"
         )
     addresses, keep_trades_ms = _addresses(transport, bootstrap), _retention_ms(keep_trades)
     failure: BaseException | None = None
@@ -235,15 +234,16 @@ class Peer(PeerView):
         """The peer's driver. Raises UsageError if a running peer is used from another thread."""
         if get_ident() != self._thread_id and not self._runner.closed:
             raise UsageError(
-                "this peer runs in another thread. With asyncio, use gossipbook.aio.open_peer; "
-                'in plain code, call it there, as in portal.call(peer.book, "BTC-USD"): see '
-                "docs/guides/asyncio.md"
+                "this peer runs in another thread. With asyncio, use gossipbook.aio.open_peer. In "
+                "synchronous code, call the peer through its anyio portal, as in "
+                'portal.call(peer.book, "BTC-USD"). See docs/guides/asyncio.md'
             )
         return self._runner
 
     @property
     def damage(self) -> tuple[str, ...]:
-        """Descriptions of the corruption found in the store at startup, and in the ledger since.
+        """Descriptions of the corruption found in the store at startup, and in the ledger while
+        running.
 
         Lost data is fetched again from other peers. If this peer's own log is corrupt, ``submit``
         waits until the log is recovered.
@@ -313,9 +313,10 @@ class Peer(PeerView):
         return receipts if isinstance(command, list | tuple) else receipts[0]
 
     async def _instructions(self, command: Command | Sequence[Command]) -> tuple[Instruction, ...]:
-        """Convert commands to integer ticks and lots, using the finalized market definitions. If a
-        command needs a market listing that so far appears only in the network file, wait for the
-        seal that contains the listing.
+        """Convert commands to integer ticks and lots, using the finalized market definitions.
+
+        A command may depend on a market listing that this peer has only from its network file. In
+        that case, wait a bounded time for the seal that contains the listing.
         """
         deadline = inf
         while True:
@@ -355,7 +356,7 @@ class Peer(PeerView):
         The call waits for as long as the witnesses lack a quorum, so use a timeout such as ``with
         trio.fail_after(10)``; ``PeerView.stall`` gives the cause. *Cancelling the call does not
         cancel the order*, unless the order was not signed yet. Use ``receipts(client_id)`` to find
-        out whether it was, and ``cancel_orders`` to cancel resting orders.
+        out whether the order was signed, and ``cancel_orders`` to cancel resting orders.
 
         Raises NoFinality in a network without witnesses (use ``submit`` there); OrderVoided if the
         order is void because its author forked its log or was removed; HistoryForgotten if the
@@ -370,9 +371,9 @@ class Peer(PeerView):
     async def receipts(self, client_id: int) -> list[Receipt]:
         """Return the receipts of the submission with this ``client_id``; empty if there was none.
 
-        Places nothing, but waits until the answer is certain, as ``submit`` would. If the call's
-        entry has been pruned and only a checkpoint records it, the list has the orders that
-        ``order`` can still find; if there are none, raises ClientIdTooOld. Also raises everything
+        Places nothing, but waits until the answer is certain, as ``submit`` would. If the
+        submission's log entry has been pruned, the list has only the orders that ``order`` can
+        still find. Raises ClientIdTooOld if ``order`` finds none of them. Also raises everything
         that ``submit`` raises.
         """
         submitted = await self._driver.submit((), client_id=checked_client_id(client_id))
@@ -382,8 +383,8 @@ class Peer(PeerView):
         """Cancel this peer's open orders in one market or in all, and return a receipt for each.
 
         After a restart it first waits, as ``submit`` would, until this peer's own log is recovered.
-        In a network with witnesses it also cancels, without a receipt, the orders that would rest
-        again if a tentative trade were rolled back.
+        In a network with witnesses, the rollback of a tentative trade can reopen an order. The call
+        cancels such orders too, but returns no receipts for them.
 
         Errors and cancellation are as for ``submit``. Orders are cancelled in batches of 256, so an
         interrupted call may have cancelled some of them.
@@ -403,7 +404,9 @@ class Peer(PeerView):
             receipts += [receipt for receipt in batch if receipt.order_id in in_books]
 
     async def _orders_to_cancel(self, market: str | None) -> list[OrderId]:
-        """Wait until our log is recovered, and return all our orders that rest or may rest."""
+        """Wait until our log is recovered. Return our resting orders, and our orders that a
+        rollback could reopen.
+        """
         symbols = self._symbols(market)
         if not self.running.own.is_recovered:
             await self._driver.submit(())
@@ -436,10 +439,10 @@ class Peer(PeerView):
         - ``after``, ``before``: only trades with ``after <= trade.time < before``.
         - ``since``: only trades after this cursor, the ``final_position`` of a subscription update.
 
-        Missing blocks are fetched from linked peers and verified. The call never skips a trade: it
-        raises HistoryForgotten, which identifies the gap, if no linked peer sends a block within 20
-        s or if the range starts before the ledger does. Raises NoFinality in a network without
-        witnesses, UnknownMarket, and PeerClosed. Cancellation has no side effects.
+        Missing blocks are fetched from linked peers and verified. The call never skips a trade. It
+        raises HistoryForgotten if the range starts before the ledger does, or if no linked peer
+        sends a missing block within 20 s. The error identifies the gap. Raises NoFinality in a
+        network without witnesses, UnknownMarket, and PeerClosed. Cancellation has no side effects.
         """
         query = Query(start=start, limit=limit, author=author, after=after, before=before)
         await trio.lowlevel.checkpoint()
@@ -466,8 +469,8 @@ class Peer(PeerView):
         Raises NoFinality in a network without witnesses. Raises UsageError if this peer's approval
         would not count, if new funds would overdraw a member, or if the linked witnesses would lack
         a quorum afterwards; ``force=True`` skips the last check. A witness can have 64 pending
-        listings; with ``force``, one more withdraws the oldest. Other errors and cancellation are
-        as for ``submit``.
+        listings; with ``force``, a further listing withdraws the oldest one. Other errors and
+        cancellation are as for ``submit``.
         """
         await self._driver.submit((), self._approval(change, force=force))
 
@@ -509,8 +512,8 @@ class Peer(PeerView):
         ``async for update in updates`` first yields one Update with the history of each market, as
         of the start of the block. Later updates are net changes: roll back ``update.undone``, then
         apply ``update.events``. A trade in ``undone`` is busted. An order's resting quantity is a
-        sum over its events (see ``Replaced``), so they can be applied in any order. Iteration ends
-        when the peer is closed.
+        sum over its events (see ``Replaced``), so the events can be applied in any order. Iteration
+        ends when the peer is closed.
 
         - ``aggregate``, such as a new ``market_data.Candles``, is fed the updates, and iteration
           yields its changes instead. Each subscription needs its own aggregate. With ``final``, you
@@ -552,7 +555,7 @@ class Peer(PeerView):
             if aggregate is not None and not final:
                 raise UsageError(
                     "an aggregate can resume after a restart only if it holds no tentative events: "
-                    "subscribe with final=True, before and after it is saved"
+                    "subscribe with final=True, both before and after the restart"
                 )
             await self._wait_for_position(market, since, with_sums=aggregate is not None)
         await trio.lowlevel.checkpoint()
@@ -583,8 +586,8 @@ class Peer(PeerView):
 
     @property
     def _catch_up_s(self) -> float:
-        """The time limit for catching up: ``CATCH_UP_S``, plus eight round trips of the slowest
-        link.
+        """The time limit for this peer to catch up: ``CATCH_UP_S``, plus eight round trips of the
+        slowest link.
         """
         return CATCH_UP_S + 8 * slowest_round_trip_us(self.running.links) / 1e6
 
@@ -593,8 +596,8 @@ class Peer(PeerView):
     ) -> None:
         """Wait until the market's final history has reached ``final_position``.
 
-        With ``with_sums``, first wait a bounded time to catch up, and also wait for the certified
-        totals of pruned trades.
+        With ``with_sums``, first wait a bounded time for the peer to catch up. Then also wait until
+        the peer has the certified sums of its pruned trades, which positions need.
         """
         self._require_witnesses()
         if with_sums:
@@ -687,9 +690,7 @@ class Peer(PeerView):
         while not self._is_sealed(receipt):
             log = self.replica.logs.get(receipt.command_id.author)
             if log is not None and log.is_closed:
-                raise OrderVoided(
-                    f"{order_id} does not count: its author forked its log, or was removed"
-                )
+                raise OrderVoided(f"{order_id} is void: its author forked its log, or was removed")
             if self._driver.closed:
                 raise PeerClosed(
                     f"this peer was closed before {order_id} was final; the order remains valid"
@@ -699,8 +700,8 @@ class Peer(PeerView):
             await self._driver.sealed.park()
 
     def _is_being_recovered(self, order_id: OrderId) -> bool:
-        """Return whether a running ledger backfill may still recover the outcome of an order that
-        closed while this peer was offline.
+        """Return whether the order closed while this peer was offline, and a running ledger
+        backfill may still recover the order's outcome.
         """
         is_missed = any(missed.includes(order_id) for missed in self.replica.pruned_history.missed)
         return is_missed and self.running.backfill.is_running
@@ -811,7 +812,7 @@ class _AggregateFeeder:
         return self._aggregate.changes() if update is None else self._aggregate.feed(update)
 
     def wait_s(self) -> float:
-        """Return the seconds until the passing of time alone changes the aggregate."""
+        """Return the seconds until the aggregate would change even without a new update."""
         changes_at = self._aggregate.changes_at
         return inf if changes_at is None else (changes_at - self._clock()).total_seconds()
 
@@ -857,8 +858,8 @@ def _ends_at_legacy_listing(genesis: Genesis, stored: StoredState, owner: PeerId
 
 
 async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: PeerId) -> Genesis:
-    """Migrate a store to the next network, after witnesses running 0.3 have ended the current one
-    by listing a market.
+    """Migrate a store to the successor of its network. Witnesses that run release 0.3 list a market
+    by ending the current network and starting a successor.
     """
     genesis, write, _ = listed_network(
         replica_of(genesis, opened.stored, owner), opened.stored.peers
@@ -866,8 +867,8 @@ async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: Pee
     if not hasattr(opened, "go_on"):
         raise StoreError(
             f"witnesses that run 0.3 have listed a market, so {genesis.name!r} continues as "
-            f"network {genesis.network_id.hex()[:16]}, and this store cannot follow; open a peer "
-            "with that network's file and a new store"
+            f"network {genesis.network_id.hex()[:16]}. This store cannot follow that change; open "
+            "a peer with that network's file and a new store"
         )
     await opened.go_on(genesis, write)
     return genesis
@@ -876,9 +877,10 @@ async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: Pee
 def _may_have_lost_own_log(
     peer_id: PeerId, genesis: Genesis, stored: StoredState, store: Store
 ) -> bool:
-    """Return whether this peer may have lost its own log: its store file has none of its entries,
-    but other members may have some, as after a disk replacement. An in-memory store always starts
-    empty, which indicates no loss.
+    """Return whether this peer may have lost its own log, as after a disk replacement.
+
+    That is the case if the network has other members and the store file has no entries signed by
+    this peer. An in-memory store always starts empty, which indicates no loss.
     """
     has_others = any(member != peer_id for member in genesis.members or ())
     if stored.own_length or not has_others or isinstance(store, MemoryStore):
@@ -895,7 +897,7 @@ def _sizes(peer: Peer) -> dict[str, int]:
 def _addresses(transport: Transport | None, texts: Iterable[str]) -> list[Address]:
     """Return the addresses to dial, parsed by the transport."""
     if isinstance(texts, str):
-        raise UsageError(f"bootstrap={texts!r}; give a list of addresses: [{texts!r}]")
+        raise UsageError(f"bootstrap={texts!r} is a string; give a list of addresses: [{texts!r}]")
     addresses = list(texts)
     if transport is None:
         if addresses:
@@ -904,8 +906,8 @@ def _addresses(transport: Transport | None, texts: Iterable[str]) -> list[Addres
     if not hasattr(transport, "parse_address"):
         listen = transport if isinstance(transport, str) else "0.0.0.0:7000"
         raise UsageError(
-            f"transport={transport!r}; write transport=gb.TlsTransport({listen!r}), or in one "
-            "process network.transport() of a gb.MemoryNetwork()"
+            f"invalid transport={transport!r}; write transport=gb.TlsTransport({listen!r}). For "
+            "peers in one process, pass network.transport() of a gb.MemoryNetwork()"
         )
     return [transport.parse_address(address) for address in addresses]
 

@@ -38,11 +38,13 @@ class Subscription(Generic[T]):
     ) -> None:
         """Start with the items ``first``, followed by the published items that ``wants`` accepts.
 
-        ``feed`` maps each item to the value to yield, or to None to skip it. It is called with None
-        if nothing is published for ``wait_s()`` seconds.
+        ``feed`` maps each item to the value to yield, or to None to skip it. ``feed`` is called
+        with None if nothing is published for ``wait_s()`` seconds.
         """
         if type(buffer) is not int or buffer < 1:
-            raise UsageError(f"buffer={buffer!r}; give the number of items to keep, 1 or more")
+            raise UsageError(
+                f"invalid buffer={buffer!r}; give the number of items to keep, 1 or more"
+            )
         self._first = deque(first)
         self._buffer = buffer
         self._wants = wants
@@ -52,9 +54,9 @@ class Subscription(Generic[T]):
         self._ended = False
         self._lagged = False
         self.final_position: int | None = None
-        """The cursor into final history after the latest update that was read. Save it with your
-        results, and resume with ``subscribe(..., since=...)``. None before the first update, and in
-        a subscription to ``Peer.events``.
+        """A cursor into final history, pointing just past the last update that was read. Save it
+        with your results, and resume with ``subscribe(..., since=...)``. None before the first
+        update, and in a subscription to ``Peer.events``.
         """
         self._reader = trio.lowlevel.ParkingLot()
 

@@ -1,7 +1,6 @@
 """The driver's write queue: persists the protocol's writes in order, with group commit.
 
-The queue has no bound of its own: it takes no more memory than the replica, which holds the same
-entries.
+The queue needs no size limit, because the replica already holds the same entries in memory.
 """
 
 from collections.abc import Callable, Sequence
@@ -17,7 +16,7 @@ from gossipbook.replica.stored import Write
 from gossipbook.storage.interface import OpenStore
 
 RETRY_S = 1.0
-"""The interval between queries to the store about a write whose outcome is unknown."""
+"""The interval at which the store is polled while the outcome of a write is unknown."""
 
 
 class Writer:
@@ -65,8 +64,8 @@ class Writer:
         self._may_retry = False
 
     async def drain(self) -> None:
-        """Stop ``run`` and wait for it: until all queued writes are done, or until a write with an
-        unknown outcome is abandoned.
+        """Stop the ``run`` task, and wait until all queued writes are done. Return early if a write
+        with an unknown outcome is abandoned.
         """
         self._is_draining = True
         self._wake.unpark_all()
@@ -95,7 +94,8 @@ class Writer:
         """Poll the store until it reports whether a write succeeded. Return None if so, else the
         error.
 
-        If the peer closes first, nothing more is written, and its next start reads the outcome.
+        If the peer closes first, nothing more is written. The peer then reads the outcome from the
+        store at its next start.
         """
         while self._may_retry:
             await trio.sleep(RETRY_S)

@@ -3,8 +3,8 @@
 The ``health`` command and the ``/health`` endpoint of the metrics server report them. An unhealthy
 peer is usually waiting for other peers, so react with an alert, not with a restart.
 
-Warnings leave a peer healthy. Otherwise a rolling upgrade would fail the readiness check of every
-upgraded peer, and a container runtime would restart them.
+A peer with only warnings counts as healthy. Otherwise every upgraded peer would fail its readiness
+check during a rolling upgrade, and a container runtime would restart those peers.
 """
 
 from gossipbook.gossip.peering import NO_ROOM

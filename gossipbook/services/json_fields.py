@@ -47,8 +47,9 @@ def number_of(order_id: OrderId) -> str:
 
 
 def order_fields(peer: PeerView, order_id: OrderId, order: OrderStatus | None) -> Fields:
-    """Return the fields of an order. An order without a status has only its identifiers and a
-    state: "waiting" if its entry has not been applied yet, otherwise "unknown".
+    """Return the fields of an order. If ``order`` is None, the result has only the identifiers and
+    a state. That state is "waiting" if the order's entry has not been applied yet, and otherwise
+    "unknown".
     """
     number = number_of(order_id) if order_id.author == peer.peer_id else None
     fields = {"number": number, "id": str(order_id), "market": order_id.market}

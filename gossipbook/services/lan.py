@@ -132,8 +132,8 @@ class _Discovery(ServiceListener):
         info = announcement(self._peer.peer_id, self._network, address, interfaces)
         if not self._is_usable(address) or not info.parsed_addresses():
             log.warning(
-                "not announced on the local network: others cannot dial %s; listen at [::]:%d, "
-                "which is all addresses of this machine",
+                "this peer is not announced on the local network: others cannot dial %s; listen at "
+                "[::]:%d, which covers all addresses of this machine",
                 *(address, parse(address).port),
             )
             return
@@ -201,8 +201,8 @@ def announcement(
 ) -> ServiceInfo:
     """Return the announcement of a peer that can be dialled at ``address``.
 
-    For a wildcard ``address``, it lists this machine's addresses instead, or only ``interfaces`` if
-    given. The list may be empty.
+    A wildcard ``address`` is replaced by a list of this machine's addresses, restricted to
+    ``interfaces`` if given. The list may be empty.
     """
     where = parse(address)
     properties = {"network": network, "peer": peer_id.hex()}
@@ -258,8 +258,9 @@ def decode(info: ServiceInfo, network: str, own: Sequence[Interface]) -> Found |
 
 
 def _nearest(ips: Sequence[str], port: int, own: Sequence[Interface]) -> str:
-    """Return the best address to dial: preferably in a local subnet, and not one of this machine's
-    own addresses, such as that of a container bridge, which is the same on every machine.
+    """Return the best of the announced addresses to dial. Addresses in a local subnet are
+    preferred. This machine's own addresses are avoided, because a container bridge has the same
+    address on every machine.
     """
 
     def distance(text: str) -> tuple[bool, bool, bool]:

@@ -430,7 +430,10 @@ def families(reading: Reading) -> Iterator[Metric]:
     text = "1 if the witness is online, linked or not, else 0; absent if unknown."
     yield _metric(GaugeMetricFamily, "witness_online", text, online, "peer")
     reached_from = reading.reachability.reached_from
-    text = "1 if another peer has dialled this one, else 0; labelled by the most distant network."
+    text = (
+        "1 if another peer has dialled this one, else 0; the origin label gives the most distant "
+        "kind of network that a connection came from."
+    )
     reached = {reached_from or "": reached_from is not None}
     yield _metric(GaugeMetricFamily, "reached", text, reached, "origin")
 

@@ -9,7 +9,9 @@ from gossipbook.transport.address import HostPort
 from gossipbook.util.descriptors import FORK_GUARD, close_on_fork
 
 PORT_TRIES = 10
-"""The number of attempts, for port 0, to get a port that is free at all addresses of the host."""
+"""How often to try to find a port that is free at all addresses of the host. Applies only when port
+0 is requested.
+"""
 
 _ABSENT = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 

@@ -45,7 +45,9 @@ async def report(peer: PeerView, every_s: float) -> None:
 
 
 def send(state: str) -> None:
-    """Send one datagram, as sd_notify(3) describes it. It is lost if systemd does not read it."""
+    """Send one datagram, as sd_notify(3) describes it. The datagram is lost if systemd is not
+    reading.
+    """
     address = os.environ["NOTIFY_SOCKET"]
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         client.setblocking(False)

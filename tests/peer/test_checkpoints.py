@@ -57,7 +57,7 @@ async def test_submit_before_admission_raises_not_a_member() -> None:
 
 
 @pytest.mark.parametrize("keep", ["recent", "all"])
-async def test_keep_option_controls_pruning_on_disk_but_not_the_books(
+async def test_keep_option_affects_disk_pruning_and_leaves_books_unchanged(
     keep: Any, tmp_path: Path
 ) -> None:
     path = tmp_path / "peer.db"
@@ -100,7 +100,7 @@ async def test_new_peer_rejects_history_that_conflicts_with_its_trusted_checkpoi
             pass
 
 
-async def test_history_after_state_sync_starts_with_carried_orders() -> None:
+async def test_history_after_state_sync_starts_with_the_checkpoints_orders() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=CLUB, network=network) as (alice,):
         await trade(alice)

@@ -47,7 +47,7 @@ class Peers(AsyncExitStack):
 
 @pytest.mark.parametrize("healthy_count", [1, 3])
 @pytest.mark.parametrize("off_s", [-2 * HOURS, -110, 110, 2 * HOURS])
-async def test_skewed_new_peer_emits_clock_skew_and_cannot_catch_up_while_its_clock_is_slow(
+async def test_new_peer_reports_clock_skew_and_stays_behind_if_its_clock_is_slow(
     healthy_count: int, off_s: float
 ) -> None:
     async with Peers() as network:
@@ -82,7 +82,7 @@ async def test_future_dated_entry_does_not_prevent_others_from_catching_up() -> 
         assert late.order(offer.order_id) is None and late.statistics().held_back_entries == 1
 
 
-async def test_peer_whose_clock_falls_behind_the_majority_is_no_longer_caught_up() -> None:
+async def test_peer_is_not_caught_up_once_its_clock_lags_the_majority() -> None:
     async with Peers() as network:
         maker, _ = await network.open()
         await network.open()
@@ -112,7 +112,7 @@ async def test_brief_clock_jump_does_not_affect_order_timestamps() -> None:
             assert entry.time_ms == pytest.approx(now_ms, abs=1)
 
 
-async def test_own_future_dated_entry_raises_clock_error_until_its_time_arrives() -> None:
+async def test_submit_raises_clock_error_while_an_own_entry_is_future_dated() -> None:
     """The clock was two hours ahead until NTP corrected it, with no peer to compare against."""
     async with Peers() as network:
         peer, clock = await network.open(2 * HOURS)

@@ -19,7 +19,7 @@ TEA, SOL = gb.Market("TEA"), gb.Market("SOL", "0.01")
 CLUB = gb.Genesis("club", [TEA], {f"p{n}": key for n, key in enumerate(IDS)}, witnesses=IDS[:4])
 
 
-async def test_network_that_lost_its_quorum_restarts_from_signed_final_vote_states(
+async def test_network_can_be_continued_after_losing_its_quorum(
     tmp_path: Path,
 ) -> None:
     stores = [tmp_path / f"{index}.db" for index in range(5)]

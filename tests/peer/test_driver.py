@@ -153,7 +153,7 @@ async def test_large_batches_are_verified_in_a_thread_and_small_ones_inline() ->
 
 
 @real_time
-async def test_peer_submits_and_closes_while_a_batch_is_being_verified() -> None:
+async def test_signature_verification_blocks_neither_submitting_nor_closing() -> None:
     network, verifier = gb.MemoryNetwork(), WatchedVerifier()
     verifier.slowness_s = 0.8
     async with (
@@ -231,7 +231,7 @@ async def ask_for_bytes(remote: RawConnection, size_bytes: int) -> None:
         await trio.sleep(0.02)
 
 
-async def test_peer_that_never_reads_is_dropped_sooner_above_the_total_send_queue_limit(
+async def test_stalled_reader_is_dropped_early_if_all_queues_exceed_their_limit(
     monkeypatch,
 ) -> None:
     monkeypatch.setattr("gossipbook.peer.connections.ALL_QUEUES_BYTES", 2 * DROP_PUSHES_ABOVE_BYTES)
@@ -248,9 +248,7 @@ async def test_peer_that_never_reads_is_dropped_sooner_above_the_total_send_queu
         assert alice.statistics().gossip.links_lost == 1
 
 
-async def test_peer_that_never_reads_misses_pushed_entries_then_is_dropped_and_blocks_nobody() -> (
-    None
-):
+async def test_stalled_reader_blocks_nobody_and_is_eventually_disconnected() -> None:
     network = gb.MemoryNetwork()
     async with (
         linked_peers(2, network=network) as (alice, bob),
@@ -389,7 +387,7 @@ class Undecided(gb.MemoryStore):
 
 
 @pytest.mark.parametrize("is_persisted", [True, False])
-async def test_write_with_unknown_outcome_blocks_signing_until_the_store_resolves_it(
+async def test_peer_signs_nothing_while_the_outcome_of_a_write_is_unknown(
     is_persisted: bool,
 ) -> None:
     store = Undecided(is_persisted=is_persisted)
@@ -443,7 +441,7 @@ class Broken(gb.MemoryStore):
             yield opened
 
 
-async def test_unexpected_store_exception_closes_the_peer_and_fails_pending_submissions() -> None:
+async def test_unexpected_store_error_closes_the_peer_and_fails_submissions() -> None:
     errors: list[BaseException] = []
     with pytest.raises(BaseExceptionGroup) as raised:
         async with gb.open_peer(GENESIS, keypair(1), store=Broken()) as peer:
@@ -460,7 +458,7 @@ async def test_unexpected_store_exception_closes_the_peer_and_fails_pending_subm
     assert len(errors) == 1
 
 
-async def test_write_queued_behind_a_failed_write_is_persisted_once() -> None:
+async def test_entry_queued_behind_a_failed_write_is_persisted_once() -> None:
     """Bob's entry is queued behind Alice's, whose write fails. The protocol then requeues Bob's."""
 
     async def submit_and_fail() -> None:

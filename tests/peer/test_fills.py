@@ -55,7 +55,7 @@ async def test_fills_can_be_filtered_by_count_cursor_and_finality() -> None:
         assert alice.fills("ONE", final=True) == alice.fills("ONE")
 
 
-async def test_fills_survive_a_checkpoint_and_a_pruned_cursor_raises() -> None:
+async def test_checkpoint_preserves_fills_but_invalidates_a_pruned_cursor() -> None:
     async with linked_peers(1, genesis=network_of(20)) as (peer,):
         made = 0
         while not peer.replica.market("ONE").pruned_history:

@@ -27,7 +27,7 @@ async def test_wait_until_final_without_witnesses_raises_no_finality() -> None:
         assert peer.finality is None and not peer.is_final(receipt)
 
 
-async def test_losing_and_regaining_a_quorum_emits_finality_stalled_and_finality_resumed() -> None:
+async def test_peer_emits_events_when_finality_stalls_and_resumes() -> None:
     network = gb.MemoryNetwork()
     async with (
         linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (alice, *_),

@@ -57,7 +57,7 @@ async def trade_until_pruned(peer: gb.Peer, seq: int) -> None:
         await peer.wait_until_final(receipts[-1])
 
 
-async def test_checkpoint_retains_client_ids_of_the_latest_submission_and_of_resting_orders(
+async def test_pruning_keeps_the_latest_client_id_and_those_of_open_orders(
     tmp_path: Path,
 ) -> None:
     pair, alone = [limit("buy", 1), limit("buy", 2)], limit("buy", 3)
@@ -106,7 +106,7 @@ async def test_client_id_cannot_be_reused_in_another_market_after_a_checkpoint(p
         assert (await peer.submit(limit("buy", price), client_id=1)).order_id == first.order_id
 
 
-async def test_receipt_lookup_for_a_pruned_submission_raises_instead_of_returning_nothing() -> None:
+async def test_looking_up_receipts_of_a_pruned_submission_raises_an_error() -> None:
     network, key = gb.MemoryNetwork(), keypair(2)
     order = gb.LimitOrder("ONE", "sell", price=900, quantity=1, time_in_force="ioc")
 

@@ -28,7 +28,7 @@ async def trade(peer, rounds, pause_s=0):
     return trades
 
 
-async def test_pages_cover_pruned_and_recent_trades_after_a_restart(tmp_path):
+async def test_ledger_returns_pruned_and_recent_trades_after_a_restart(tmp_path):
     async with gb.open_peer(ALONE, KEY, store=tmp_path / "a.db") as peer:
         trades = await trade(peer, 6)
         await peer.place(ROUND[:2])
@@ -85,7 +85,7 @@ async def test_invalid_retention_is_refused(keep_trades):
             pass
 
 
-async def test_subscriber_can_fetch_trades_missed_during_state_sync_from_the_ledger():
+async def test_ledger_has_the_trades_that_a_subscriber_missed_in_state_sync():
     network, read = gb.MemoryNetwork(), []
     async with (
         gb.open_peers(GENESIS, 2, witnesses=1, network=network) as (witness, member),
@@ -128,7 +128,7 @@ async def test_place_returns_the_outcome_of_an_order_sealed_during_a_partition()
         assert (result.state, result.filled) == ("filled", 2)
 
 
-async def test_reconnected_member_recovers_an_order_outcome_older_than_its_trade_retention():
+async def test_fill_missed_while_offline_is_recovered_despite_zero_retention():
     network, options = gb.MemoryNetwork(), {"store": gb.MemoryStore(), "keep_trades": timedelta(0)}
     async with at_address(network, 1, "w", genesis=ALONE) as witness:
         async with at_address(network, 2, "m", "w", genesis=ALONE, **options) as member:

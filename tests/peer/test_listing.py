@@ -59,7 +59,7 @@ async def test_listing_does_not_interrupt_trading_or_subscriptions() -> None:
 
 
 @pytest.mark.long
-async def test_store_reopened_with_the_original_network_file_has_the_listed_markets(
+async def test_listed_markets_survive_a_restart_with_the_original_network_file(
     tmp_path: Path,
 ) -> None:
     stores = [tmp_path / f"{index}.db" for index in range(5)]
@@ -86,7 +86,7 @@ async def test_custom_store_supports_a_market_listing_and_can_be_reopened(tmp_pa
         assert peer.orders() == [result.order]
 
 
-async def test_market_listing_preserves_the_network_id_links_and_subscription_cursor() -> None:
+async def test_listing_a_market_preserves_links_cursors_and_the_network_id() -> None:
     async with linked_peers(5, genesis=CLUB) as peers, peers[4].events() as events:
         cursor = peers[4].final_position("TEA")
         await peers[4].place([limit("sell", 5, market="TEA"), limit("buy", 5, market="TEA")])
@@ -105,7 +105,7 @@ ALONE = gb.Genesis("club", [TEA], witnesses=IDS[:1])
 
 
 @pytest.mark.parametrize("market", [SOL, gb.Market("TEA", "0.01")])
-async def test_new_peer_can_trade_at_once_in_a_listed_market_from_its_network_file(
+async def test_new_peer_can_trade_in_a_listed_market_before_catching_up(
     market: gb.Market, tmp_path: Path
 ) -> None:
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.2, 0.2)))
@@ -125,9 +125,7 @@ async def test_new_peer_can_trade_at_once_in_a_listed_market_from_its_network_fi
             assert not await drain_events(events, gb.NetworkContinued)
 
 
-async def test_order_is_refused_for_a_market_that_is_in_the_network_file_but_was_never_listed() -> (
-    None
-):
+async def test_order_is_refused_if_its_market_exists_only_in_the_network_file() -> None:
     async with gb.open_peer(ALONE.with_revisions([SOL]), KEYS[0]) as peer:
         with pytest.raises(gb.UnknownMarket, match="has not received yet"):
             await peer.submit(limit(market="SOL"))

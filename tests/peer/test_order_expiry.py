@@ -53,7 +53,7 @@ async def test_order_expires_by_the_local_clock_without_a_new_command(genesis: g
         assert order is not None and order.final == bool(genesis.witnesses)
 
 
-async def test_cancel_orders_includes_an_expired_order_that_is_still_in_the_book() -> None:
+async def test_cancelling_all_orders_includes_expired_ones_still_in_the_book() -> None:
     async with linked_peers(1, genesis=OPEN) as (peer,):
         receipt = await peer.submit(quote(1))
         await trio.sleep(1.5)

@@ -16,7 +16,7 @@ from gossipbook import testing
 pytestmark = virtual_time
 
 
-async def test_cancel_orders_waits_for_own_log_recovery_after_a_start_without_a_store():
+async def test_cancelling_all_orders_waits_until_the_own_log_is_recovered():
     async with testing.open_cluster(GENESIS, 2, witnesses=1) as cluster:
         placed = await cluster.peers[1].place(limit())
         await cluster.crash(1)
@@ -24,7 +24,7 @@ async def test_cancel_orders_waits_for_own_log_recovery_after_a_start_without_a_
         assert [cancel.order_id for cancel in await peer.cancel_orders()] == [placed.order.order_id]
 
 
-async def test_cancel_orders_raises_if_no_peer_confirms_the_own_log_head():
+async def test_cancelling_all_orders_fails_if_the_own_log_head_is_unconfirmed():
     async with testing.open_cluster(GENESIS, 2) as cluster:
         await cluster.crash(0)
         await cluster.crash(1)
@@ -32,7 +32,7 @@ async def test_cancel_orders_raises_if_no_peer_confirms_the_own_log_head():
             await (await cluster.restart(1, "lost")).cancel_orders()
 
 
-async def test_cancel_orders_also_cancels_a_filled_order_whose_fill_is_later_rolled_back():
+async def test_cancelling_all_orders_covers_an_order_that_a_rollback_reopens():
     async with testing.open_cluster(GENESIS, 3, witnesses=1) as cluster:
         witness, maker, taker = cluster.peers
         await maker.place(limit("sell", 100))
@@ -85,23 +85,23 @@ async def first_start_after_continue(tmp_path):
         yield member, store
 
 
-async def test_receipts_waits_for_orders_that_are_signed_again_after_a_continuation(tmp_path):
+async def test_receipts_include_orders_resubmitted_to_a_continued_network(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         assert len(await member.receipts(3)) == 1
 
 
-async def test_cancel_orders_waits_for_orders_that_are_signed_again_after_a_continuation(tmp_path):
+async def test_cancelling_includes_orders_resubmitted_to_a_continued_network(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         assert len(await member.cancel_orders()) == 3
 
 
-async def test_order_list_is_complete_once_caught_up_after_a_network_continuation(tmp_path):
+async def test_caught_up_peer_has_all_its_orders_in_a_continued_network(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         await member.wait_until_caught_up()
         assert len(member.orders()) == 3
 
 
-async def test_peer_with_a_full_disk_raises_and_can_close_after_a_continuation(tmp_path):
+async def test_full_disk_raises_an_error_without_hanging_in_a_continued_network(tmp_path):
     with trio.fail_after(60):
         async with first_start_after_continue(tmp_path) as (member, store):
             store.failing = True
@@ -110,7 +110,7 @@ async def test_peer_with_a_full_disk_raises_and_can_close_after_a_continuation(t
                 await member.receipts(3)
 
 
-async def test_peer_with_a_full_disk_can_close_after_a_listing():
+async def test_peer_with_a_full_disk_can_close_after_a_market_is_listed():
     genesis, store = GENESIS.changed(witnesses=[keypair(1).peer_id]), gb.MemoryStore()
     with trio.fail_after(60):
         async with linked_peers(2, genesis=genesis, stores=[None, store]) as (witness, _):
@@ -120,7 +120,7 @@ async def test_peer_with_a_full_disk_can_close_after_a_listing():
     assert len(witness.genesis.markets) == 3
 
 
-async def test_lone_peer_catches_up_and_keeps_all_orders_submitted_during_a_market_listing():
+async def test_lone_peer_keeps_all_orders_submitted_during_a_market_listing():
     genesis = GENESIS.changed(witnesses=[keypair(1).peer_id])
     async with gb.open_peer(genesis, keypair(1), store=gb.MemoryStore(write_s=0.05)) as peer:
         await peer.approve(gb.ListMarket(gb.Market("THREE")))

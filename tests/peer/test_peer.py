@@ -128,7 +128,7 @@ async def check_nothing_submitted(peer: gb.Peer, store: gb.MemoryStore) -> None:
     assert len(peer.commands("ONE")) == len(store) == 1
 
 
-async def test_failed_write_raises_in_every_submit_call_and_consumes_no_sequence_number() -> None:
+async def test_failed_write_fails_all_its_submissions_and_leaves_no_log_gap() -> None:
     store = gb.MemoryStore(write_s=0.05)
 
     async def submit_and_fail() -> None:
@@ -182,7 +182,7 @@ async def test_exception_in_the_with_block_propagates_unwrapped(failure: BaseExc
     assert not isinstance(failure.__cause__, BaseExceptionGroup)
 
 
-async def test_cancelled_with_block_can_cancel_its_orders_in_a_shielded_scope() -> None:
+async def test_cancelled_task_can_still_cancel_its_orders_in_a_shielded_scope() -> None:
     network = gb.MemoryNetwork()
     async with at_address(network, 2, "b", alone=True) as bob:
         with trio.move_on_after(1):
@@ -223,7 +223,7 @@ async def test_pending_submit_calls_return_or_raise_when_the_peer_closes() -> No
     assert unconfirmed.entry_count == 0
 
 
-async def test_orderly_close_sends_the_last_order_and_stops_redials() -> None:
+async def test_peer_that_closes_cleanly_sends_its_last_order_and_is_not_redialled() -> None:
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.02, 0.05)))
     async with linked_peers(2, network=network) as (bob, carol), bob.events() as events:
         async with at_address(network, 7, "a", "0") as alice:
@@ -263,7 +263,7 @@ async def test_aborted_peer_sends_no_goodbye_and_is_redialled() -> None:
 # ------------------------------------------------------------------ events
 
 
-async def test_partition_and_heal_emit_peer_down_and_peer_up() -> None:
+async def test_partition_emits_peer_down_and_healing_emits_peer_up() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(2, network=network) as (alice, bob), alice.events() as events:
         assert await drain_events(events, gb.PeerUp) == [gb.PeerUp(BOB)], "the existing link"
@@ -276,7 +276,7 @@ async def test_partition_and_heal_emit_peer_down_and_peer_up() -> None:
         assert await drain_events(events, gb.PeerUp) == [gb.PeerUp(BOB)]
 
 
-async def test_dial_refused_is_emitted_once_until_a_dial_to_that_address_succeeds() -> None:
+async def test_refusing_address_is_reported_only_once_until_it_accepts_a_link() -> None:
     network = gb.MemoryNetwork()
     elsewhere = gb.Genesis("elsewhere", GENESIS.markets)
     async with at_address(network, 1, "a", "b", alone=True) as alice, alice.events() as events:

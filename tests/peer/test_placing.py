@@ -51,7 +51,7 @@ async def test_rejected_order_returns_a_result_with_the_reason() -> None:
         assert await peer.wait_until_final(await peer.submit(gb.CancelOrder(nowhere))) is None
 
 
-async def test_place_refuses_cancel_commands_and_networks_without_witnesses() -> None:
+async def test_placing_is_refused_for_a_cancel_command_or_without_witnesses() -> None:
     async with linked_peers(1) as (peer,):
         with pytest.raises(gb.NoFinality, match="witnesses"):
             await peer.place(limit())
@@ -78,7 +78,7 @@ async def test_order_survives_a_timeout_and_is_found_by_client_id() -> None:
         assert again.receipt == receipt and again.state == "open" and alice.entry_count == 1
 
 
-async def test_place_waits_for_a_rate_limited_replay_before_returning_results(
+async def test_placed_orders_get_final_results_although_rollbacks_are_throttled(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gossipbook.replica.market.REPLAY_COST_US", 20_000)
@@ -113,7 +113,7 @@ async def test_reading_a_final_result_rolls_back_no_tentative_orders() -> None:
         assert alice.statistics().undone_commands == undone
 
 
-async def test_result_is_correct_if_the_peer_closes_during_a_rate_limited_replay(
+async def test_closed_peer_returns_a_final_result_despite_rollback_throttling(
     monkeypatch,
 ) -> None:
     monkeypatch.setattr(

@@ -176,7 +176,7 @@ async def test_subscriber_receives_an_order_persisted_during_closing() -> None:
     assert [record.command_id for record in peer.commands("ONE")] == received
 
 
-async def test_slow_reader_raises_subscriber_lagged_and_other_readers_miss_nothing() -> None:
+async def test_slow_reader_gets_a_lag_error_without_affecting_other_readers() -> None:
     quick = Ledger()
 
     async def follow(peer: gb.Peer, task_status: trio.TaskStatus[None]) -> None:

@@ -92,9 +92,7 @@ async def test_tunnel_moves_to_another_relay_when_its_relay_crashes():
 
 
 @pytest.mark.parametrize("delay_s", [3, None], ids=["delays", "drops"])
-async def test_tunnel_moves_when_its_relay_answers_pings_but_delays_or_drops_traffic(
-    delay_s, monkeypatch
-):
+async def test_tunnel_leaves_a_live_relay_that_delays_or_drops_its_traffic(delay_s, monkeypatch):
     async with group_of(["a", "b", *PAIR], PAIR) as group:
         await start_all(group, ["a", "b"], PAIR)
         await trio.sleep(10)

@@ -90,7 +90,7 @@ def test_health_warns_about_a_ledger_that_cannot_be_written(monkeypatch) -> None
     assert warnings(witness) == {}
 
 
-def test_outdated_witness_does_not_count_as_present_after_the_upgrade() -> None:
+def test_outdated_witness_counts_as_absent_after_the_protocol_upgrade() -> None:
     cluster = cluster_of(4, witnesses=4)
     cluster.run_for(2)
     peer, old = cluster.peers[0], cluster.peers[3]

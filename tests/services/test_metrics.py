@@ -182,7 +182,7 @@ async def test_busy_peer_is_reported_as_down_without_blocking_the_scrape(
 
 
 @virtual_time
-async def test_statistics_and_links_are_fast_with_many_orders() -> None:
+async def test_reading_statistics_and_link_status_is_fast_with_many_orders() -> None:
     """Only a scan of the whole history would exceed the limit of 50 ms, which the docs quote."""
     cluster = cluster_of(2)
     cluster.run_for(1)

@@ -69,7 +69,7 @@ def test_duplicate_and_unavailable_addresses_of_a_host_name_are_skipped(
 
 
 @pytest.mark.skipif("::1" not in LOOPBACKS, reason="needs IPv6")
-def test_port_taken_at_one_address_is_refused_and_leaves_no_listener() -> None:
+def test_port_conflict_at_one_address_raises_and_leaves_no_listener() -> None:
     with socket.create_server(("::1", 0), family=socket.AF_INET6) as other:
         port = other.getsockname()[1]
         with pytest.raises(gb.UsageError, match="another program listens there"):

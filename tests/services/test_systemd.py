@@ -22,7 +22,7 @@ pytestmark = [
 ]
 
 
-async def test_notify_sends_ready_status_and_stopping(
+async def test_systemd_receives_ready_status_and_stopping_notifications(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))

@@ -132,7 +132,9 @@ class Api:
     # ---------------------------------------------------------------- dispatch
 
     def _route(self, path: str, operations: Sequence[Operation]) -> Route:
-        """Return one route for all methods of a path, so that a 405 response names them all."""
+        """Return one route for all methods of a path, so that a 405 response lists every allowed
+        method.
+        """
         by_method = {operation.method: operation for operation in operations}
 
         async def dispatch(request: Request) -> Any:

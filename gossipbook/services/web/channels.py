@@ -1,11 +1,12 @@
-"""Fan-out of stream messages from the peer's thread to readers. Each is serialized only once.
+"""Fan-out of stream messages from the peer's thread to readers. Each message is serialized only
+once.
 
     peer's thread                       server's thread
     Subject.run --publish, in order--> Channel --> Reader, Reader, Reader ...
 
-A channel starts with its first reader, and lingers after its last, so that a reloaded page can
-reuse it. A new reader receives a snapshot, then every later message. A reader that lags too far is
-disconnected, so it never applies backpressure.
+A channel opens when its first reader joins. It stays open for a while after the last reader leaves,
+so that a reloaded page can reuse it. A new reader receives a snapshot, then every later message. A
+reader that lags too far is disconnected, so it never applies backpressure.
 """
 
 from __future__ import annotations
@@ -90,8 +91,8 @@ class Channel:
         self._has_ended = False
 
     def publish(self, message: Fields | None, is_snapshot: bool) -> None:
-        """Send a change message to the existing readers, or a snapshot to the newly joined readers,
-        which then receive all later changes.
+        """Send a change message to the existing readers, or a snapshot to the new readers. After
+        the snapshot, the new readers receive all changes too.
         """
         if message is None:
             return
@@ -109,7 +110,9 @@ class Channel:
             self._new_readers = {}
 
     def join(self, reader: Reader, portal: BlockingPortal) -> None:
-        """Add a reader. It starts with a snapshot, which is shared by all new readers."""
+        """Add a reader to the channel. Its first message is a snapshot, which all new readers
+        share.
+        """
         is_snapshot_pending = bool(self._new_readers) or not self.has_started.is_set()
         self._new_readers[reader] = None
         if self._has_ended:

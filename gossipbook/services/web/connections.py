@@ -1,7 +1,7 @@
 """Runs uvicorn's HTTP and WebSocket protocols on our sockets, with limits on each connection.
 
-The host program may run a uvicorn of its own, whose loggers are global. So nothing here configures
-them or writes to them, which rules out ``uvicorn.Server``.
+The host program may run its own uvicorn server, and uvicorn's loggers are global. This module must
+neither configure nor use those loggers, so it cannot use ``uvicorn.Server``.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ R = TypeVar("R", bound=Strict)
 
 
 class Parameter(NamedTuple):
-    """A field of a request type, with a JSON schema that leaves out null as an allowed value."""
+    """A field of a request type, and the field's JSON schema. The schema does not allow null."""
 
     type: Any
     is_required: bool
@@ -87,7 +87,7 @@ def decode_body(body: bytes, kind: type[R]) -> R:
 def _check_names(given: Iterable[str], known: Collection[str]) -> None:
     if unknown := sorted(set(given) - set(known)):
         remedy = f"use {', '.join(known)}" if known else "this route has no parameters"
-        raise UsageError(f"unknown name {unknown[0][:60]!r}; {remedy}")
+        raise UsageError(f"unknown field or parameter {unknown[0][:60]!r}; {remedy}")
 
 
 def _convert(

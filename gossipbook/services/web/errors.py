@@ -1,7 +1,7 @@
 """Error responses of the HTTP API, which carry the exception's name and message.
 
-For a write request, 4xx and 503 mean that it had no effect. If its commands were or may have been
-submitted, a failure must have status 500.
+Status 4xx or 503 means that a write request had no effect. A failure must have status 500 if the
+request's commands may have been submitted.
 """
 
 import asyncio

@@ -5,8 +5,9 @@ A ``MarketFeed`` accumulates the updates of a subscription, and returns the chan
 does no I/O and reads no clock, so it also runs in the simulator. A reader that follows the four
 rules in docs/guides/web.md mirrors the peer's state.
 
-After a state sync the peer has skipped trades, so the next message is a snapshot. Own orders that
-closed in that gap follow in a change, once backfill has found their outcome.
+After a state sync the peer has skipped trades, so the next message is a snapshot. Some of the
+peer's own orders may have closed during the skipped trades. A later change message reports those
+orders, once ledger backfill has found their outcome.
 """
 
 from collections.abc import Iterable
@@ -30,7 +31,7 @@ reported as empty, and is sent again when it moves back up.
 """
 CHARTED_TRADES, MAX_CHARTED = 5_000, 40_000
 """Candles are built from the newest ``CHARTED_TRADES`` trades, since reading more would stall the
-peer. To bound memory, they are rebuilt once they hold ``MAX_CHARTED`` trades.
+peer. To bound memory, the candles are rebuilt once they hold ``MAX_CHARTED`` trades.
 """
 NEWEST_TRADES = 100
 CLOSED_ORDERS = 50
@@ -161,8 +162,9 @@ class MarketFeed:
     def _read_book_and_funds(self) -> tuple[Prices, Prices, Fields | None]:
         """Return the bids, the asks and the peer's available funds.
 
-        A closed market retains its expired orders, and each read has to skip them all. It is
-        therefore read again only after an update, or after a checkpoint has replaced its engine.
+        Reading a closed market is slow, because each read has to skip all the expired orders in the
+        book. A closed market is therefore read again only after an update, or after a checkpoint
+        has replaced its matching engine.
         """
         peer, market = self._peer, self._market
         if self._idle_engine is peer.replica.market(market).engine:
@@ -183,7 +185,7 @@ class MarketFeed:
         return changed
 
     def _touch_silent_changes(self) -> None:
-        """Mark for resending those of this peer's orders that changed without a market event.
+        """Mark this peer's orders for resending if they changed without a market event.
 
         The causes are a new seal, a smaller tick or lot size (which adds decimals), and an outcome
         found by ledger backfill.
@@ -201,7 +203,7 @@ class MarketFeed:
         self._missed = missed
 
     def _touch(self, event: Event) -> None:
-        """Mark for resending those of this peer's orders that an event affects."""
+        """Mark this peer's orders for resending if the event affects them."""
         if isinstance(event, Trade):
             concerned = [event.taker, event.maker]
         else:
@@ -214,7 +216,9 @@ class MarketFeed:
         return [trade_fields(trade, self._peer.peer_id) for trade in trades]
 
     def _orders(self, order_ids: Iterable[OrderId]) -> list[Fields]:
-        """Return the JSON fields of these orders, and track tentative ones to resend once final."""
+        """Return the JSON fields of these orders. Record the tentative orders, so that they are
+        sent again when they become final.
+        """
         orders = []
         for order_id in order_ids:
             order = self._peer.order(order_id)

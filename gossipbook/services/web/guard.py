@@ -1,9 +1,9 @@
 """Access control in front of the routes: host names, origins (CORS), and the token for reads.
 
-A browser adds a page's origin to the requests that it sends elsewhere, so a request with a foreign
-origin is refused unless the user has allowed it. A site can also point a name of its own at this
-machine (DNS rebinding), and then has the same origin. So the host must be an address, which no site
-can change, or a name that the user has allowed. The routes check the token for writes themselves.
+A browser adds a page's origin to cross-site requests. A request with a foreign origin is refused
+unless the user has allowed that origin. With DNS rebinding, a site points its own host name at this
+machine, and so has the same origin. The Host header must therefore be an IP address or a name that
+the user has allowed. The routes check the token for writes themselves.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ PREFLIGHT_CACHE_S = 600
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """The access rules of the web server: the host names and origins allowed in addition to IP
-    addresses, "localhost" and the server's own origin, and whether reads need the bearer token.
+    """The access rules of the web server: extra host names, extra origins, and whether reads need
+    the bearer token. IP addresses, "localhost" and the server's own origin are always allowed.
     """
 
     hosts: frozenset[str]

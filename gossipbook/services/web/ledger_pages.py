@@ -11,9 +11,11 @@ class HistoryUnavailable(gb.GossipbookError):
 
 
 async def read_page(peer: gb.Peer, query: LedgerQuery, author: gb.PeerId | None) -> gb.LedgerPage:
-    """Return the final trades that a query selects; with `author`, those of this key.
+    """Return the final trades that a query selects. With `author`, return only that author's
+    trades.
 
-    Raises HistoryForgotten if they precede the ledger, HistoryUnavailable, and UsageError.
+    Raises HistoryForgotten if the range starts before the ledger does. Also raises
+    HistoryUnavailable and UsageError.
     """
     peer.genesis.market_index(query.market)
     if peer.finality is None:
@@ -44,8 +46,8 @@ async def read_page(peer: gb.Peer, query: LedgerQuery, author: gb.PeerId | None)
 async def _read_newest(
     peer: gb.Peer, market: str, author: gb.PeerId | None, *, count: int, first: int
 ) -> gb.LedgerPage:
-    """Return the newest `count` trades. The ledger can be read only forwards, so the range that is
-    searched doubles until it has enough.
+    """Return the newest `count` trades. The ledger can be read only forwards, so the searched range
+    is doubled until it contains enough trades.
     """
     end, length = peer.replica.market(market).final_trade_count, count
     while True:

@@ -35,8 +35,9 @@ CURSOR_ERRORS = {410: "The range begins before the ledger's first trade."}
 class Operation:
     """An API operation: one method of one path.
 
-    `handler` takes the decoded query, and the body if there is one. Its name and docstring appear
-    in the OpenAPI document. `response` is a type, or for the stream a tuple of message types.
+    `handler` takes the decoded query, and the body if there is one. The handler's name and
+    docstring appear in the OpenAPI document. `response` is a type, or for the stream a tuple of
+    message types.
     """
 
     method: str

@@ -1,7 +1,7 @@
 """The query parameters and bodies that the HTTP API accepts.
 
-This is their single definition: decoding.py validates requests against them, and openapi.py derives
-the schema from them. Each field's description completes the error message "give ...".
+decoding.py validates requests against these types, and openapi.py derives the schema from them.
+Each field's description completes the error message "give ...".
 """
 
 import re

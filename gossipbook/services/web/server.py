@@ -48,8 +48,8 @@ async def serve(
     """Serve the trading page and HTTP API at http://host:port during an ``async with`` block.
 
     Yields the page's URL once the port accepts connections. The URL ends with the bearer ``token``
-    that write requests need; by default a new one is generated. With ``private``, reads need it,
-    too. Port 0 picks a free port, and the host "::" means all IPv4 and IPv6 addresses.
+    that write requests need. By default a new token is generated. With ``private``, reads need the
+    token too. Port 0 picks a free port, and the host "::" means all IPv4 and IPv6 addresses.
 
     The Host header must be an IP address, "localhost", ``host`` or one of ``allowed_hosts``, such
     as "market.example.org". Cross-origin requests are refused, except from ``allowed_origins``,

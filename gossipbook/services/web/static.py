@@ -27,8 +27,8 @@ def page_files() -> dict[str, Path]:
 
 
 def page_routes() -> list[Route]:
-    """Return a route for each static file. The files are read at once, so that upgrading the
-    installed package cannot make a running peer serve the page of another version.
+    """Return a route for each static file. The files are read immediately. A running peer therefore
+    keeps serving its own version of the page after a package upgrade.
     """
     return [
         Route(path, partial(_send_file, file.read_bytes(), MEDIA_TYPES[file.suffix]))

@@ -161,7 +161,9 @@ def describe_market(peer: Peer, symbol: str) -> Fields:
 
 
 def _summary(market: Market, now: datetime) -> Fields:
-    """Return a market without its table of funds, which is too large to send every second."""
+    """Return a market's JSON fields without its table of funds. The table is too large to send
+    every second.
+    """
     fields = market_fields(market.without_terms())
     return fields | _status(market, now) if market.has_terms else fields
 

@@ -46,8 +46,8 @@ def load_token(path: str | os.PathLike[str]) -> str:
 
 
 def has_token(request: HTTPConnection, token: str) -> bool:
-    """Return whether the request carries the bearer token. Only the stream route also accepts it in
-    the query or as a WebSocket subprotocol.
+    """Return whether the request carries the bearer token. The stream route, unlike the others,
+    also accepts the token in the query or as a WebSocket subprotocol.
     """
     authorization = request.headers.get("authorization", "")
     presented = [re.sub("(?i)^bearer ", "", authorization).strip()]

@@ -38,7 +38,9 @@ class FailedAfterSubmit(Exception):
 
 
 class Writes:
-    """The handlers of write requests. Tracks those in progress, so that ``close`` can end them."""
+    """The handlers of write requests. Requests in progress are tracked, so that ``close`` can end
+    them.
+    """
 
     def __init__(self, peer: gb.Peer) -> None:
         self._peer = peer
@@ -64,8 +66,8 @@ class Writes:
             raise gb.UsageError("give either ?id=ID for one order, or ?market=SYMBOL for all")
         if query.client_id or query.wait:
             raise gb.UsageError(
-                "DELETE ?market= takes neither client_id nor wait, since it may need several "
-                "entries; leave them out, or cancel by id with POST /api/batch"
+                "DELETE ?market= takes neither client_id nor wait, since it may need several log "
+                "entries; leave both out, or cancel by id with POST /api/batch"
             )
         return await self._cancel_all(query.market)
 
@@ -91,8 +93,8 @@ class Writes:
         """Submit commands and return their orders. With `wait`, first wait for finality."""
         if options.wait and self._peer.finality is None:
             raise gb.NoFinality(
-                f'wait is "final", but {self._peer.genesis.name!r} has no witnesses, so nothing is '
-                "ever final; nothing was placed: leave out wait"
+                f'wait="final" needs finality, but {self._peer.genesis.name!r} has no witnesses. '
+                "Nothing was placed; repeat the request without wait"
             )
         client_id = None if options.client_id is None else options.client_id.number
         receipts = await self._unless_closed(self._peer.submit(commands, client_id=client_id))
@@ -116,7 +118,7 @@ class Writes:
         return self._results(receipts)
 
     def close(self) -> None:
-        """Withdraw the commands that are not signed yet, and end the waits for finality."""
+        """Withdraw the unsigned commands, and wake the requests that await finality."""
         self._is_closed = True
         for scope in self._scopes:
             scope.cancel()
@@ -124,7 +126,9 @@ class Writes:
     async def _unless_closed(self, submitting: Awaitable[T]) -> T:
         with self._until_closed():
             return await submitting
-        raise gb.PeerClosed("the server stopped before the peer signed; try again after a restart")
+        raise gb.PeerClosed(
+            "the server stopped before the peer signed the request; try again after a restart"
+        )
 
     async def _wait_until_final(self, receipts: Sequence[gb.Receipt]) -> None:
         """Wait for finality, a timeout or shutdown.
@@ -146,7 +150,8 @@ class Writes:
     def _until_closed(self) -> Iterator[None]:
         """Open a cancel scope that only ``close`` can cancel.
 
-        It is shielded so that a request keeps its receipts when the server's task is cancelled.
+        The scope is shielded so that a request keeps its receipts when the server's task is
+        cancelled.
         """
         with trio.CancelScope(shield=True) as scope:
             if self._is_closed:

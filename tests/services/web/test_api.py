@@ -206,7 +206,7 @@ async def test_invalid_request_places_nothing_and_reports_its_cause() -> None:
 
 
 @real_time
-async def test_writes_need_the_bearer_token_and_foreign_origins_cannot_read() -> None:
+async def test_requests_from_foreign_origins_and_tokenless_writes_are_refused() -> None:
     async with served_peer() as site:
         for headers in ({"authorization": ""}, {"authorization": "Bearer secre"}):
             for method in ("POST", "PATCH", "DELETE"):
@@ -316,7 +316,7 @@ async def test_sse_and_websocket_give_the_same_book_until_the_peer_closes() -> N
 
 @pytest.mark.long
 @real_time
-async def test_sse_and_websocket_survive_market_listings_and_signal_missed_history() -> None:
+async def test_streams_survive_market_listings_and_report_gaps_in_history() -> None:
     network, streams = gb.MemoryNetwork(), ([], [])
 
     def of_type(kind: str, messages: list[Any]) -> list[Any]:

@@ -96,7 +96,7 @@ def test_candle_with_more_trades_than_the_feed_retains_is_removed(
     assert volumes == [[1], [2], [3], [], []]
 
 
-def test_candle_is_omitted_if_late_trades_push_its_first_trade_out_of_the_retained_range(
+def test_candle_is_omitted_if_late_trades_evict_its_first_trade(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(feed, "CHARTED_TRADES", 121)
@@ -158,7 +158,7 @@ def test_state_sync_sends_one_snapshot_that_omits_the_incomplete_candle() -> Non
     compare(member, "TEA", seconds.reader, witness.ledger("TEA", limit=2))
 
 
-def test_orders_closed_while_offline_are_sent_once_backfill_finds_their_outcome() -> None:
+def test_orders_closed_while_offline_are_streamed_after_ledger_backfill() -> None:
     cluster = co_op()
     witness, member = cluster.peers
     filled, resting = member.place([tea("buy", "10.00", 5), tea("buy", "9.00", 5)])
@@ -202,7 +202,7 @@ def test_snapshot_after_state_sync_includes_the_outcome_of_an_old_order() -> Non
 
 
 @pytest.mark.parametrize("is_in_gap", [False, True])
-def test_smaller_tick_or_lot_size_resends_levels_and_open_orders_with_more_decimals(
+def test_book_and_open_orders_are_sent_again_when_tick_or_lot_size_shrinks(
     is_in_gap: bool,
 ) -> None:
     cluster = co_op()

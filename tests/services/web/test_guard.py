@@ -93,7 +93,7 @@ async def test_allowed_origin_gets_cors_and_still_needs_the_token_to_write() -> 
 
 
 @real_time
-async def test_allowed_origin_admits_no_similar_origin_and_no_foreign_host() -> None:
+async def test_allowing_an_origin_admits_no_similar_origin_or_foreign_host() -> None:
     similar = ["https://localhost:5173", "http://localhost:5174", "http://localhost", "null", ""]
     async with serving(allowed_origins=[FRONT_END]) as (_, client):
         for origin in similar:

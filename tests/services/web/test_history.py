@@ -42,7 +42,7 @@ def signed(page: Any) -> list[str]:
     return [{"buy": "+", "sell": "-"}[fill["side"]] + fill["quantity"] for fill in page["fills"]]
 
 
-async def test_fills_position_and_ledger_describe_the_same_trades() -> None:
+async def test_routes_for_fills_position_and_ledger_agree_on_the_trades() -> None:
     async with gb.open_peers(CO_OP, 2, witnesses=1) as (alice, bob), api_of(alice) as api:
         alice.names |= {alice.peer_id: "alice", bob.peer_id: "bob"}
         await trade(alice, bob, 2)
@@ -114,9 +114,7 @@ async def test_tentative_trade_is_in_neither_the_fills_nor_the_final_position() 
 
 
 @pytest.mark.long
-async def test_fills_cursor_stays_valid_after_a_partition_with_pruning_and_a_market_change() -> (
-    None
-):
+async def test_pagination_cursor_survives_pruning_and_a_market_change() -> None:
     network = gb.MemoryNetwork()
     async with (
         gb.open_peers(CO_OP, 2, witnesses=1, network=network) as (witness, peer),

@@ -51,7 +51,8 @@ FINEST_TEA = gb.Market("TEA", tick_size="0.000000001", lot_size="0.000000001")
 PRICE, SPREAD, SIZE, LIMIT = map(Decimal, ["10", "0.105", "5.75", "1000"])
 FUTURE_ID = 9 * 10**18
 STEPS = 14
-"""The number of kill points from the bot's start to the response to its first batch of orders."""
+"""The number of steps at which the bot can be killed before its first batch of orders is answered.
+"""
 
 
 class Bot:
@@ -248,7 +249,7 @@ def check_client_ids(batches: list[Any]) -> None:
 
 
 @real_time
-async def test_bot_records_each_fill_once_despite_kills_pruning_and_state_sync(
+async def test_bot_saves_each_fill_once_despite_crashes_pruning_and_state_sync(
     tmp_path: Path,
 ) -> None:
     random, bot = Random(SEED), Bot(tmp_path)

@@ -18,7 +18,7 @@ pytestmark = [
 
 
 @real_time
-async def test_page_orders_and_both_streams_work_behind_nginx(tmp_path: Path) -> None:
+async def test_nginx_proxies_the_page_the_order_api_and_both_stream_types(tmp_path: Path) -> None:
     async with (
         serving(allowed_hosts=[NAME], private=True) as (peer, direct),
         nginx(tmp_path, direct.port) as client,

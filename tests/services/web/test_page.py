@@ -52,7 +52,7 @@ def browser() -> Iterator[Browser]:
         yield launched
 
 
-def test_two_pages_trade_while_links_are_cut(browser: Browser) -> None:
+def test_two_browser_pages_can_trade_despite_link_failures(browser: Browser) -> None:
     network = gb.MemoryNetwork()
     with (
         start_blocking_portal("trio") as portal,
@@ -105,7 +105,7 @@ def test_two_pages_trade_while_links_are_cut(browser: Browser) -> None:
         expect(bob.locator("#trades tbody tr")).to_have_count(1)
 
 
-def test_open_page_updates_after_listings_unit_changes_and_state_sync(browser: Browser) -> None:
+def test_page_stays_current_after_market_changes_and_state_sync(browser: Browser) -> None:
     network = gb.MemoryNetwork()
     opening = gb.open_peers(CO_OP, 2, witnesses=1, network=network)
     with (
@@ -135,7 +135,7 @@ def test_open_page_updates_after_listings_unit_changes_and_state_sync(browser: B
         expect(bids).to_have_count(0)
 
 
-def test_page_shows_available_funds_and_applies_trading_hours_by_the_peers_clock(
+def test_page_shows_funds_and_uses_the_peers_clock_for_trading_hours(
     browser: Browser,
 ) -> None:
     own, now, hour = keypair(1).peer_id, datetime.now(UTC), timedelta(hours=1)

@@ -297,7 +297,7 @@ def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:
     expect(page.locator("#rollbacks")).to_contain_text("You did not buy 2 TEA at 100.00")
 
 
-def test_reopened_page_reports_a_missed_rollback_but_not_an_old_final_trade(
+def test_reopened_page_announces_a_missed_rollback_but_no_old_final_trade(
     shop: Shop, page: Page
 ) -> None:
     shop.place(shop.bob, tea("sell", "99", 1))
@@ -325,7 +325,7 @@ def test_reopened_page_reports_a_missed_rollback_but_not_an_old_final_trade(
 # ---------------------------------------------------------------- requests
 
 
-def test_writes_whose_responses_are_lost_are_applied_once(browser: Browser, shop: Shop) -> None:
+def test_request_is_applied_once_even_if_its_response_is_lost(browser: Browser, shop: Shop) -> None:
     losses = {"POST": 3, "PATCH": 1, "DELETE": 1}
 
     def lose_response(route: Route) -> None:
@@ -382,7 +382,9 @@ def test_private_peer_shows_nothing_until_the_page_has_the_token(browser: Browse
 
 
 @pytest.mark.skipif(not (NGINX and which("openssl")), reason="needs nginx and openssl")
-def test_page_trades_under_a_sub_path_behind_tls(browser: Browser, tmp_path: Path) -> None:
+def test_trading_page_works_under_a_url_prefix_behind_a_tls_proxy(
+    browser: Browser, tmp_path: Path
+) -> None:
     with open_shop(private=True) as shop:
         direct = urlsplit(shop.link)
         with shop.portal.wrap_async_context_manager(nginx(tmp_path, direct.port)) as proxy:

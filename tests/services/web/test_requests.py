@@ -85,7 +85,7 @@ def order_in(text: str) -> gb.Command:
 
 
 @real_time
-async def test_error_in_a_batch_names_the_command_that_is_off_tick() -> None:
+async def test_batch_error_identifies_the_command_with_an_off_tick_price() -> None:
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,), api_of(peer) as api:
         batch = {"commands": [PLACE, PLACE | {"price": "10.001"}]}
         response = await api.request("POST /api/batch", batch)
@@ -95,7 +95,7 @@ async def test_error_in_a_batch_names_the_command_that_is_off_tick() -> None:
 
 @pytest.mark.long
 @real_time
-async def test_retry_after_pruning_does_not_report_a_refused_cancel_as_done() -> None:
+async def test_refused_cancellation_is_not_reported_as_done_after_pruning() -> None:
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,), api_of(peer) as api:
         gone = await peer.place(gb.MarketOrder("TEA", "buy", quantity=1))
         route = f"DELETE /api/orders?id={gone.order.order_id}&client_id=9&wait=final"

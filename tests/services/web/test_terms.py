@@ -62,7 +62,7 @@ async def get(client: httpx.AsyncClient, path: str) -> Any:
 
 
 @real_time
-async def test_routes_return_terms_and_available_funds_by_name_or_key() -> None:
+async def test_api_returns_market_terms_and_each_members_available_funds() -> None:
     funds = {None: gb.Funds(5, 500), CAROL: gb.Funds(cash=7)}
     market = gb.Market("TEA", funds=funds, closes=datetime(2999, 1, 1, tzinfo=UTC))
     async with (
@@ -91,7 +91,7 @@ async def test_routes_return_terms_and_available_funds_by_name_or_key() -> None:
 
 
 @real_time
-async def test_rejected_orders_and_changes_name_funds_or_hours_as_the_reason() -> None:
+async def test_rejections_cite_insufficient_funds_or_a_closed_market() -> None:
     async with gb.open_peer(network_of(FUNDED), KEYS[0]) as alice, client_of(alice) as client:
 
         async def send(method: str, body: object = None, **query: str) -> Any:
@@ -114,7 +114,7 @@ async def test_rejected_orders_and_changes_name_funds_or_hours_as_the_reason() -
 
 
 @real_time
-async def test_slow_clock_gets_status_503_and_places_nothing() -> None:
+async def test_peer_with_a_slow_clock_refuses_orders_with_status_503() -> None:
     genesis, network = network_of(FUNDED), gb.MemoryNetwork()
     options = {"genesis": genesis, "alone": True, "clock": lambda: time() - 90}
     async with (
@@ -193,7 +193,7 @@ def classroom(market: gb.Market = FUNDED) -> gb.sim.Cluster:
     return cluster
 
 
-def test_available_funds_are_streamed_when_an_order_is_placed_trades_or_expires() -> None:
+def test_funds_are_streamed_when_an_order_is_placed_filled_or_expired() -> None:
     cluster = classroom()
     reader = FundsReader(cluster, 1)
     assert reader.first == amounts(5, 500)
@@ -220,7 +220,7 @@ def test_available_funds_are_streamed_after_a_rollback() -> None:
     assert reader.sent_after(5) == amounts(5, 500)
 
 
-def test_available_funds_are_streamed_when_a_listing_changes_funds_or_halts_trading() -> None:
+def test_funds_are_streamed_after_a_change_of_funding_or_a_trading_halt() -> None:
     cluster = classroom(gb.Market("TEA"))
     reader = FundsReader(cluster, 1)
     assert reader.first is None
@@ -257,7 +257,7 @@ def test_closed_market_is_read_again_only_after_a_change(monkeypatch: pytest.Mon
     assert reader.sent_after(1) == amounts(6, 500)
 
 
-def test_trade_from_before_the_close_changes_the_funds_of_a_closed_market() -> None:
+def test_late_arriving_trade_updates_the_funds_in_a_closed_market() -> None:
     cluster = classroom()
     closes = time_at(cluster.peers[0].running.local_ms) + timedelta(seconds=2)
     cluster.approve(0, gb.ListMarket(gb.Market("TEA", closes=closes)))
@@ -270,7 +270,7 @@ def test_trade_from_before_the_close_changes_the_funds_of_a_closed_market() -> N
     assert reader.sent_after(5) == amounts(6, 400)
 
 
-def test_snapshot_after_state_sync_has_funds_that_include_missed_trades() -> None:
+def test_funds_in_a_snapshot_reflect_the_trades_skipped_by_state_sync() -> None:
     cluster = classroom()
     alice, bob, _ = cluster.peers
     bob.place(tea("buy", "100", 2))

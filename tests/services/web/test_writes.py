@@ -135,7 +135,7 @@ async def test_shutdown_during_a_slow_write_reports_an_unknown_outcome(
     [(gb.HistoryForgotten("pruned"), 200), (KeyError("a bug"), 200), (gb.OrderVoided("void"), 409)],
     ids=repr,
 )
-async def test_failed_wait_for_finality_is_an_error_only_for_a_void_order(
+async def test_error_while_awaiting_finality_is_returned_only_for_a_void_order(
     error: Exception, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with gb.open_peer(STALLED, keypair(1)) as peer, served(peer) as client:
@@ -175,7 +175,7 @@ async def test_pruned_order_is_reported_as_placed(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.long
 @pytest.mark.parametrize("error", [gb.WriteUndecided("disk"), KeyError("a bug")], ids=repr)
-async def test_submit_with_an_unknown_outcome_is_status_500(
+async def test_submission_with_an_unknown_outcome_returns_status_500(
     error: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer, served(peer) as client:
@@ -186,7 +186,7 @@ async def test_submit_with_an_unknown_outcome_is_status_500(
 
 
 @pytest.mark.long
-async def test_failed_cancel_all_reports_the_cancellations_already_submitted(
+async def test_failed_mass_cancellation_reports_its_partial_progress(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer, served(peer) as client:
