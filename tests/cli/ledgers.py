@@ -35,7 +35,7 @@ CO_OP = gb.Genesis(
 FINER_TEA = gb.Market("TEA", tick_size="0.001", lot_size="0.5")
 FORMULA = gb.Market("=1+1")
 FILLER = [gb.MarketOrder("IDLE", "buy", quantity=1)] * CO_OP.checkpoint_every
-"""Orders that never trade, and cause a checkpoint."""
+"""Orders that never trade. There are enough of them to cause one checkpoint."""
 
 DELETE = "DELETE FROM blocks"
 CORRUPT = "UPDATE blocks SET data = zeroblob(length(data))"
@@ -76,17 +76,20 @@ async def deal(
 
 
 async def pass_checkpoints(witness: gb.Peer, count: int = 4) -> None:
-    """Place orders until ``count`` checkpoints are made. The default prunes all earlier history."""
+    """Place orders until ``count`` checkpoints are made.
+
+    The default count is enough to prune all earlier history.
+    """
     for _ in range(count):
         await witness.place(FILLER)
     await trio.sleep(1)
 
 
 def write_store(store: Path, **options: Any) -> list[gb.Trade]:
-    """Write alice's store, and return her trades as they were reported on becoming final.
+    """Write alice's store, and return the final trades that her peer reported.
 
-    Each of the first four trades in market TEA is a ledger block of its own; the fifth follows the
-    last checkpoint.
+    Market TEA gets five trades. Each of the first four has its own ledger block. The fifth trade
+    happens after the last checkpoint.
     """
     seen: list[gb.Trade] = []
 

@@ -50,11 +50,11 @@ def print_last_word(store: str, key: str) -> None:
 def continue_with(
     store: str, terms: str | None, words: tuple[str, ...], output: str | None, accept_loss: bool
 ) -> None:
-    """Create a network that continues from the final state of the one in STORE.
+    """Create a network that continues from the final state of the network in STORE.
 
-    Stop the peer of STORE first. TERMS defines the new markets, members and witnesses: a TOML file
-    as for `gossipbook genesis`, or a network file. Without it they are unchanged. Orders, their ids
-    and positions carry over, as do funds and hours that TERMS omits.
+    Stop the peer of STORE first. TERMS is a network file, or a TOML file as for `gossipbook
+    genesis`. It defines the new markets, members and witnesses, which are unchanged without TERMS.
+    Orders, order ids and positions carry over. So do the funds and trading hours that TERMS omits.
     """
     new, path = None, Path("next.network")
     if terms is not None and Path(terms).suffix == ".toml":
@@ -74,17 +74,17 @@ def continue_with(
         click.echo(text, err=True)
     click.echo(
         f"Start the peer of {store} first, with --network {path}. Then give {path} to everybody: "
-        "they restart with it and their existing --store.\n"
+        "each peer restarts with that file and its existing --store.\n"
         f"Its first checkpoint is {Vouched.first(network).name(network.network_id)}",
         err=True,
     )
 
 
 def keep_omitted_terms(new: gb.Genesis, store: str) -> tuple[gb.Genesis, list[str]]:
-    """Copy the funds and trading hours that ``new`` omits from the network in ``store``.
+    """Complete ``new`` with the funds and trading hours of the network in ``store``.
 
-    Returns the completed network and a description of each change. Raises UsageError and
-    StoreError.
+    Only values that ``new`` omits are copied. Returns the completed network and a description of
+    each change. Raises UsageError and StoreError.
     """
     with open_ledger(store) as stored:
         present = stored.peer.genesis

@@ -242,10 +242,11 @@ def demo(
 ) -> None:
     """Watch peers trade in real time through a partition, a late join, a crash and a fork.
 
-    The peers run in this process on a lossy simulated network or, with --processes, in one process
-    each, over TLS on this machine. A terminal shows a live screen. Exits with 0 only if all correct
-    peers end with the same books, trades and Merkle roots, and a sequential replay of the merged
-    log gives the same result. Exits with 130 after Ctrl-C.
+    The peers run in this process, on a lossy simulated network. With --processes, each peer has its
+    own process, and the peers connect over TLS on this machine. A terminal shows a live screen.
+
+    Exits with 0 only if all correct peers end with the same books, trades and Merkle roots, and a
+    sequential replay of the merged log gives the same result. Exits with 130 after Ctrl-C.
 
     With --page, the run is recorded as an HTML file instead. With --web, you trade with the peers
     yourself.
@@ -409,9 +410,10 @@ def run_at_full_speed(
 
 
 def page_pause_ms(orders: int) -> tuple[int, int]:
-    """Return the range of pauses between orders that makes the scenario last ``PAGE_S`` seconds.
+    """Return the range of pauses between orders, in milliseconds, for a recorded scenario.
 
-    The pauses are never shorter than ``PAUSE_MS``, so a run with very many orders lasts longer.
+    The pauses make the scenario last ``PAGE_S`` seconds. They are never shorter than ``PAUSE_MS``,
+    so a run with very many orders lasts longer.
     """
     mean_ms = 1_000 * PAGE_S / orders
     return max(PAUSE_MS[0], round(mean_ms / 4)), max(PAUSE_MS[1], round(mean_ms * 7 / 4))
@@ -449,7 +451,7 @@ def install_signal_handlers() -> None:
 
 
 def interrupt_on_signal(number: int, _: object) -> None:
-    """Convert a termination signal into KeyboardInterrupt, so that it cleans up like Ctrl-C."""
+    """Raise KeyboardInterrupt, so that a termination signal causes the same cleanup as Ctrl-C."""
     for other in TERMINATION_SIGNALS:  # a second signal must not interrupt the cleanup
         signal.signal(other, signal.SIG_IGN)
     raise KeyboardInterrupt(number)

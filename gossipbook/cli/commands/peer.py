@@ -37,7 +37,7 @@ from gossipbook.transport.address import parse
 
 NOT_ADMITTED = (
     "this peer is not a member, according to its replica; witnesses must type `admit {0}`, or "
-    "`replace-key OLD {0}` if its key replaces a lost one"
+    "`replace-key OLD {0}` if this peer's key replaces a lost key"
 )
 UNCONFIRMED = "orders wait until another peer has confirmed the length of this key's log"
 POLL_S = 0.25
@@ -153,7 +153,9 @@ def peer(
     if web is None and (web_hosts or web_origins or web_private):
         raise click.UsageError("--web-host, --web-origin and --web-private need --web HOST:PORT")
     if more_to_join and not join:
-        raise click.UsageError(f"{more_to_join[0]!r} is not an option; are these peers to --join?")
+        raise click.UsageError(
+            f"unexpected argument {more_to_join[0]!r}; to dial a peer, write --join before it"
+        )
     keeps_running = serve or bot is not None
     stdin_is_terminal = (
         sys.stdin is not None and sys.stdin.isatty()
@@ -224,7 +226,9 @@ def peer(
 
 
 FrontEnd: TypeAlias = Callable[[gb.Peer, Sequence[str]], Awaitable[None]]
-"""A prompt front end: shows the startup messages, and runs commands until the peer should close."""
+"""The type of a prompt front end, which shows the startup messages and then runs commands. The peer
+closes when the front end returns.
+"""
 
 Service: TypeAlias = Callable[[gb.Peer], AbstractAsyncContextManager[str | None]]
 """A context manager that runs alongside the peer, and may yield a startup message."""
@@ -241,12 +245,12 @@ async def run_peer(
 ) -> int:
     """Run a peer until ``front_end`` returns or a signal arrives. Returns the signal number, or 0.
 
-    SIGHUP also stops the peer, unless ``on_hangup`` handles it. With ``ignore_repeats``, signals
-    after the first stay ignored; use it only if the process exits afterwards.
+    SIGHUP also stops the peer, unless ``on_hangup`` handles that signal. With ``ignore_repeats``,
+    signals after the first stay ignored; set this option only if the process exits afterwards.
 
     The garbage collector is disabled while the store loads, and later skips the loaded objects.
-    This shortens both the startup and later collection pauses, as measured by the restart and
-    collector benchmarks of bench.storage.
+    This shortens both the startup and later collection pauses; see the restart and collector
+    benchmarks of bench.storage.
     """
     ended_by = 0
     sys.setswitchinterval(0.0005)  # shortens the wait of `submit` for the GIL

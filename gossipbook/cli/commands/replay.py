@@ -31,31 +31,33 @@ def replay(
     trust: bool,
     as_json: bool,
 ) -> None:
-    """Run a tape, matching cases (JSON lines), LOBSTER messages or a table of orders, and compare
-    the results with those recorded in FILES.
+    """Replay the orders in FILES, and compare the results with the recorded ones.
 
-    For a tape (`gossipbook record`), every signature is verified, every command is matched, and the
-    resulting Merkle root is compared with the recorded one.
+    A file holds a tape (a log exported by `gossipbook record`), test cases for the matching engine
+    (JSON lines), LOBSTER messages or a table of orders.
+
+    For a tape, every signature is verified, every command is matched, and the resulting Merkle root
+    is compared with the recorded one.
 
     A LOBSTER file identifies only the resting order of each execution. The incoming order is
-    synthesized as an ioc order of that size and price, which must trade with that resting order.
-    Hidden executions, crosses, halts, and messages about orders placed outside the file are
-    skipped.
+    synthesized as an ioc order with the execution's size and price, and must trade with that
+    resting order. Hidden executions, crosses, halts, and messages about orders placed outside the
+    file are skipped.
 
     A table of orders (CSV) has a header with side, price and quantity, and may have id, symbol,
     action, order type, time in force and status. Each symbol gets its own book. Ignored columns and
     skipped or rejected rows are reported on stderr. --json prints trades and books.
 
-    A mismatch exits with 1 and prints a diff on stderr; a malformed file exits with 2. Cases that
-    assume that every amendment loses time priority are skipped and listed.
+    A mismatch exits with 1 and prints a diff on stderr; a malformed file exits with 2. A test case
+    is skipped and listed if it assumes that every amendment loses time priority.
     """
     if final_only and trades is None:
-        raise click.UsageError("--final-only selects the trades in a CSV; add --trades FILE")
+        raise click.UsageError("--final-only applies only to exported trades; add --trades FILE")
     if any(map(is_tape_file, files)):
         if len(files) > 1:
             raise click.UsageError("replay a tape on its own; name one file")
         if peers is not None:
-            raise click.UsageError("--peers is for cases; a tape already records its authors")
+            raise click.UsageError("--peers is for test cases; a tape already records its authors")
         passed = replay_tape(
             files[0],
             check_signatures=not trust,
@@ -64,7 +66,7 @@ def replay(
             as_json=as_json,
         )
     elif trades is not None or trust:
-        raise click.UsageError("--trades and --trust are for tapes; these files are cases")
+        raise click.UsageError("--trades and --trust are for tapes; these files are not tapes")
     else:
         passed = replay_cases(files, peers=peers, seed=seed, as_json=as_json)
     raise SystemExit(0 if passed else 1)

@@ -103,9 +103,10 @@ def members(store: str, as_json: bool) -> None:
 def record(store: str, output: str | None) -> None:
     """Export a STORE as a tape: the genesis, and every entry in merge order.
 
-    `gossipbook replay TAPE` reproduces the same trades and Merkle root on any machine. Warns if
-    the tape does not start at the genesis, and exits with 1 if it lacks entries that the store has
-    archived. Archived history before a gap is written to a separate tape, OUTPUT.until-SEAL.
+    `gossipbook replay TAPE` reproduces the same trades and Merkle root on any machine. The command
+    warns if the tape does not start at the genesis. It exits with 1 if the tape lacks entries that
+    the store has archived. If the archive has a gap, the history before the gap is written to a
+    separate tape, OUTPUT.until-SEAL.
     """
     output = output or f"{store}.tape"
     _require_new(output)

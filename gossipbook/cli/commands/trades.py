@@ -156,7 +156,7 @@ def _as_text(symbol: str) -> str:
 
 
 def _names(store: str, network: str | None) -> dict[gb.PeerId, str]:
-    """Return the member names; those assigned at the prompt override the network file's."""
+    """Return the member names. A name assigned at the prompt overrides the network file."""
     names = load_member_names(absolute(Path(store)))
     if network is not None:
         names = renamed(names, gb.Genesis.load(network).names)
@@ -181,7 +181,7 @@ def _end_of(snapshot: Snapshot) -> int:
 def _find_member(
     text: str, names: Mapping[gb.PeerId, str], authors: Sequence[gb.PeerId]
 ) -> gb.PeerId:
-    """Return the key of the member that ``text`` identifies by name or by 8 or more hex digits."""
+    """Return a member's key. ``text`` is the member's name, or 8 or more hex digits of the key."""
     typed = text.lower()
     found = [key for key, name in names.items() if name == text]
     found = found or [key for key, name in names.items() if name.lower() == typed]

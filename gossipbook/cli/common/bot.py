@@ -23,10 +23,10 @@ async def trade_randomly(
 ) -> None:
     """Submit random orders to all markets as a Poisson process with mean rate ``rate_per_s``.
 
-    Starts once the peer has caught up, or immediately with ``alone``. Runs until it is cancelled,
-    the peer is closed, or its key is proven to have equivocated. Retries while the peer cannot sign
-    (unconfirmed log, not a member, clock skew) or its disk fails. ``seed`` determines the orders
-    and their timing.
+    The bot starts once the peer has caught up, or immediately with ``alone``. It runs until it is
+    cancelled, the peer is closed, or the peer's key is proven to have equivocated. It retries while
+    the disk fails or the peer cannot sign, for example because of clock skew or before admission.
+    ``seed`` determines the orders and their timing.
     """
     seed = randbits(64) if seed is None else seed
     flow, pauses = OrderFlow(peer.genesis, seed), Random(seed)

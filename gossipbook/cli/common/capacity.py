@@ -9,7 +9,9 @@ import gossipbook as gb
 from gossipbook.transport.admission import MAX_UNAUTHENTICATED
 
 OTHER_DESCRIPTORS = 192
-"""File descriptors for the store, services, their clients, dials, and extra witness links."""
+"""The number of file descriptors reserved for the store, services and their clients, outgoing
+connection attempts, and extra links to witnesses.
+"""
 
 log = logging.getLogger("gossipbook.peer")
 

@@ -55,7 +55,9 @@ def read_table(path: Path) -> dict[str, Any]:
 
 
 def _check_nesting(value: object, levels: int) -> None:
-    """Raise UsageError for a value so deep that showing it in a message could exhaust the stack."""
+    """Raise UsageError if ``value`` is nested too deeply. Formatting such a value for a message
+    could exhaust the stack.
+    """
     if isinstance(value, dict | list):
         if levels == 0:
             raise gb.UsageError(TOO_DEEP)
@@ -119,7 +121,10 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
 
 
 def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
-    """Parse a `witnesses` item as a peer id. Raises UsageError if it resembles a member's name."""
+    """Parse an item of the `witnesses` list as a peer id.
+
+    Raises UsageError if the item looks like a misspelt member name.
+    """
     near = get_close_matches(witness.lower(), [name.lower() for name in named], n=1)
     for name in named:
         if near and name.lower() == near[0]:

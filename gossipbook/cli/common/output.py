@@ -48,8 +48,9 @@ class Answer(NamedTuple):
 class Names:
     """Display names of peers, orders and trades, from one peer's point of view.
 
-    An order is named after its author and log entry: alice/12, or #12 at alice's own peer. The name
-    therefore survives restarts and pruning.
+    An order's name consists of its author and its entry number in the author's log, such as
+    alice/12. Alice's own peer shows that order as #12. The name therefore survives restarts and
+    pruning.
     """
 
     def __init__(self, peer: PeerView) -> None:
@@ -99,7 +100,10 @@ class Names:
         return ("#" if own else f"{self.peer(order_id.author)}/") + number_of(order_id)
 
     def own_order_in(self, trade: gb.Trade) -> tuple[gb.OrderId, gb.Side] | None:
-        """Return our order in a trade (the taker if both are ours) and its side, or None."""
+        """Return this peer's order in a trade and the order's side, or None if it took no part.
+
+        For a self-trade, the taker order is returned.
+        """
         return own_order_in(trade, self._peer.peer_id)
 
     def describe_order(self, order_id: gb.OrderId) -> tuple[Line, Fields]:

@@ -62,7 +62,10 @@ def net_rows(
     names: Mapping[gb.PeerId, str],
     member: gb.PeerId | None = None,
 ) -> Iterator[NetRow]:
-    """Yield the net balance of each member in one market, sorted by name, or only of ``member``."""
+    """Yield each member's net balance in one market, sorted by name.
+
+    If ``member`` is given, yield only that member's balance.
+    """
     balances: dict[gb.PeerId, tuple[Decimal, Decimal]] = {}
     for trade in trades:
         (buyer, seller), value = buyer_and_seller(trade), multiply(trade.price, trade.quantity)

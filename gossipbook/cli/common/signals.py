@@ -18,8 +18,8 @@ HANGUP = getattr(signal, "SIGHUP", None)  # not on Windows
 def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
     """Yield an iterator over the SIGINT, SIGTERM and SIGHUP received inside the ``with`` block.
 
-    Afterwards the previous handlers are restored. With ``ignore_repeats``, if any signal has
-    arrived, all three are ignored instead for the rest of the process.
+    Afterwards the previous handlers are restored. But if ``ignore_repeats`` is set and a signal has
+    arrived, all three signals are ignored until the process exits.
     """
     watched = [signal.SIGINT, signal.SIGTERM]
     if HANGUP and signal.getsignal(HANGUP) != signal.SIG_IGN:  # nohup ignores SIGHUP
@@ -42,9 +42,9 @@ def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
 
 
 async def wait_for_end(signals: AsyncIterator[int], on_hangup: Callable[[], None] | None) -> int:
-    """Wait for a signal that stops the peer, and return its number.
+    """Wait for a signal that stops the peer, and return the signal's number.
 
-    With ``on_hangup``, SIGHUP calls that function instead.
+    If ``on_hangup`` is given, SIGHUP calls that function and does not stop the peer.
     """
     while (number := await anext(signals)) == HANGUP and on_hangup is not None:
         on_hangup()

@@ -25,8 +25,9 @@ def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
         )
     if problems:
         return (
-            "The store is corrupt. A peer that opens it keeps a copy, discards the corrupt data "
-            "and fetches\nit again from others; it signs nothing until its own log is complete."
+            "The store is corrupt. When its peer starts, the peer keeps a copy, discards the "
+            "corrupt data and\nfetches that data again from others. The peer signs nothing until "
+            "its own log is complete."
         )
     if peer.unread_entries:
         return "No corruption was found, but part of the archive could not be verified."
@@ -34,7 +35,7 @@ def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
 
 
 def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
-    """Describe which earlier history an audit or a tape does not cover, and where to find it."""
+    """Describe the earlier history that an audit or a tape omits, and where that history is."""
     first, lines = peer.replica.checkpoints[0].number, []
     if not peer.replica.has_begun:
         lines.append("Incomplete: the store has not yet received the first state of its network.")
@@ -60,7 +61,10 @@ def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
 def beginning_fields(
     genesis: gb.Genesis, checkpoint: Checkpoint, *, on_trust: bool
 ) -> dict[str, Any] | None:
-    """Return JSON fields for a store's or tape's first checkpoint; None if that is the genesis."""
+    """Return JSON fields for the checkpoint at which a store or tape begins.
+
+    Returns None if the store or tape begins at the genesis.
+    """
     if checkpoint.number == 0:
         return None
     markets = [decode_market(part) for part in checkpoint.market_parts if part]

@@ -59,7 +59,7 @@ def describe_changes(
 
 
 def changes_terms(before: gb.Genesis, market: gb.Market) -> bool:
-    """Return whether a market's funds or trading hours differ from those in ``before``."""
+    """Return whether a market's funds or trading hours differ from its version in ``before``."""
     if not before.lists(market.symbol):
         return market.has_terms
     old = before.market(market.symbol)
@@ -97,7 +97,7 @@ def answer_terms(peer: PeerView, symbol: str) -> Answer:
 
 
 def answer_funds(peer: PeerView, keys: Iterable[gb.PeerId], symbol: str | None) -> Answer:
-    """Return the output of the command `funds`: these keys' available funds, by market."""
+    """Return the output of the prompt command `funds`: each key's available funds per market."""
     names, funded = Names(peer), [market.symbol for market in peer.genesis.markets if market.funds]
     symbols = [listed for listed in funded if symbol in (None, listed)]
     if not symbols:
@@ -111,9 +111,9 @@ def answer_funds(peer: PeerView, keys: Iterable[gb.PeerId], symbol: str | None) 
 
 
 def explain_rejection(peer: PeerView, symbol: str, reason: str | None) -> tuple[str, Fields]:
-    """Return a message suffix and JSON fields for a rejection due to funds or trading hours.
+    """Explain why an order was rejected, as a message suffix and JSON fields.
 
-    Both are empty for other reasons.
+    Both are empty unless the reason is insufficient funds or a closed market.
     """
     market = peer.genesis.market(symbol)
     if reason == "insufficient-funds" and (funds := peer.available(symbol)) is not None:

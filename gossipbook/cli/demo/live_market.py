@@ -1,8 +1,8 @@
 """`gossipbook demo --web`: a small market that runs until it is stopped, with two web pages.
 
-The second peer is periodically partitioned from the rest, together with the third. Its page then
-shows tentative trades, some of which are rolled back when the partition heals. The first peer stays
-with the quorum.
+The first and the second peer each serve a page. A periodic partition cuts off the second and third
+peers. The second peer's page then shows tentative trades, and some of these are rolled back when
+the partition heals. The first peer stays with the quorum.
 """
 
 import errno
@@ -34,7 +34,10 @@ def refuse_scenario_options(peers: int) -> None:
         ("page", "--page records the fault scenario, which --web does not run; give one of them"),
         ("processes", "--web runs its peers in this process; leave out --processes"),
         ("orders", "--web runs until Ctrl-C; leave out --orders"),
-        ("as_json", "--json prints the scenario's result, and --web has no end; leave it out"),
+        (
+            "as_json",
+            "--json prints the scenario's result, but --web has no end; leave out --json",
+        ),
         ("keep", "--keep is for the stores of --processes; --web persists nothing"),
     ):
         if is_given(option):
@@ -42,7 +45,7 @@ def refuse_scenario_options(peers: int) -> None:
     if peers < MIN_PEERS:
         raise click.UsageError(
             f"--web needs {MIN_PEERS} peers or more, not {peers}: "
-            "two have pages, and others trade on both sides of a partition"
+            "two peers serve web pages, and bots trade on both sides of a partition"
         )
 
 
@@ -58,7 +61,7 @@ class LiveMarket:
     opens: bool
     """Whether to open the pages in a browser."""
     port: int = 0
-    """The port of the first page; the second has the next one. 0 picks free ports."""
+    """The port of the first web page; the second page uses the next port. 0 picks free ports."""
 
     def run(self) -> int:
         """Run until a signal arrives, and return its number.

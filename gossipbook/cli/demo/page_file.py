@@ -97,7 +97,7 @@ def open_in_browser(url: str) -> bool:
 
 
 def this_command() -> str:
-    """Return the current command line, which the page cites so that readers can reproduce it."""
+    """Return the current command line. The demo page shows it, so readers can repeat the run."""
     context = click.get_current_context()
     words = [f"gossipbook {context.info_name} --page story.html"]
     for option in context.command.params:

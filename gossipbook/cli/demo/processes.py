@@ -1,9 +1,8 @@
-"""Runs the demo's peers as processes, with stores on disk and TLS links, behind the interface of a
-simulated cluster.
+"""Runs each peer of the demo as a process, with a store on disk and TLS links.
 
-Each process runs `gossipbook peer --json`, and receives commands on its prompt. The faults are
-real: a partition is SIGSTOP, a crash is SIGKILL, and a fork results from starting a backup of a
-store next to the original.
+The interface is the same as that of a simulated cluster. Each process runs `gossipbook peer
+--json`, and receives commands on its prompt. The faults are real: SIGSTOP causes a partition, and
+SIGKILL a crash. To cause a fork, a backup of a store is started while the original is running.
 """
 
 import json
@@ -123,7 +122,8 @@ class RemotePeer(PeerProcess):
         self.status: dict[str, Any] = {}
         """The latest reply to the `status` command; empty while the peer is down."""
         self.rollbacks: tuple[set[TradeKey], set[TradeKey]] = set(), set()
-        """This peer's rolled-back trades, as two sets: those still tentative, and those final."""
+        """This peer's rolled-back trades, in two sets: the tentative trades and the final trades.
+        """
         self._final: set[TradeKey] = set()
         self._ready = False
 
@@ -212,9 +212,9 @@ class RemotePeer(PeerProcess):
 class Processes:
     """A context manager that runs one peer process per name, and kills them all on exit.
 
-    The last peer joins late. The stores are in ``keep``, or in a temporary folder that is retained
-    only after a failure. ``watch`` is called frequently. Raises UsageError if the folder cannot be
-    used.
+    The last peer joins late. The stores are in the folder ``keep``, or else in a temporary folder.
+    A temporary folder is retained only after a failure. The callback ``watch`` is called
+    frequently. Raises UsageError if the folder cannot be used.
     """
 
     narration_of: Mapping[type[Fault], tuple[str, str]] = {
@@ -301,11 +301,14 @@ class Processes:
         )
 
     def settled_roots(self) -> dict[int, bytes]:
-        """Return each live peer's book root (Merkle root). No order is placed meanwhile."""
+        """Return the Merkle root of each running peer's books, by peer index.
+
+        No order is placed while the roots are read.
+        """
         return {peer.index: peer.root for peer in self.peers if peer.alive}
 
     def run_for(self, seconds: float) -> None:
-        """Sleep for ``seconds``, minus the time spent on orders since the last call."""
+        """Sleep for ``seconds``, minus the time that has passed since the previous sleep."""
         self._due_s = max(self._due_s + seconds, monotonic() - 1.0)
         sleep(max(0.0, self._due_s - monotonic()))
         if monotonic() >= self._news_due_s:
@@ -396,7 +399,7 @@ class Processes:
 
 
 def check_stores(reported_roots: Mapping[PeerProcess, str]) -> None:
-    """Verify the stores of stopped peers against the book root (Merkle root) that each reported.
+    """Verify the stores of stopped peers. ``reported_roots`` gives each peer's last Merkle root.
 
     Raises AssertionError if a store is corrupt, has a different root, or fails one of the
     simulator's invariant checks.

@@ -22,10 +22,12 @@ Value = TypeVar("Value", bound=Hashable)
 
 FRAME_S, MAX_FRAMES = 0.1, 400
 FORK_FRAME_S = 0.02
-"""The shorter frame interval between a fork and its proof, which follows within a second."""
+"""The frame interval from a fork until all peers have the fork proof. It is shorter than usual,
+because that takes less than a second.
+"""
 LEVELS = 5
 TRADES, ROLLED_BACK_TRADES = 5, 2
-"""The number of rows in the page's trade list, and the maximum that show rolled-back trades."""
+"""The number of rows in the page's trade list, and how many rows may show rolled-back trades."""
 ROLLED_BACK_SHOWN_S = 1.0
 MAX_HOPS, MAX_LOST, MAX_VOTES = 4_000, 600, 1_200
 
@@ -33,7 +35,9 @@ IN_FLIGHT_S = 0.5
 """Orders younger than this are ignored when books are compared, since they may be in flight."""
 UNTIL_FINAL_S = 1.5
 BLIP_S = 0.4
-"""Differences between books that last at most this long are hidden as retransmission delays."""
+"""The longest difference between books that the page hides, in seconds. Such brief differences are
+only retransmission delays.
+"""
 
 LETTERS = "ABCDEF"
 UP, BEHIND, CUT_OFF, DOWN, FORKED, HAS_PROOF = (
@@ -49,7 +53,7 @@ OPEN, FINAL, ROLLED_BACK = range(3)
 
 
 class Track(Generic[Value]):
-    """A value over time, stored as the frames in which it changes and its new values."""
+    """A time series that stores only changes: the frame of each change, and the new value."""
 
     def __init__(self) -> None:
         self.frames: list[int] = []
@@ -66,7 +70,7 @@ class Track(Generic[Value]):
         return earlier[-1] if earlier else None
 
     def smooth(self, time_ms: Callable[[int], int], blip_ms: float) -> None:
-        """Remove each value that lasts at most ``blip_ms`` and then reverts to the previous one."""
+        """Remove each value that reverts to the previous value within ``blip_ms``."""
         at = 1
         while at + 1 < len(self.values):
             lasts_ms = time_ms(self.frames[at + 1]) - time_ms(self.frames[at])
@@ -124,7 +128,8 @@ class Recorder:
         self.links: Track[tuple[int, ...]] = Track()
         """The indices of linked peers, as a flattened list of pairs."""
         self.views: list[list[Track[int]]] = []
-        """Per peer and market, the displayed book and trades, as an index into ``view_table``."""
+        """The book and trades that each peer shows in each market, as indices into ``view_table``.
+        """
         self.view_table, self.side_table = Table(), Table()
         self.tape_table, self.trade_table = Table(), Table()
         self.proven_s: float | None = None
@@ -154,10 +159,10 @@ class Recorder:
             self.votes.items.append(record)
 
     def paths(self) -> list[list[int]]:
-        """Return the gossip paths of the orders, or of a sample if there are many.
+        """Return the gossip path of each order, or of a sample if there are many orders.
 
-        A path is the order's time and author, followed for each arrival by the sender, the
-        receiver, and the delay in milliseconds.
+        A path is a flat list that begins with the order's time and author. Each arrival at a peer
+        adds three numbers: the sender, the receiver, and the delay in milliseconds.
         """
         receipts = list({receipt.entry_id: receipt for receipt in self.cluster.receipts}.values())
         every = 1 + len(receipts) * len(self.cluster.peers) // MAX_HOPS
@@ -293,9 +298,10 @@ class Recorder:
             track.record_value(frame, letters.get(index, ""))
 
     def rollbacks(self) -> Track[tuple[int, int]]:
-        """Return the cumulative numbers of tentative and of final trades rolled back, by frame.
+        """Return the cumulative numbers of rolled-back tentative and final trades, by frame.
 
-        Call this at the end, since the rollbacks of a peer that later forks are excluded.
+        Rollbacks at a peer that forks its log are excluded. Call this after the scenario has ended,
+        when those peers are known.
         """
         track: Track[tuple[int, int]] = Track()
         lost: tuple[set[gb.Trade], set[gb.Trade]] = set(), set()
@@ -325,9 +331,9 @@ class Recorder:
         return min(bisect_left(self.times_ms, round(at_s * 1000)), len(self.times_ms) - 1)
 
     def equal_after(self, at_s: float, peers: Iterable[int]) -> float | None:
-        """Return the seconds until those of ``peers`` that are up hold the most common book.
+        """Return how many seconds after ``at_s`` all of ``peers`` hold the most common book.
 
-        Returns None if they never do.
+        Peers that are down are ignored. Returns None if the books never become equal.
         """
         peers = list(peers)
         for frame in range(self.frame_at(at_s), len(self.times_ms)):
@@ -346,7 +352,7 @@ class Recorder:
     def can_finalize(self, event: FaultEvent, index: int) -> bool:
         """Return whether peer ``index`` finalizes new trades during a fault.
 
-        The period runs from ``event`` to the next change in the state of the affected peers.
+        The fault begins at ``event``, and ends when the affected peers next change state.
         """
         begins = self.frame_at(event.at_s)
         changes = [frame for frame in self.states[event.affected[-1]].frames if frame > begins]
@@ -356,10 +362,10 @@ class Recorder:
 
 
 def fingerprint(cluster: gb.sim.Cluster, peer: gb.sim.SimulatedPeer) -> Hashable:
-    """Return a fingerprint of the peer's entries, except those that may still be in flight.
+    """Return a fingerprint of the peer's log entries. Equal entries imply equal books.
 
-    Peers with the same entries have the same book. A forked author's entries count at once, because
-    peers hold different branches of its log.
+    Very recent entries are excluded, since they may still be in flight. The exception is an author
+    whose log has forked: all its entries are included, because peers hold different branches.
     """
     forked = {other.peer_id for other in cluster.peers if not other.correct}
     cutoff_hlc = hlc_at((cluster.epoch_us + cluster.now_us) // 1000 - round(IN_FLIGHT_S * 1000))

@@ -56,8 +56,8 @@ class Scenario:
     def run(self, introduction: str) -> dict[str, Any]:
         """Run the scenario with all its faults, and return the result as JSON fields.
 
-        "failure" is empty if all correct peers hold the fork proof, and the same books, trades and
-        Merkle roots as a replay of the merged log.
+        The field "failure" is empty if the run passed. To pass, every correct peer must hold the
+        fork proof. Its books, trades and Merkle roots must also match a replay of the merged log.
         """
         harness, peers = self.harness, len(self.harness.peers)
         symbols = join_words([market.symbol for market in harness.genesis.markets])
@@ -91,7 +91,7 @@ class Scenario:
         self.show(*self.narration[-1])
 
     def _run_fault(self, start_percent: int, fault: Fault, end_percent: int) -> None:
-        """Inject a fault from ``start_percent`` to ``end_percent`` of the scenario's orders."""
+        """Inject a fault once ``start_percent`` of the orders are placed, until ``end_percent``."""
         self._trade(start_percent)
         if isinstance(fault, Crash):  # crash while an order is being persisted
             self.harness.submit_nowait(fault.peer, self._flow.next(fault.peer))
@@ -184,7 +184,7 @@ def count_rollbacks(harness: Harness) -> tuple[int, int]:
 
 
 def rollbacks_at(peer: gb.sim.SimulatedPeer) -> tuple[set[gb.Trade], set[gb.Trade]]:
-    """Return the peer's own rolled-back trades: those that were tentative, and those final."""
+    """Return the peer's own rolled-back trades, in two sets: tentative trades and final trades."""
     final, rollbacks = set[gb.Trade](), (set[gb.Trade](), set[gb.Trade]())
     for update in peer.updates:
         for trade in own_trades(peer, update.undone):
@@ -199,7 +199,10 @@ def own_trades(peer: gb.sim.SimulatedPeer, events: Iterable[gb.Event]) -> list[g
 
 
 def find_violation(harness: Harness) -> str:
-    """Describe an invariant that the converged correct peers violate; return "" if all hold."""
+    """Describe an invariant that the correct peers violate after convergence.
+
+    Returns an empty string if all invariants hold.
+    """
     _, after_final = count_rollbacks(harness)
     if after_final:
         return f"trades were rolled back after they were final: {after_final}"

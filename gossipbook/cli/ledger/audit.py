@@ -1,10 +1,12 @@
 """Ledger audit: verifies every block of trades that the latest checkpoint refers to.
 
-A stored block must match its hash, and contain the trades that its reference describes. An absent
-block is not corruption: retention has dropped it, or backfill has not fetched it yet. Its
-descendants count as absent too, unless an anchor (a ledger root from before a state sync) leads to
-them. If a market's ledger is complete, its trades must add up to the members' positions in the
-checkpoint.
+The blocks form a Merkle tree. A stored block must match its hash, and contain the trades that the
+reference to it describes. An absent block is not corruption: retention has dropped the block, or
+backfill has not fetched it yet.
+
+The descendants of an absent block count as absent too, unless they are reachable from a ledger root
+that the peer had before a state sync. If a market's ledger is complete, its trades must add up to
+the members' positions in the checkpoint.
 """
 
 from collections.abc import Iterable, Mapping
@@ -41,7 +43,8 @@ class MarketAudit:
     corrupt: list[Span] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     is_contradictory: bool = False
-    """Whether blocks with the right hashes disagree with each other or with the checkpoint."""
+    """Whether ledger blocks contradict each other or the checkpoint, although their hashes match.
+    """
     positions_match: bool | None = None
     """Whether the trades add up to the checkpoint's positions; None if they cannot be compared."""
     amounts: Amounts = field(default_factory=dict)
@@ -163,17 +166,19 @@ def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots
     own = Span(rows.first, rows.first + rows.count, positions[-1] + 1, min(times_ms), max(times_ms))
     parts = [*(child.span for child in children), own]
     if rows.market.symbol != audit.snapshot.symbol:
-        raise EncodingError(f"it holds trades of {rows.market.symbol}")
+        raise EncodingError(f"the block holds trades of {rows.market.symbol}")
     if [child.rank for child in children] != [*reversed(range(reference.rank))]:
-        raise EncodingError(f"its child blocks do not match its rank in the tree, {reference.rank}")
+        raise EncodingError(f"the block's children do not match its rank, {reference.rank}")
     if (parts[0].first, own.end) != (span.first, span.end) or any(
         older.end != newer.first for older, newer in pairwise(parts)
     ):
-        raise EncodingError(f"it does not hold exactly trades {span.first} to {span.end - 1}")
+        raise EncodingError(
+            f"the block does not hold exactly trades {span.first} to {span.end - 1}"
+        )
     if own.end_position != span.end_position or any(
         part.earliest_ms < span.earliest_ms or part.latest_ms > span.latest_ms for part in parts
     ):
-        raise EncodingError("its trade times or command counts contradict its reference")
+        raise EncodingError("the block's trade times or command counts contradict its reference")
     audit.block_count += 1
     audit.trade_count += rows.count
     for author, amounts in _in_decimals(rows.market, _sums_of(rows)).items():
@@ -226,7 +231,10 @@ def _sums_of(rows: Rows) -> dict[PeerId, Sums]:
 
 
 def _in_decimals(market: Market, sums: Mapping[PeerId, Sums]) -> Amounts:
-    """Convert trade totals to decimals, since tick and lot sizes may change over time."""
+    """Convert each author's traded quantities and cash from lots and ticks to decimals.
+
+    Decimals stay comparable when a market's tick or lot size changes.
+    """
     lot, cash = market.lot_size, multiply(market.tick_size, market.lot_size)
     return {
         author: [*map(multiply, totals, (lot, lot, cash, cash))] for author, totals in sums.items()
@@ -234,7 +242,10 @@ def _in_decimals(market: Market, sums: Mapping[PeerId, Sums]) -> Amounts:
 
 
 def _without(span: Span, anchors: Iterable[Reference]) -> list[Span]:
-    """Return the trade ranges in ``span`` outside the trees ``anchors`` (disjoint, sorted)."""
+    """Return the parts of the trade range ``span`` that no subtree in ``anchors`` covers.
+
+    ``anchors`` refers to subtrees of the ledger within ``span``. They must be sorted and disjoint.
+    """
     bounds = [span.first, *(bound for anchor in anchors for bound in anchor.span[:2]), span.end]
     parts = zip(bounds[::2], bounds[1::2], strict=True)
     return [span._replace(first=first, end=end) for first, end in parts if first < end]

@@ -37,10 +37,10 @@ class LedgerSource:
     is_behind: bool = False
 
     def trades(self, snapshot: Snapshot, query: Query) -> Iterator[gb.Trade]:
-        """Return an iterator over a market's trades, which loads one ledger block at a time.
+        """Return an iterator over a market's trades. The iterator loads one ledger block at a time.
 
-        Raises HistoryForgotten immediately if the query starts before the ledger's first trade, or
-        during the iteration if a block is missing.
+        Raises HistoryForgotten immediately if the query starts before the ledger's first trade. The
+        iterator raises the same error when it reaches a missing block.
         """
         try:
             return self._read(snapshot.symbol, Reading(snapshot, query))
@@ -62,7 +62,7 @@ class LedgerSource:
                 yield from reading.page
                 gap = reading.pending
                 raise gb.HistoryForgotten(
-                    f"{describe_gap(symbol, gap)}; {self.remedy}, or export the later ones with "
+                    f"{describe_gap(symbol, gap)}; {self.remedy}, or export the later trades with "
                     f"--market {symbol} --start {gap.end}"
                 ) from None
             yield from reading.page
@@ -99,7 +99,7 @@ def _running(store: str) -> LedgerSource:
         snapshots=[read_snapshot(market) for market in fields["markets"]],
         authors=[gb.PeerId(bytes.fromhex(key)) for key in fields["authors"]],
         load=partial(_load, store),
-        remedy="link this peer to one that keeps them",
+        remedy="link this peer to a peer that keeps those trades",
         is_behind=not fields["caught_up"],
     )
 

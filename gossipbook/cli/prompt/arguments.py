@@ -41,7 +41,7 @@ COUNT = click.IntRange(1)
 
 
 class Command(click.Command):
-    """A prompt command, whose callback receives the session and whose options have no dashes."""
+    """A prompt command. Its callback receives the session, and its options have no dashes."""
 
     ignore_unknown_options = True  # in `buy 1 -3`, -3 is an invalid price, not an option
 
@@ -56,7 +56,7 @@ class Command(click.Command):
 
 
 def as_options(words: Sequence[str]) -> list[str]:
-    """Convert words to click's syntax: add dashes to flags, and to keywords that have a value."""
+    """Convert typed words to click's syntax, by adding dashes to flags and option names."""
     options = [
         f"--{word.lower()}" if word.lower() in KEYWORDS and following is not None else word
         for word, following in zip_longest(words, words[1:])
@@ -133,7 +133,10 @@ def offer_markets(context: click.Context, param: object, typed: str) -> Offer:
 
 
 def offer_orders(context: click.Context, param: click.Parameter, typed: str) -> Offer:
-    """Complete the numbers of open orders not yet typed, and `all` if the command takes several."""
+    """Offer the numbers of open orders as completions, except those already typed.
+
+    Also offers `all` if the command accepts several orders.
+    """
     session, named = context.obj, context.params.get(param.name or "") or ()
     if "all" in named:
         return context.command.shell_complete(context, typed)
@@ -156,7 +159,7 @@ def offer_keys(context: click.Context, param: object, typed: str) -> Offer:
 
 
 def offer_optional(context: click.Context, param: click.Parameter, typed: str) -> Offer:
-    """Complete an optional argument: its values, and the command's options."""
+    """Offer completions for an optional argument: its possible values and the command's options."""
     words = param.type.shell_complete(context, param, typed)
     return words + context.command.shell_complete(context, typed)
 

@@ -1,9 +1,9 @@
 """The control socket, through which `gossipbook ask` sends prompt commands to a running peer.
 
-The peer listens on the Unix socket ``STORE.socket``, which only its owner can use. A client writes
-the command as one line. The peer writes an empty line when it accepts the command, and another each
-second as a heartbeat, so each side soon detects that the other has died or hangs. The answer is one
-JSON object:
+The peer listens on the Unix socket ``STORE.socket``, which only the user who runs the peer can
+access. A client writes the command as one line. The peer writes an empty line to accept the
+command, and then one every second as a heartbeat. Each side thus soon detects that the other has
+died or hangs. The answer is one JSON object:
 
     {"lines": [["#1 buy 1 at 50 in BTC-USD: resting", "plain"]], "fields": {"command": "buy", ...}}
     {"error": "price 50.001 for BTC-USD is not a multiple of the tick size 0.01; ..."}
@@ -97,13 +97,16 @@ def why_no_listener(path: str, store: str) -> str:
     if os.path.isfile(path) or os.path.isdir(path):
         return f"{path} is not a socket; move it elsewhere, and restart the peer"
     return (
-        f"no peer answers for {store}; start one with `gossipbook peer --serve ...`. If it has "
-        "just been started, try again; if it runs an older release, restart it"
+        f"no peer answers for {store}; start one with `gossipbook peer --serve ...`. If the peer "
+        "has just been started, try again. If it runs an older release, restart it"
     )
 
 
 def is_listening(store: str) -> bool:
-    """Return whether a peer listens on the store's control socket. Assumes so on unclear errors."""
+    """Return whether a peer listens on the store's control socket.
+
+    Returns True if connecting fails for another reason than a missing socket or a refusal.
+    """
     path = socket_of(store)
     if not hasattr(socket, "AF_UNIX") or not os.path.lexists(path):
         return False
@@ -250,7 +253,10 @@ async def answer_client(state: ServerState, stream: trio.SocketStream, line: str
 
 
 async def reply_to(state: ServerState, line: str) -> Fields:
-    """Run a command in a new session, whose current market is the first, and return the reply."""
+    """Run a command in a new session, and return the reply.
+
+    The session's current market is the network's first market.
+    """
     session = Session(state.peer, state.store)
     if state.wants_news.is_set():
         session.news = state.news
@@ -261,7 +267,8 @@ async def reply_to(state: ServerState, line: str) -> Fields:
         lines, fields = await session.answer(line)
         if session.market != session.symbols[0]:
             raise gb.UsageError(
-                f"`market` does not persist in `ask`; write `in {session.market}` in each command"
+                f"`ask` does not remember the current market; write `in {session.market}` in each "
+                "command"
             )
     except click.exceptions.Exit:
         return {
@@ -307,7 +314,10 @@ def is_too_long(path: str) -> bool:
 
 @contextmanager
 def address_of(path: str) -> Iterator[str]:
-    """Yield an alias of ``path`` that fits into a socket address, valid in the ``with`` block."""
+    """Yield a path to the same file that fits into a socket address.
+
+    The yielded path is valid only inside the ``with`` block.
+    """
     if not (is_too_long(path) and HAS_PROC_FD):
         yield path
         return

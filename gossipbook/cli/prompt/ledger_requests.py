@@ -3,9 +3,9 @@
     :ledger snapshot          every market's ledger at the latest seal: root hashes, recent trades
     :ledger block REFERENCE   one block, fetched from other peers if this one lacks it
 
-The client decodes and formats the trades, as it does from a stopped peer's files. Both ways give
-the same output, an export ends at one seal however busy the markets are, and it costs the peer
-little. Bytes are written in hex.
+The client decodes and formats the trades, just as when it reads a stopped peer's files. So the
+output is the same in both cases, and the peer does little work. An export ends at the snapshot's
+seal, however busy the markets are. Bytes are written in hex.
 """
 
 import gossipbook as gb

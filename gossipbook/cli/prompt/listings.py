@@ -28,7 +28,7 @@ from gossipbook.replica.listing import Listing
 def find_symbol(symbols: Sequence[str], text: str) -> str:
     """Return the symbol that matches ``text``, ignoring case, or ``text`` itself if none does.
 
-    Raises UnknownMarket if several symbols match, and none exactly.
+    Raises UnknownMarket if there are several matches but no exact match.
     """
     alike = [symbol for symbol in symbols if symbol.lower() == text.lower()]
     if len(alike) > 1 and text not in alike:
@@ -38,7 +38,7 @@ def find_symbol(symbols: Sequence[str], text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ListOptions:
-    """The options of a `list` line. None keeps the present value."""
+    """The options of the prompt command `list`. None keeps the market's present value."""
 
     tick: str | None = None
     lot: str | None = None
@@ -83,7 +83,7 @@ def _find_pending(peer: gb.Peer, typed: str, pending_id: str) -> gb.Market:
             return market
     raise gb.UsageError(
         f"no listing {pending_id[:40]!r} of {typed[:40]} is pending at this peer; `members` shows "
-        "those that are, and `terms SYMBOL` whether it has taken effect"
+        "the pending listings, and `terms SYMBOL` shows the market's current terms"
     )
 
 

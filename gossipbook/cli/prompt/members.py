@@ -77,7 +77,7 @@ def answer_members(peer: PeerView) -> Answer:
 
 
 def not_voting(peer: PeerView) -> list[Line]:
-    """Describe why each inactive witness does not vote, and the remedy if waiting cannot help."""
+    """Describe why each inactive witness does not vote. Adds a remedy if waiting will not help."""
     names = Names(peer)
     lines = [
         Line(f"{names.peer(witness.peer_id)} {witness.problem_in_words}", "bad")
@@ -169,8 +169,8 @@ def as_command(change: Change, peer: PeerView) -> str:
 def listing_id(market: gb.Market) -> str:
     """Return the short hash by which witnesses refer to a pending market listing.
 
-    The market's funds and hours cannot be typed instead: a table of funds may exceed the prompt's
-    line limit, and member names differ between peers.
+    Witnesses cannot retype the listing itself: its table of funds may exceed the prompt's line
+    limit, and member names differ between peers.
     """
     return hash_bytes(b"gossipbook/1 listing id", encode(market.fields()))[:12].hex()
 
@@ -202,7 +202,10 @@ def find_key(peer: PeerView, text: str) -> gb.PeerId:
 
 
 def require_not_retired(peer: PeerView, key: gb.PeerId) -> None:
-    """Raise UsageError for a retired key, to which a name may still refer after a replacement."""
+    """Raise UsageError if ``key`` is retired.
+
+    After a key replacement, the member's name may still refer to the retired key.
+    """
     if peer.replica.is_closed(key):
         name = peer.names.get(key)
         rename = f", or pass the name on with `name NEW-KEY {name}`" if name else ""

@@ -1,10 +1,13 @@
-"""Tracks own orders that changed in the history that this peer skipped through state sync."""
+"""Tracks the changes to this peer's orders that it missed because of a state sync.
+
+A state sync restores a checkpoint, and skips the log entries before that checkpoint.
+"""
 
 import gossipbook as gb
 
 
 class MissedOrderWatch:
-    """Own orders that changed during a state sync, and whose outcome is not reported yet.
+    """A tracker of this peer's orders whose outcome must be reported after a state sync.
 
     An outcome may be unknown until the missing trades have been fetched from other peers.
     """
@@ -14,7 +17,7 @@ class MissedOrderWatch:
         self._waiting = self._being_recovered()  # from before a restart
 
     def note(self, update: gb.Update) -> None:
-        """Start tracking the own orders that ``update`` rolls back, if a state sync caused it."""
+        """If a state sync caused ``update``, track the own orders that the update rolls back."""
         if update.forgotten is not None:
             self._waiting |= {
                 event.order_id

@@ -30,7 +30,7 @@ def load_names(peer: PeerView, store: str) -> None:
 
 
 def assign_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
-    """Assign a name to a key, and persist it if the store is a file.
+    """Assign a name to a key, and persist the name if the store is a file.
 
     A retired key that had this name is renamed, as in "carol.ed4928c6".
 

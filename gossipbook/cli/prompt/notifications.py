@@ -43,12 +43,14 @@ class News:
         self._genesis = peer.genesis
         self._missed = MissedOrderWatch(peer)
         self.answering = trio.Lock()
-        """A lock held while a command runs, so that events in its answer are not also notified."""
+        """A lock held while a command runs. It prevents notifications about events that the
+        command's answer reports.
+        """
 
     def note_answered(self, receipts: Iterable[gb.Receipt]) -> None:
         """Suppress notifications about commands whose outcome the prompt has already printed.
 
-        Commands that are not applied yet (held back) are still notified later.
+        A command that is held back (not applied yet) still causes a notification later.
         """
         waiting = self._peer.replica.delivery.held_ids()
         for receipt in receipts:
@@ -78,7 +80,9 @@ class News:
             until_closed.cancel_scope.cancel()
 
     async def _poll(self) -> None:
-        """Poll for membership approvals and orders changed while offline, which emit no event."""
+        """Poll for changes that emit no event: membership approvals, and changes to own orders that
+        happened while this peer was offline.
+        """
         while True:
             await trio.sleep(POLL_S)
             self._publish([*self._of_members(), *self._of_missed_orders()])

@@ -22,7 +22,7 @@ from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import Session
 
 MAX_LINE_BYTES = 65_536
-"""The maximum length of an input line. A longer line is refused without running any of it."""
+"""The maximum length of an input line. A longer line is refused, and no part of it is run."""
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -55,7 +55,7 @@ class Pipe:
             log.warning("stdin was empty, so the peer exits; use --serve to keep it running")
 
     async def answer(self, session: Session, lines: AsyncIterator[str | None]) -> int:
-        """Answer lines until `quit`, the end of input or a closed stdout; return their number."""
+        """Answer lines until `quit`, the end of input or a closed stdout. Returns their count."""
         number = 0
         async for line in lines:
             number += 1
@@ -88,8 +88,8 @@ class Pipe:
 async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
     """Yield the lines of a file descriptor as they arrive, and None for a line that is too long.
 
-    A last line without a line break is included. Reads with ``os.read`` in a thread, which
-    cancellation abandons; a thread that held the lock of ``sys.stdin`` would block the
+    A last line without a line break is included. A thread reads with ``os.read``, and is abandoned
+    on cancellation. It avoids ``sys.stdin``, because holding that object's lock would block the
     interpreter's exit.
     """
     read = partial(os.read, descriptor, MAX_LINE_BYTES)

@@ -13,7 +13,7 @@ def describe_address(reachability: gb.Reachability) -> str:
 
 
 def describe_reached(reachability: gb.Reachability) -> str:
-    """Describe where inbound connections came from, with advice if none came from the Internet."""
+    """Describe where inbound connections came from. Adds advice if none came from the Internet."""
     if reachability.address is None:
         return "no: this peer only dials others; to be dialled, start it with --listen HOST:PORT"
     if reachability.reached_at is None:

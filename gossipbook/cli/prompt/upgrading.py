@@ -28,7 +28,10 @@ async def approve_upgrade(peer: gb.Peer) -> Answer:
 
 
 def describe_upgrade(peer: gb.Peer) -> list[str]:
-    """Describe which witnesses are ready and which peers run 0.3; empty once all is upgraded."""
+    """Describe the upgrade from 0.3: which witnesses are ready, and which peers still run 0.3.
+
+    Returns an empty list once the upgrade is complete.
+    """
     if (upgrade := peer.upgrade) is None:
         return []
     lines = []

@@ -52,7 +52,9 @@ class Cancel(Line, frozen=True):
 
 
 class Amend(Line, frozen=True):
-    """An amendment: `qty` sets the remainder, `delta` adjusts it, `requeue` drops time priority."""
+    """An amendment of an order. `qty` sets the remaining quantity, `delta` is added to the
+    remaining quantity, and `requeue` gives up time priority.
+    """
 
     id: Natural
     price: Positive | None = None
@@ -70,7 +72,7 @@ class Amend(Line, frozen=True):
 
 
 class Check(Line, frozen=True):
-    """The expected state after the preceding command. Pairs are (bids, asks)."""
+    """The expected book state after the preceding command. Each pair is (bids, asks)."""
 
     new_trades: list[Trade] | UnsetType = UNSET
     l2: tuple[list[Level], list[Level]] | UnsetType = UNSET
@@ -100,7 +102,7 @@ Step: TypeAlias = Command | Check | Expect
 
 
 class Legend(NamedTuple):
-    """The mapping from a case's integers back to the ids and decimals of the original CSV table."""
+    """The original order ids and units of a CSV table that was converted to a test case."""
 
     symbol: str | None
     ids: list[str]
@@ -119,7 +121,9 @@ class Case(NamedTuple):
     doubt: str = ""
     """A possible cause of a mismatch, such as a truncated input file; printed after the diff."""
     warns_of_rejections: bool = False
-    """Whether to print rejected commands, because the file's format cannot list expected ones."""
+    """Whether to print rejected commands. Set for file formats that cannot list the expected
+    rejections.
+    """
     legend: Legend | None = None
 
     @property

@@ -1,9 +1,9 @@
 """Reads LOBSTER message files (lobsterdata.com): one day of order events for one Nasdaq stock.
 
 A line is `time,type,order id,size,price,direction`. Prices are in 1/10,000 dollar; the direction is
-1 for buy and -1 for sell. An execution identifies only the resting order, so the incoming one is
-synthesized: an ioc order of that size and price, whose id is the negated line number. The resulting
-trades must equal the file's executions.
+1 for buy and -1 for sell. An execution identifies only the resting order, so the incoming order is
+synthesized. It is an ioc order with the execution's size and price, and its id is the negated line
+number. The resulting trades must equal the file's executions.
 """
 
 import re
@@ -59,8 +59,8 @@ class Layout(NamedTuple):
 def find_layout(lines: Sequence[str]) -> Layout | None:
     """Return the layout of a LOBSTER file, or None for another format.
 
-    Its header may look like that of a table of orders, so the first row decides: a message has
-    numbers for its type and direction.
+    The header alone cannot distinguish a LOBSTER file from a table of orders, so the first data row
+    decides. In a LOBSTER row, the type and the direction are numbers.
     """
     above = None
     for start in top_lines(lines):
@@ -93,9 +93,10 @@ def _layout_below(lines: Sequence[str], above: int, start: int, separator: str) 
 
 
 def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
-    """Return the file as one case. Raises UsageError, naming line, column and value.
+    """Convert a LOBSTER file to one test case. Raises UsageError with line, column and value.
 
-    Messages that do not affect an order placed in the file are skipped, and counted on stderr.
+    A message is skipped unless it concerns an order that the file places. The numbers of skipped
+    messages are printed on stderr.
     """
     steps: list[tuple[str, Step]] = []
     trades: list[Trade] = []

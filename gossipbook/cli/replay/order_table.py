@@ -1,7 +1,8 @@
-"""Converts a table of orders, as spreadsheets and exchanges export it, into one case per symbol.
+"""Converts a CSV table of orders from a spreadsheet or exchange into one test case per symbol.
 
-Rows are replayed in file order; timestamps are ignored. A case contains only integers: orders are
-numbered from 0, and amounts are in units of the smallest decimal that their symbol uses.
+Rows are replayed in file order; timestamps are ignored. A test case contains only integers. Orders
+are numbered from 0. Prices and quantities are multiples of the smallest decimal place that occurs
+for the symbol.
 """
 
 from collections.abc import Iterator, Sequence
@@ -41,9 +42,9 @@ class _Request(NamedTuple):
 
 
 def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
-    """Return a case for each symbol, and report on stderr the skipped rows.
+    """Return a test case for each symbol, and report the skipped rows on stderr.
 
-    Raises UsageError, naming line, column and value.
+    Raises UsageError with the line, column and value.
     """
     warnings = Warnings(path)
     table = read_table(path, lines, warnings)
@@ -130,7 +131,10 @@ def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
 
 
 def _symbols(table: Table, warnings: Warnings) -> dict[int, str]:
-    """Return each row's symbol by line number. Variants in case get the file's first spelling."""
+    """Return each row's symbol by line number.
+
+    Symbols that differ only in letter case all get the spelling that occurs first in the file.
+    """
     symbols: dict[int, str] = {}
     spellings: dict[str, str] = {}
     for row in table.rows:
@@ -143,7 +147,10 @@ def _symbols(table: Table, warnings: Warnings) -> dict[int, str]:
 
 
 def _action_by_status(status: str, *, is_placed: bool) -> str:
-    """Infer a row's action from its status. An order's first row places it, unless cancelled."""
+    """Infer a row's action from its status column.
+
+    The first row of an order counts as a new order, unless the status is a cancellation.
+    """
     action = status_action(status)
     if action == "cancel":
         return action
@@ -157,7 +164,7 @@ def _text(column: Column | None, row: Row) -> str:
 
 
 def _number_columns(table: Table, request: _Request) -> list[Column]:
-    """Return those of the price and quantity columns that a request needs."""
+    """Return the numeric columns that a request needs: price, quantity, both or neither."""
     both = [table.price, table.quantity]
     if request.action == "cancel":
         return []

@@ -1,7 +1,7 @@
-"""Runs matching cases through one engine or through gossiping peers, and compares the results.
+"""Runs test cases on one matching engine or on gossiping peers, and compares the results.
 
-Each command of a case becomes an entry in an author's log. A case identifies orders by numbers,
-which it may reuse, so the order ids in the results are translated back to these numbers.
+Each command of a case becomes an entry in an author's log. A case identifies orders by numbers, and
+may reuse a number. The order ids in the results are translated back to these numbers.
 """
 
 import json
@@ -101,13 +101,13 @@ def read_file(path: str) -> list[cases.Case]:
 
 
 def _is_comparable(case: cases.Case) -> bool:
-    """Return whether a case applies to this engine's priority rule for amended orders.
+    """Return whether a test case assumes the same time priority for amendments as this engine.
 
-    Warns about a case that does not, and about one without an `Expect` line.
+    Prints a warning if the rules differ, or if the case has no `Expect` line.
     """
     if case.amend_policy != "both":
         click.echo(
-            f'{case.where}: skipped "{case.name}": it holds only where the amend policy is '
+            f'{case.where}: skipped "{case.name}": the case requires the amend policy '
             f'"{case.amend_policy}"; here a smaller quantity keeps time priority',
             err=True,
         )
@@ -243,7 +243,10 @@ class CaseEngine:
         self.reject_reasons.append(reason)
 
     def _commands(self, line: cases.Command, author: gb.PeerId) -> list[gb.Command]:
-        """Convert a line of a case to commands; none if a new order reuses an open order's id."""
+        """Convert a line of a test case to commands.
+
+        Returns no commands for a new order that reuses the id of an open order.
+        """
         never_placed = gb.OrderId(SYMBOL, author, cases.MAX_INTEGER, 0)  # an unreachable seq
         order_id = self._orders.get(line.id, never_placed)
         order = self.engine.order(order_id[1:])
@@ -287,7 +290,7 @@ class CaseEngine:
 
 
 def _replacements(amend: cases.Amend, order: gb.OrderStatus) -> list[gb.Command]:
-    """Return the commands that implement an amendment of an open order in one entry."""
+    """Return the commands that amend an open order. They are submitted as one log entry."""
     remaining = int(order.remaining)
     wanted = remaining + (amend.delta or 0) if amend.qty is None else amend.qty
     if wanted <= 0:
@@ -302,8 +305,8 @@ def _replacements(amend: cases.Amend, order: gb.OrderStatus) -> list[gb.Command]
 def _compare_with_cluster(engine: CaseEngine, cluster: gb.sim.Cluster) -> Iterator[str]:
     """Submit the entries on simulated peers, and yield each difference from the single engine.
 
-    Each entry is delayed until its timestamp exceeds the previous one. The merge order therefore
-    equals the file order, although no peer waits for gossip.
+    Each entry is delayed until its timestamp exceeds that of the previous entry. The merge order
+    therefore equals the file order, although no peer waits for gossip.
     """
     latest_hlc = 0
     for index, commands in engine.entries:

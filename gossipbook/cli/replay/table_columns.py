@@ -62,7 +62,7 @@ class Table(NamedTuple):
 class _Header(NamedTuple):
     start: int
     end: int
-    """The index of the line after the header, which begins at line index `start`."""
+    """The index of the first line after the header. The header begins at index `start`."""
     separator: str
     heads: list[str]
 
@@ -121,9 +121,9 @@ def _find_header(path: str, lines: Sequence[str]) -> _Header:
 
 
 def _possible_headers(lines: Sequence[str]) -> Iterator[_Header]:
-    """Yield the header candidates: each of the file's first lines, split by each separator.
+    """Yield the possible headers: the file's first lines, each split by every separator.
 
-    The comment line directly above those lines is tried last, because numpy writes its header as a
+    A comment directly above those lines is tried last, because numpy writes its header as a
     comment.
     """
     starts = top_lines(lines)

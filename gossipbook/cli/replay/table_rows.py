@@ -49,7 +49,9 @@ class Column(NamedTuple):
 
 
 class Warnings:
-    """Warnings about a file. Each is printed once, with the first line numbers it applies to."""
+    """A collection of warnings about a file. Each distinct warning is printed once, with the first
+    few of its line numbers.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -76,7 +78,7 @@ def warn_of_ignored(path: str, columns: Sequence[object]) -> None:
 
 
 def warn_of_title(lines: Sequence[str], end: int, warnings: Warnings) -> None:
-    """Warn about the skipped lines above index ``end``, where the table begins."""
+    """Warn that the lines above the table are skipped. The table begins at line index ``end``."""
     for index in range(end):
         if is_comment(lines[index]):
             warnings.add(index + 1, "left out: comment")
@@ -98,7 +100,10 @@ def rows_from(
     warnings: Warnings,
     is_row: Callable[[int], bool] = lambda index: False,
 ) -> Iterator[Row]:
-    """Yield the CSV rows from line index `start`, skipping # comments unless `is_row` is true."""
+    """Yield the CSV rows from line index `start` on.
+
+    A line that looks like a # comment is skipped, unless `is_row` returns True for its index.
+    """
     while start < len(lines):
         line = start + 1
         if is_comment(lines[start]):
@@ -121,8 +126,10 @@ def spelling(text: str) -> str:
 
 
 def columns_named(heads: Sequence[str], names: Sequence[str]) -> list[Column]:
-    """Return the columns with one of these names, in the order of the names. Those that add a unit
-    in brackets, as in "Price (USD)", come last."""
+    """Return the columns whose header is in ``names``, in the order of ``names``.
+
+    Columns whose header adds a unit in brackets, such as "Price (USD)", come last.
+    """
     exact = [spelling(head) for head in heads]
     bare = [spelling(re.split(r"[(\[]", head)[0]) for head in heads]
     places = [

@@ -1,7 +1,8 @@
 """Interprets the keywords in a table of orders: sides, actions, order types and times in force.
 
-Exports disagree on names: "type" may hold buy and sell, limit and market, or new and cancel. So a
-name only makes a column a candidate, and its values decide what it means.
+Exchanges use column names differently. A column "type" may hold buy and sell, limit and market, or
+new and cancel. So the name only makes a column a candidate, and the values decide what the column
+means.
 """
 
 import re
@@ -44,7 +45,9 @@ _CONDITIONAL = re.compile("stop|trail|takeprofit")
 _FILLERS = "order", "exchange"  # "limit order", "exchange limit"
 _BLANKS = "", "na", "nan", "none", "null"
 _DEFAULTS = "new", "limit", "gtc"
-"""Default values, which another column may override: exports show gtc even for post-only."""
+"""The default order attributes. Another column may override a default, because exported tables show
+gtc even for a post-only order.
+"""
 
 # The meaning of a code depends on its column. Codes count only if all values are known.
 _SIDE_CODES = _meaning("b", side="buy") | _meaning("s", side="sell")
@@ -131,7 +134,7 @@ def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
 
 
 def status_action(text: str) -> str | None:
-    """Return the action that an order's status implies; None if it only reports progress."""
+    """Return the action that an order's status implies: "new", "amend", "cancel" or None."""
     word = spelling(text)
     if re.search("cancel|expired|rejected|deleted", word) and not word.startswith("pending"):
         return "cancel"
@@ -153,8 +156,8 @@ def _interpret(column: Column, rows: Sequence[Row], codes: Mapping[str, Traits])
 def _roles_shown(words: WordColumn) -> set[str]:
     """Return the order attributes, such as "side", that a column's values clearly specify.
 
-    Short codes such as "b" count only if all values are recognized. Words such as "trade" never
-    count, since a list of fills has them in every row.
+    Short codes such as "b" are considered only if all values are recognized. Words such as "trade"
+    are ignored, since a list of fills has such a word in every row.
     """
     meanings = list(words.meanings.values())
     if None in meanings:

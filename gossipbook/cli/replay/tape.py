@@ -44,10 +44,11 @@ def replay_tape(
     as_json: bool,
     final_only: bool = False,
 ) -> bool:
-    """Replay a tape, print a summary, and return whether its recorded Merkle root is reproduced.
+    """Replay a tape, print a summary, and return whether the Merkle root matches the recorded one.
 
-    Memory use is bounded, because closed orders go to a temporary file. `trades` receives all
-    trades as CSV, or only the final ones with `final_only`. Raises StoreError for a corrupt tape.
+    Memory use is bounded, because closed orders go to a temporary file. If the path `trades` is
+    given, the trades are written there as CSV; `final_only` omits the tentative ones. Raises
+    StoreError for a corrupt tape.
     """
     with open(path, "rb") as file, closing(connect(_temporary_database())) as database:
         tape = TapeReader(file)
@@ -125,7 +126,7 @@ def _tentative_note(count: int, genesis: gb.Genesis, *, are_left_out: bool) -> s
 
 
 def _temporary_database() -> Literal["", ":memory:"]:
-    """Return SQLite's name for a temporary file, or ":memory:" without a temporary folder."""
+    """Return SQLite's name for a temporary file, or ":memory:" if there is no temporary folder."""
     try:
         gettempdir()
     except FileNotFoundError:

@@ -34,7 +34,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_continue_with_final_vote_states_creates_next_network_file(folder: Path) -> None:
+def test_continuation_creates_network_file_from_final_vote_states(folder: Path) -> None:
     signed = run("last-word", "1.db", "--key", "k1")
     assert signed.exit_code == 0 and len(signed.stdout.strip()) == 232
     assert "never votes in this network again" in signed.stderr
@@ -50,7 +50,7 @@ def test_continue_with_final_vote_states_creates_next_network_file(folder: Path)
     assert "network 2" in Path("next.network").read_text()
 
 
-def test_continue_takes_new_terms_from_toml(folder: Path) -> None:
+def test_continuation_reads_new_market_terms_from_toml(folder: Path) -> None:
     markets = "\n".join(f'[[markets]]\nsymbol = "{symbol}"' for symbol in ("TEA", "SOL"))
     members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
     Path("terms.toml").write_text(f'name = "club"\n{markets}\n[members]\n{members}')
@@ -79,7 +79,7 @@ def test_refused_continuation_creates_no_file(
     assert {path.name for path in folder.iterdir()} == before
 
 
-def test_continue_keeps_funds_and_hours_that_toml_omits(folder: Path) -> None:
+def test_continuation_keeps_funds_and_hours_omitted_from_toml(folder: Path) -> None:
     first, second = KEYS[0].peer_id, KEYS[1].peer_id
     tea = gb.Market("TEA", funds={None: gb.Funds(5, 50), first: gb.Funds(1)}, closes=gb.HALTED)
     file = LogFile(Path("funded.db"), CLUB.changed(markets=[tea], witnesses=[first]), first)

@@ -40,13 +40,15 @@ def test_repeated_genesis_leaves_network_file_unchanged(toml: Path) -> None:
     assert path.stat().st_mtime_ns == before
 
 
-def test_network_file_with_markets_added_later_counts_as_the_same_network(toml: Path) -> None:
+def test_network_file_with_added_markets_is_still_the_same_network(toml: Path) -> None:
     GENESIS.with_revisions([gb.Market("SOL")]).save(toml.with_suffix(".network"))
     result = run(toml)
     assert result.exit_code == 0 and "holds this network already" in result.stderr
 
 
-def test_different_network_is_overwritten_only_with_replace(toml: Path, tmp_path: Path) -> None:
+def test_different_network_is_overwritten_only_with_replace_option(
+    toml: Path, tmp_path: Path
+) -> None:
     output = tmp_path / "out"
     run(toml, "--output", output)
     toml.write_text(TOML.replace("0.01", "0.05"))

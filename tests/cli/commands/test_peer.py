@@ -80,7 +80,7 @@ def files(tmp_path: Path) -> Files:
         (["--key", "nowhere.key"], "make one with `gossipbook keygen nowhere.key`"),
         (["--network", "nowhere"], "there is no network file 'nowhere'"),
         (["--rate", "5"], "--rate and --bot-seed require --bot random"),
-        (["10.0.0.1:7000"], "are these peers to --join?"),
+        (["10.0.0.1:7000"], "to dial a peer, write --join before it"),
         (["--join", "10.0.0.1"], "'10.0.0.1' is not HOST:PORT"),
         (["--join", "a:1", "b"], "'b' is not HOST:PORT"),
         (["--listen", "7000"], "'7000' is not HOST:PORT"),
@@ -104,7 +104,7 @@ def test_invalid_option_exits_with_2_and_remedy(
     assert message in " ".join(result.stderr.split())
 
 
-def test_missing_package_error_names_the_pip_extra_to_install(
+def test_error_for_missing_package_mentions_the_pip_extra(
     files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delitem(sys.modules, "gossipbook.services.lan", raising=False)
@@ -154,7 +154,7 @@ async def test_bot_trades_while_prompt_runs() -> None:
 
 
 @virtual_time
-async def test_startup_messages_list_services_and_why_peer_cannot_sign() -> None:
+async def test_startup_output_shows_services_and_why_peer_cannot_sign() -> None:
     @asynccontextmanager
     async def metrics(peer: gb.Peer) -> AsyncIterator[str]:
         yield "metrics  http://127.0.0.1:9/metrics"
@@ -271,7 +271,7 @@ def test_admitted_peer_syncs_from_trusted_checkpoint(files: Files) -> None:
             assert [member["linked"] for member in dave.ask("members")["members"]].count(True) == 1
 
 
-def test_two_processes_trade_through_pipes_and_agree(files: Files) -> None:
+def test_two_processes_driven_through_pipes_reach_the_same_state(files: Files) -> None:
     with ExitStack() as stack:
         alice = stack.enter_context(process(files, "alice", 1, "--listen", "127.0.0.1:0"))
         address = alice.ask("whoami")["address"]
@@ -329,7 +329,7 @@ def wait_for(file: Path) -> None:
 
 @pytest.fixture
 def without_nohup() -> Iterator[None]:
-    """Children inherit an ignored SIGHUP, and a peer leaves it ignored."""
+    """Ensure that SIGHUP is not ignored, since a peer's process would inherit that setting."""
     before = signal.signal(signal.SIGHUP, signal.SIG_DFL)
     yield
     signal.signal(signal.SIGHUP, before)
@@ -354,7 +354,7 @@ def test_service_answers_on_control_socket_and_reopens_log(files: Files) -> None
 
 
 @real_time
-async def test_empty_stdin_warning_suggests_the_serve_option(
+async def test_warning_about_empty_stdin_suggests_the_serve_option(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with open(os.devnull) as nothing:

@@ -145,7 +145,7 @@ def test_mismatch_exits_with_1_and_prints_diff(replay, right, wrong, fragments):
     assert len(result.stdout.splitlines()) == 1  # the report is printed despite the mismatch
 
 
-def test_peer_that_differs_from_the_single_matching_engine_is_a_mismatch(replay, monkeypatch):
+def test_replay_fails_if_a_peer_differs_from_the_single_engine(replay, monkeypatch):
     monkeypatch.setattr(CaseEngine, "root", bytes(32))
     result = replay(SMALL, "--peers", "2")
     assert result.exit_code == 1
@@ -183,7 +183,7 @@ def test_case_without_expect_line_is_reported(replay):
         ({"qty": 6, "requeue": True}, [[10, [[6, 1], [4, 6]]]]),
     ],
 )
-def test_amendment_changes_quantity_price_and_priority(replay, change, bids):
+def test_amendment_can_change_quantity_price_and_priority(replay, change, bids):
     lines = [
         {"op": "case", "name": "amended"},
         {"op": "limit", "id": 4, "side": "buy", "price": 10, "qty": 5, "tif": "gtc"},
@@ -220,7 +220,7 @@ def test_invalid_file_or_option_exits_with_2_without_results(replay, text, optio
 
 
 @pytest.mark.parametrize("options", [(), ("--peers", "3")])
-def test_lobster_executions_trade_with_the_recorded_orders(replay, options):
+def test_lobster_executions_are_matched_with_the_recorded_orders(replay, options):
     result = replay(DAY, "--json", *options)
     assert result.exit_code == 0, result.stderr
     report = json.loads(result.stdout)
@@ -232,7 +232,7 @@ def test_lobster_executions_trade_with_the_recorded_orders(replay, options):
     assert "1 messages about orders that the file does not place: left out" in result.stderr
 
 
-def test_lobster_execution_out_of_priority_is_a_mismatch(replay):
+def test_lobster_execution_that_violates_priority_is_a_mismatch(replay):
     result = replay(DAY.replace("4,11,60", "4,12,60"))
     assert result.exit_code == 1
     assert "- [-6, 12, 2238100, 60]" in result.stderr

@@ -60,7 +60,7 @@ def test_all_file_types_are_read_in_all_encodings(form: str, tmp_path: Path) -> 
         (f'name = "d"\n{MARKET}name', "invalid TOML"),
     ],
 )
-def test_toml_error_states_its_cause(text: str, cause: str, tmp_path: Path) -> None:
+def test_toml_error_includes_its_cause(text: str, cause: str, tmp_path: Path) -> None:
     path = tmp_path / "m.toml"
     path.write_text(text, "utf-8")
     with pytest.raises(gb.UsageError, match=cause):
@@ -175,7 +175,7 @@ def with_one_trade(candles: Candles) -> Candles:
     return candles
 
 
-def test_genesis_start_time_in_seconds_warns_but_encodes_and_decodes() -> None:
+def test_genesis_warns_if_its_start_time_seems_to_be_in_seconds() -> None:
     with pytest.warns(UserWarning, match="begins on 1970-01-21"):
         genesis = gb.Genesis("old", [gb.Market("TEA")], start=1_767_225_600)
     assert gb.Genesis.decode(genesis.encode()) == genesis

@@ -35,7 +35,7 @@ def run(*arguments: object) -> Result:
 def written(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> tuple[Path, gb.Peer]:
-    """The store of a peer that traded with another, and the closed peer."""
+    """The store of a peer that traded with a second peer, and the closed ``Peer`` object."""
     path = tmp_path_factory.mktemp("store") / "peer.db"
     return path, trade(NETWORKS[request.param], path)
 
@@ -286,7 +286,7 @@ def test_audit_reports_checkpoint_whose_signers_cannot_be_verified(tmp_path: Pat
     assert "does not prove that its signers were the witnesses" in result.output
 
 
-def test_archive_is_audited_and_recorded_from_genesis(tmp_path: Path) -> None:
+def test_audit_and_export_of_an_archive_begin_at_the_genesis(tmp_path: Path) -> None:
     path, tape = tmp_path / "peer.db", tmp_path / "whole.tape"
     peer = trade(PRUNING, path, keep="all")
     assert json.loads(run("audit", path, "--json").output)["begins_with"] is None
@@ -332,7 +332,7 @@ def test_replay_fails_if_merkle_root_differs_from_the_recorded_one(
 
 
 @pytest.mark.parametrize("options", [["--peers", "3"], ["another"]])
-def test_replay_refuses_options_for_matching_cases_when_given_a_tape(
+def test_replay_of_a_tape_refuses_options_meant_for_test_cases(
     store: Path, tmp_path: Path, options: list[str]
 ) -> None:
     tape = tmp_path / "history.tape"

@@ -108,7 +108,7 @@ def test_json_lines_have_csv_fields_and_unescaped_symbol(store: Path) -> None:
     assert [json.loads(line) for line in run("trades", store, "--json").stdout.splitlines()] == rows
 
 
-def test_net_amounts_are_exact_in_any_decimal_context_and_keep_minus_signs(store: Path) -> None:
+def test_net_amounts_are_exact_in_any_decimal_context(store: Path) -> None:
     with decimal.localcontext(prec=2):
         lines = run("trades", store, "--net").stdout.splitlines()
         assert rows_of(run("trades", store))[2]["value"] == "3.7575"
@@ -194,16 +194,12 @@ def test_full_disk_is_an_error_without_a_traceback(store: Path) -> None:
 
 
 @pytest.mark.parametrize("member", ["bob", "BOB", BOB.hex(), BOB.hex()[:8].upper()])
-def test_member_option_accepts_name_or_key_and_market_option_ignores_case(
-    store: Path, member: str
-) -> None:
+def test_export_can_be_filtered_by_member_and_market(store: Path, member: str) -> None:
     result = run("trades", store, "--member", member, "--market", "tea")
     assert prices(result) == ["2.50", "2.40", "2.505", "2.001"]
 
 
-def test_time_range_includes_its_start_excludes_its_end_and_defaults_to_utc(
-    store: Path, trades: list[gb.Trade]
-) -> None:
+def test_time_range_is_half_open_and_defaults_to_utc(store: Path, trades: list[gb.Trade]) -> None:
     after = trades[1].time.astimezone(UTC).replace(tzinfo=None).isoformat()
     before = trades[3].time.astimezone(timezone(timedelta(hours=-5))).isoformat()
     assert prices(run("trades", store, "--after", after, "--before", before)) == [
@@ -215,7 +211,7 @@ def test_time_range_includes_its_start_excludes_its_end_and_defaults_to_utc(
 
 
 @pytest.mark.parametrize(("start", "exported"), [(3, ["3.000", "2.001"]), (5, [])])
-def test_start_option_resumes_at_a_trade_number_and_prints_the_next_number(
+def test_start_option_resumes_the_export_at_a_trade_number(
     store: Path, start: int, exported: list[str]
 ) -> None:
     result = run("trades", store, "--market", "TEA", "--start", start)
@@ -264,9 +260,7 @@ def test_name_assigned_at_prompt_overrides_genesis_name(store: Path) -> None:
 
 
 @pytest.mark.parametrize("statement", [DELETE, CORRUPT])
-def test_missing_trades_in_requested_range_fail_the_export_and_are_named(
-    store: Path, statement: str
-) -> None:
+def test_export_fails_and_reports_the_range_of_missing_trades(store: Path, statement: str) -> None:
     change_block(store, 2, statement)
     for options in ([], ["--net"], ["--json"]):
         result = run("trades", store, *options)
@@ -277,7 +271,7 @@ def test_missing_trades_in_requested_range_fail_the_export_and_are_named(
     assert prices(run("trades", store, "--market", "TEA", "--start", 3)) == ["3.000", "2.001"]
 
 
-def test_unreadable_ledger_file_counts_as_missing_trades_and_is_not_modified(store: Path) -> None:
+def test_unreadable_ledger_file_is_reported_as_missing_trades(store: Path) -> None:
     Path(f"{store}.ledger").write_bytes(b"not a database" * 100)
     before = contents(store.parent)
     result = run("trades", store)
@@ -314,7 +308,7 @@ def test_network_without_witnesses_has_no_export(tmp_path: Path) -> None:
     assert result.exit_code == 2 and "has no witnesses, so no trade is final" in result.stderr
 
 
-def test_export_of_store_from_release_0_3_reports_where_the_ledger_starts(tmp_path: Path) -> None:
+def test_export_of_release_0_3_store_shows_where_the_ledger_begins(tmp_path: Path) -> None:
     store = unpack(HERE / "0339918" / "witness.db.gz", tmp_path)
     before = contents(tmp_path)
     whole = run("trades", store)
@@ -386,7 +380,7 @@ async def test_running_peer_fetches_missing_blocks_for_export(store: Path) -> No
 
 @needs_sockets
 @real_time
-async def test_peer_that_stops_during_the_export_makes_it_incomplete(
+async def test_export_is_incomplete_if_the_peer_stops_midway(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def once(store: str, line: str) -> dict[str, object]:
@@ -405,7 +399,7 @@ async def test_peer_that_stops_during_the_export_makes_it_incomplete(
 
 @needs_sockets
 @real_time
-async def test_export_from_running_0_3_peer_reports_its_version(
+async def test_export_from_a_running_0_3_peer_fails_with_a_version_error(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_socket, "PREFIX", "\0")  # 0.3 passes every line to its prompt

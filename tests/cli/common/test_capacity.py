@@ -18,7 +18,7 @@ from gossipbook.services.health import problems
 
 
 @virtual_time
-async def test_connection_refused_at_link_limit_is_logged_once_by_each_peer(caplog):
+async def test_refusal_at_the_link_limit_is_logged_once_by_each_peer(caplog):
     caplog.set_level(logging.WARNING, "gossipbook.links")
     async with group_of(["server", "home1", "home2", "home3"], ["server"]) as group:
         config = replace(config_for(2, relays=True), renew_us=10**15)  # no link is ever rotated out

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs POSIX signals"
 
 @pytest.fixture
 def leaked() -> Iterator[list[int]]:
-    """The signals that reached the original handlers, which by default end the process."""
+    """The signals received by the original handlers. By default, each would end the process."""
     numbers: list[int] = []
     previous = {
         number: signal.signal(number, lambda number, frame: numbers.append(number))

@@ -77,7 +77,7 @@ def assert_fails(result: Result, status: int, message: str) -> None:
 
 
 @pytest.mark.parametrize("option", LISTENERS)
-def test_port_in_use_gives_one_line_error_and_no_ready_notification(
+def test_port_in_use_fails_startup_without_notifying_systemd(
     start: Start, option: str, taken_port: int, notified: list[str]
 ) -> None:
     result = start(option, f"127.0.0.1:{taken_port}")
@@ -101,7 +101,7 @@ def test_address_that_is_not_unicode_is_refused(start: Start, option: str) -> No
 @pytest.mark.parametrize(
     "error", [OSError(errno.EADDRINUSE, "Address in use"), RuntimeError("No interfaces")]
 )
-def test_unavailable_multicast_gives_one_line_error_and_no_ready_notification(
+def test_unavailable_multicast_fails_startup_without_notifying_systemd(
     start: Start, error: Exception, notified: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(interfaces: object) -> None:
@@ -112,7 +112,7 @@ def test_unavailable_multicast_gives_one_line_error_and_no_ready_notification(
     assert notified == []
 
 
-def test_every_listener_accepts_connections_when_systemd_is_notified_of_readiness(
+def test_all_listeners_are_ready_before_systemd_is_notified(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     probes = [socket.create_server(("127.0.0.1", 0)) for _ in LISTENERS]
@@ -135,7 +135,7 @@ def test_every_listener_accepts_connections_when_systemd_is_notified_of_readines
     assert reached == ports
 
 
-def test_locked_store_exits_with_75_until_it_is_unlocked(start: Start) -> None:
+def test_peer_exits_with_75_while_its_store_is_locked(start: Start) -> None:
     held = files.lock(Path("me.db"))
     try:
         assert_fails(start(), 75, f"in use by another peer (process {os.getpid()})")
@@ -144,7 +144,7 @@ def test_locked_store_exits_with_75_until_it_is_unlocked(start: Start) -> None:
     assert start().exit_code == 0
 
 
-def test_store_locked_by_sqlite_exits_with_75(start: Start) -> None:
+def test_peer_exits_with_75_if_sqlite_has_locked_its_store(start: Start) -> None:
     assert start().exit_code == 0
     with closing(sqlite3.connect("me.db", isolation_level=None)) as other:
         other.execute("BEGIN EXCLUSIVE")
@@ -162,7 +162,7 @@ def test_full_disk_is_transient_and_missing_permission_is_not(
     assert_fails(start(), status, os.strerror(number))
 
 
-def test_file_that_is_not_a_store_exits_with_2(start: Start) -> None:
+def test_peer_exits_with_2_if_the_store_file_is_not_a_store(start: Start) -> None:
     assert_fails(start("--store", "tea.network"), 2, "tea.network")
 
 

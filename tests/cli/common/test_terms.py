@@ -78,9 +78,7 @@ async def test_rejection_for_funds_reports_available_amounts() -> None:
         ("closes 2130-01-31T11:00+01:00", {"funds": ROUND.funds, "closes": TEN}),
     ],
 )
-async def test_list_command_changes_given_market_terms_and_keeps_the_others(
-    line: str, terms: dict
-) -> None:
+async def test_list_command_modifies_only_the_given_market_terms(line: str, terms: dict) -> None:
     async with desk(ALICE, CLASS) as alice:
         assert (await alice.do(f"list r1 {line}")).fields["done"]
         assert listed(alice) == gb.Market("R1", **terms)
@@ -113,7 +111,7 @@ async def test_invalid_terms_are_refused_with_remedy_and_not_signed() -> None:
 
 
 @virtual_time
-async def test_refused_funds_reduction_names_overdrawn_member() -> None:
+async def test_funds_reduction_is_refused_if_it_would_overdraw_a_member() -> None:
     async with desk(ALICE, CLASS) as alice:
         await alice.do("buy 4 100")
         await trio.sleep(1)
@@ -135,7 +133,7 @@ async def test_idle_peer_shows_that_a_market_has_closed() -> None:
 
 
 @virtual_time
-async def test_funds_all_command_in_open_network_includes_keys_that_never_traded() -> None:
+async def test_funds_command_shows_funded_keys_that_never_traded() -> None:
     market = gb.Market("R1", funds={BOB.peer_id: gb.Funds(2, 100)})
     async with desk(ALICE, gb.Genesis("open", [market])) as alice:
         rows = (await alice.do("funds all")).fields["available"]
@@ -150,7 +148,7 @@ async def test_market_symbol_may_equal_a_keyword_of_the_list_command() -> None:
 
 
 @virtual_time
-async def test_halt_and_reopen_take_effect_when_witnesses_approve_at_different_times() -> None:
+async def test_halting_and_reopening_work_with_staggered_approvals() -> None:
     async with linked(ALICE, BOB, genesis=TWO_DECIDE) as (alice, bob):
         await bob.do("sell 1 10")
         assert not (await alice.do("halt r1")).fields["done"]
@@ -185,7 +183,7 @@ async def test_halt_and_reopen_take_effect_when_witnesses_approve_at_different_t
 
 
 @virtual_time
-async def test_printed_command_approves_listing_proposed_through_api() -> None:
+async def test_listing_proposed_by_api_can_be_approved_at_the_prompt() -> None:
     market = gb.Market("R1", "0.5", funds={CAROL.peer_id: gb.Funds(1, "0.5")}, closes=TEN)
     async with linked(ALICE, BOB, genesis=TWO_DECIDE) as (alice, bob):
         await alice.peer.approve(gb.ListMarket(market, clear="funds"))
@@ -231,7 +229,7 @@ async def test_fork_notice_explains_how_to_recover_funds() -> None:
 
 
 async def write_store(store: Path) -> None:
-    """Write a store in which bob trades, his replacement key trades, and the market is halted."""
+    """Write a store with trades by bob and by his replacement key, followed by a market halt."""
     network = gb.MemoryNetwork(link=FAST_LINK)
     options = {"store": store, "keep": "all", "alone": True}
     async with desk(ALICE, CLASS, transport=network.transport("alice"), **options) as alice:
@@ -256,7 +254,7 @@ def run(*arguments: object) -> str:
     return result.stdout
 
 
-def test_audit_export_and_replay_handle_funds_replaced_key_and_halt(
+def test_store_commands_support_funds_replaced_keys_and_halts(
     tmp_path: Path,
 ) -> None:
     store, tape = tmp_path / "alice.db", tmp_path / "class.tape"

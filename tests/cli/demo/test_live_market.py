@@ -90,7 +90,7 @@ def two_free_ports():
 
 
 @pytest.mark.long
-def test_pages_are_served_at_the_given_port_and_the_next():
+def test_pages_are_served_on_two_consecutive_ports():
     port, narration = two_free_ports(), []
 
     def show(at_s, sentence):
@@ -115,7 +115,7 @@ def test_closed_stdout_raises_broken_pipe_error():
 
 
 @pytest.mark.long
-def test_tentative_trades_become_final_or_roll_back_after_healing(monkeypatch):
+def test_tentative_trades_are_resolved_after_the_partition_heals(monkeypatch):
     """Takes a few seconds of real time, because a thread serves the pages."""
     monkeypatch.setattr(live_market, "CONNECTED_S", 1.0)
     monkeypatch.setattr(live_market, "PARTITION_S", 2.0)
@@ -154,7 +154,7 @@ def test_web_rejects_options_that_do_not_apply(options, words):
     assert words in " ".join(result.stderr.split())
 
 
-def test_missing_web_extra_error_gives_the_install_command(monkeypatch):
+def test_error_for_missing_web_extra_shows_the_install_command(monkeypatch):
     monkeypatch.delitem(sys.modules, "gossipbook.services.web", raising=False)
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     result = run()

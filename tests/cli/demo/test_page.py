@@ -141,7 +141,7 @@ def test_last_frame_shows_each_peers_best_prices_and_final_trades(played):
     assert recorder.counts[0].values[-1] == (outcome["trades"], outcome["trades"])
 
 
-def test_recorded_gossip_path_leads_from_an_orders_author_to_every_peer(played):
+def test_recorded_gossip_path_reaches_every_peer_from_the_author(played):
     _, recorder, _, _ = played
     at_ms, author, *hops = recorder.paths()[0]
     steps = [hops[place : place + 3] for place in range(0, len(hops), 3)]
@@ -170,7 +170,7 @@ def test_sample_is_bounded_and_evenly_spaced():
 
 
 @pytest.mark.parametrize(("orders", "lasts_s"), [(20, 32), (400, 32), (2_000, 32), (20_000, 300)])
-def test_recorded_scenario_lasts_32_seconds_unless_orders_are_very_many(orders, lasts_s):
+def test_recording_lasts_32_seconds_unless_there_are_too_many_orders(orders, lasts_s):
     assert orders * sum(page_pause_ms(orders)) / 2_000 == pytest.approx(lasts_s, rel=0.05)
 
 

@@ -66,7 +66,7 @@ def test_faults_occur_in_order_and_peers_converge(played):
     assert outcome["final_trades_busted"] == 0 <= outcome["trades_taken_back"]
 
 
-def test_repeated_busted_notification_counts_as_one_rollback(tmp_path):
+def test_rollback_that_is_notified_twice_is_counted_once(tmp_path):
     keys = "taker", "maker", "price", "quantity", "time"
     early, late = [dict.fromkeys(keys, name) for name in ("early", "late")]
     notifications = [("busted", early), ("trade", early), ("busted", early), ("final", late)]
@@ -80,7 +80,7 @@ def test_repeated_busted_notification_counts_as_one_rollback(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["alice", "bob", "dave"])
-def test_stores_retained_by_the_keep_option_pass_the_audit(played, name):
+def test_stores_kept_after_the_demo_pass_the_audit(played, name):
     result = CliRunner().invoke(gossipbook, ["audit", "--json", str(played[1] / f"{name}.db")])
     assert result.exit_code == 0
     assert json.loads(result.stdout)["fork_proofs"] == 1

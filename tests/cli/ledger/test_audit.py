@@ -77,7 +77,7 @@ def test_complete_ledger_matches_positions_after_a_tick_size_change(store: Path)
     }
 
 
-def test_ledger_survives_restart_from_a_new_genesis_with_other_markets(store: Path) -> None:
+def test_ledger_survives_a_continuation_with_different_markets(store: Path) -> None:
     async def main() -> None:
         await trio.sleep(60)  # past the time at which the store was written
         async with gb.open_peer(continued, keypair(1), store=store, alone=True) as peer:
@@ -105,7 +105,7 @@ def test_absent_blocks_are_reported_but_pass_audit(store: Path) -> None:
     assert "totals match" not in text
 
 
-def test_corrupt_ledger_block_fails_audit_but_not_the_record_command(store: Path) -> None:
+def test_corrupt_ledger_block_fails_audit_but_allows_tape_export(store: Path) -> None:
     change_block(store, 2, CORRUPT)
     status, tea, text = audited(store)
     assert (status, tea["absent"], tea["corrupt"]) == (1, [], [[2, 2]])
@@ -120,9 +120,7 @@ def test_malformed_ledger_file_fails_audit(store: Path) -> None:
     assert (status, tea["corrupt"]) == (1, [[0, 3]]) and "me.db.ledger is corrupt" in text
 
 
-def test_audit_passes_after_interrupted_ledger_write_without_modifying_files(
-    store: Path, tmp_path: Path
-) -> None:
+def test_audit_passes_after_an_interrupted_ledger_write(store: Path, tmp_path: Path) -> None:
     with closing(sqlite3.connect(f"{store}.ledger")) as connection:
         connection.execute("PRAGMA cache_size = 1")  # so that changed pages reach the file
         connection.execute("UPDATE blocks SET data = zeroblob(50000)")
@@ -132,14 +130,14 @@ def test_audit_passes_after_interrupted_ledger_write_without_modifying_files(
     assert (status, tea["positions_match"]) == (0, True)
 
 
-def test_blocks_below_a_missing_block_are_verified_from_an_older_ledger_root(
+def test_audit_verifies_orphaned_blocks_through_an_older_ledger_root(
     tmp_path: Path,
 ) -> None:
     status, tea, _ = audited(write_store_with_anchors(tmp_path))
     assert (status, tea["blocks"], tea["absent"]) == (0, 1, [[1, 1]])
 
 
-def test_audit_of_store_from_release_0_3_passes_and_reports_where_ledger_starts(
+def test_audit_of_release_0_3_store_shows_where_the_ledger_begins(
     tmp_path: Path,
 ) -> None:
     status, market, text = audited(unpack(HERE / "0339918" / "witness.db.gz", tmp_path))
@@ -207,7 +205,7 @@ def test_archive_replays_from_genesis_across_market_changes(store: Path) -> None
     assert replay_trades(store) == (["2.50", "2.40", "2.505", "3.000", "7", "2.001"], "")
 
 
-def test_replay_warns_of_tentative_trades_and_final_only_leaves_them_out(tmp_path: Path) -> None:
+def test_replay_warns_of_tentative_trades_and_can_omit_them(tmp_path: Path) -> None:
     async def main() -> None:
         async with gb.open_peer(CO_OP, keypair(2), store=store, alone=True) as bob:
             for side in ("buy", "sell"):

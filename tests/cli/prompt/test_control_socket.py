@@ -128,7 +128,7 @@ def test_client_times_out_on_hanging_peer(tmp_path: Path, monkeypatch: pytest.Mo
             control_socket.exchange(str(tmp_path / "me.db"), "health")
 
 
-def test_truncated_reply_advises_checking_orders_before_retrying(tmp_path: Path) -> None:
+def test_error_for_truncated_reply_advises_checking_the_orders(tmp_path: Path) -> None:
     async def main() -> None:
         listener = control_socket.listen(str(tmp_path / "me.db.socket"))
 
@@ -233,7 +233,7 @@ async def test_store_path_may_exceed_socket_address_limit(tmp_path: Path) -> Non
 )
 @pytest.mark.parametrize("stem", ["a" * 76, "a" * 200, "\N{TEACUP WITHOUT HANDLE}" * 50])
 @real_time
-async def test_stores_with_long_similar_names_reach_their_own_peers(
+async def test_stores_with_long_similar_names_get_distinct_sockets(
     tmp_path: Path, stem: str
 ) -> None:
     first, second = tmp_path / f"{stem}1.db", tmp_path / f"{stem}2.db"
@@ -265,7 +265,7 @@ async def test_file_at_socket_path_is_reported_to_client(store: Path) -> None:
 
 
 @real_time
-async def test_client_disconnect_cancels_its_command(
+async def test_command_is_cancelled_when_its_client_disconnects(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_socket, "HEARTBEAT_S", 0.01)

@@ -80,7 +80,7 @@ async def test_restart_with_pruned_history_is_not_reported_as_missed_trades() ->
         assert (await alice.do("ledger")).fields["next"] == 1
 
 
-async def test_status_counts_missing_trades_that_no_peer_retains() -> None:
+async def test_status_shows_how_many_trades_are_missing_from_the_ledger() -> None:
     network = gb.MemoryNetwork()
     options = {"transport": network.transport("bob"), "bootstrap": ["alice"]}
     async with at_address(network, 1, "alice", genesis=CO_OP, keep_trades=timedelta(0)) as alice:

@@ -22,7 +22,7 @@ ALICE_DECIDES = gb.Genesis("one witness", MARKETS, MEMBERS, witnesses=[ALICE.pee
 ABSURD_OFFER = "sell 1 99999999999999999"
 
 
-async def test_list_command_matches_symbol_ignoring_case_and_keeps_market_terms() -> None:
+async def test_list_command_finds_an_existing_market_ignoring_case() -> None:
     async with desk(ALICE, ALICE_DECIDES) as alice:
         assert await alice.output("list ETH-USD lot 0.5") == [
             "approved, and done: eth-usd is traded"
@@ -57,7 +57,7 @@ async def test_tick_size_that_would_overflow_a_resting_order_is_refused() -> Non
         assert alice.peer.listings == []
 
 
-async def test_listing_blocked_by_a_concurrent_order_reports_why_and_stays_pending() -> None:
+async def test_listing_stays_pending_while_a_concurrent_order_blocks_it() -> None:
     async with desk(ALICE, ALICE_DECIDES) as alice:
         await alice.do(ABSURD_OFFER)
         with pytest.raises(gb.GossipbookError, match="approved, but still pending: "):
@@ -74,7 +74,7 @@ async def test_listing_blocked_by_a_concurrent_order_reports_why_and_stays_pendi
 
 
 @pytest.mark.parametrize("file", ["original", "written"])
-async def test_new_peer_trades_an_added_market_with_original_or_updated_network_file(
+async def test_new_peer_can_trade_in_a_market_added_after_the_genesis(
     tmp_path: Path, file: str
 ) -> None:
     network = gb.MemoryNetwork(link=FAST_LINK)
@@ -105,7 +105,9 @@ async def test_new_network_has_no_upgrade_to_show_or_approve() -> None:
             await alice.do("upgrade")
 
 
-async def test_upgrade_lists_ready_witnesses_until_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_upgrade_activates_after_a_quorum_of_approvals(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(Activation, "_is_new_network", False)  # as if the network began on 0.3
     genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
@@ -124,7 +126,7 @@ async def test_upgrade_lists_ready_witnesses_until_quorum(monkeypatch: pytest.Mo
         assert await bob.output("upgrade") == ["approved, and done: the upgrade is active"]
 
 
-async def test_status_of_store_from_release_0_3_shows_the_pending_upgrade(tmp_path: Path) -> None:
+async def test_status_of_release_0_3_store_shows_the_pending_upgrade(tmp_path: Path) -> None:
     async with load_store(HERE / "0339918" / "witness.db.gz", tmp_path).opening() as peer:
         status = await Session(peer).answer("status")
         ledger = await Session(peer).answer("ledger")
@@ -132,7 +134,7 @@ async def test_status_of_store_from_release_0_3_shows_the_pending_upgrade(tmp_pa
     assert "before the network's upgrade from 0.3" in ledger.lines[0].text
 
 
-async def test_status_and_health_name_a_peer_that_runs_0_3() -> None:
+async def test_status_and_health_identify_a_peer_that_runs_0_3() -> None:
     async with linked(ALICE, BOB, genesis=ALICE_DECIDES) as (alice, bob):
         await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
         announce_no_capabilities(bob.peer)

@@ -140,7 +140,7 @@ async def test_approval_without_finality_is_reported_as_pending() -> None:
         ]
 
 
-async def test_open_network_removes_key_by_prefix() -> None:
+async def test_key_can_be_removed_from_an_open_network_by_its_prefix() -> None:
     network = gb.MemoryNetwork(link=FAST_LINK)
     genesis = gb.Genesis("open", MARKETS, witnesses=[ALICE.peer_id])
     alice_opens = desk(ALICE, genesis, transport=network.transport("alice"), alone=True)
@@ -193,7 +193,7 @@ async def test_market_listed_by_three_witnesses_can_be_traded(tmp_path: Path) ->
         assert (written.network_id, written.names) == (GENESIS.network_id, GENESIS.names)
 
 
-async def test_listing_with_a_smaller_tick_size_keeps_the_other_market_settings() -> None:
+async def test_reducing_the_tick_size_keeps_the_other_market_settings() -> None:
     async with linked(ALICE, BOB, CAROL) as desks:
         for witness in desks:
             answer = await witness.do("list BTC-USD tick 0.1")

@@ -103,7 +103,7 @@ async def test_update_of_own_orders_produces_notices(
         assert [notice.line.text for notice in news.of_market(update(undone, events))] == texts
 
 
-async def test_trade_already_shown_in_an_answer_is_notified_only_if_rolled_back() -> None:
+async def test_trade_shown_in_an_answer_is_notified_only_on_rollback() -> None:
     async with my_news() as (news, receipts):
         events = [
             accepted(OPEN),

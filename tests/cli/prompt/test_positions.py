@@ -26,7 +26,7 @@ async def lines_of(peer: gb.Peer, command: str) -> list[str]:
 
 
 @virtual_time
-async def test_position_sums_pruned_trades_for_each_market_and_member() -> None:
+async def test_position_includes_pruned_trades_for_each_market_and_member() -> None:
     async with alice_and_bob(gb.MemoryNetwork()) as (alice, bob):
         await deal(alice, bob, "buy", "2.50", "10")
         await deal(bob, alice, "buy", "2.40", "3")
@@ -44,7 +44,7 @@ async def test_position_sums_pruned_trades_for_each_market_and_member() -> None:
 
 
 @virtual_time
-async def test_tentative_trade_counts_in_the_position_but_is_not_a_final_fill() -> None:
+async def test_tentative_trade_affects_the_position_but_not_final_fills() -> None:
     network = gb.MemoryNetwork()
     async with alice_and_bob(network) as (alice, bob):
         await alice.place(gb.LimitOrder("TEA", "sell", price=2, quantity=5))
@@ -58,7 +58,7 @@ async def test_tentative_trade_counts_in_the_position_but_is_not_a_final_fill() 
 
 
 @virtual_time
-async def test_fills_command_paginates_pruned_trades_and_shows_a_self_trade_twice() -> None:
+async def test_fills_command_paginates_trades_whose_entries_were_pruned() -> None:
     async with alice_and_bob(gb.MemoryNetwork()) as (alice, bob):
         await deal(alice, alice, "buy", "1", "2")
         await deal(bob, bob, "buy", "2", "4")

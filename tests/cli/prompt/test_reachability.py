@@ -58,7 +58,7 @@ async def test_tunnel_is_reported_by_its_endpoints_its_relay_and_the_log(caplog)
 
 
 @virtual_time
-async def test_members_status_and_health_give_the_cause_and_remedy_of_a_stall():
+async def test_stalled_finality_is_reported_with_cause_and_remedy():
     async with group_of(WITNESSES) as group:
         await group.start("ann", alone=True, config=gb.GossipConfig(relay_tunnels=0))
         home = await group.start("home1", "ann")
@@ -81,7 +81,7 @@ async def test_members_status_and_health_give_the_cause_and_remedy_of_a_stall():
 
 
 @real_time
-async def test_link_over_loopback_does_not_show_that_peer_is_publicly_reachable():
+async def test_loopback_link_does_not_prove_public_reachability():
     listening = gb.open_peer(GENESIS, keypair(1), transport=gb.TlsTransport("127.0.0.1:0"))
     async with (
         listening as ann,

@@ -57,7 +57,7 @@ def test_documented_table_gives_documented_output(replay: Replay, options: tuple
     ]
 
 
-def test_report_identifies_orders_by_both_original_id_and_internal_number(replay: Replay) -> None:
+def test_report_shows_the_original_id_and_number_of_each_order(replay: Replay) -> None:
     outcome = replay("id,side,price,qty\n707,buy,10.5,2\n,sell,10.5,1\n,sell,11,1\n,sell,11,3\n")
     (report,) = outcome.reports
     assert (report["case"], report["trades"]) == ("t.csv", [[1, 0, 105, 1]])
@@ -117,7 +117,9 @@ def test_closed_or_non_resting_order_does_not_trade_later(replay: Replay, table:
         ("ioc,gtc,no,10,3", ["b a 10 2"]),
     ],
 )
-def test_type_and_time_in_force_combine(replay: Replay, cells: str, trades: list[str]) -> None:
+def test_order_type_and_time_in_force_are_combined(
+    replay: Replay, cells: str, trades: list[str]
+) -> None:
     outcome = replay(f"id,side,type,tif,post_only,price,qty\na,sell,,,,10,2\nb,buy,{cells}")
     assert (outcome.rows("trades"), outcome.rows("bids")) == (trades, [])
 
@@ -179,7 +181,7 @@ def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
     ]
 
 
-def test_rows_with_a_status_column_place_an_order_once_and_then_amend_it(replay: Replay) -> None:
+def test_status_column_distinguishes_new_orders_from_amendments(replay: Replay) -> None:
     outcome = replay(
         "id,side,price,qty,status\na,buy,10,5,New\na,buy,9,4,Replaced\na,buy,9,1,Pending Cancel"
     )
@@ -196,9 +198,7 @@ def test_rows_with_a_status_column_place_an_order_once_and_then_amend_it(replay:
         'id;side;price;qty;note\n#1;buy;10;1;5" a,b,c,d,e,f,g,h,i,j,k,l,m\n#2;sell;10;1;7"',
     ],
 )
-def test_hash_sign_in_quoted_cell_or_order_id_does_not_start_a_comment(
-    replay: Replay, table: str
-) -> None:
+def test_hash_sign_inside_data_does_not_start_a_comment(replay: Replay, table: str) -> None:
     outcome = replay(table)
     assert (outcome.rows("trades"), outcome.rows("bids")) == (["#2 #1 10 1"], [])
 
@@ -266,7 +266,7 @@ def test_number_is_read_exactly(
         ("Time,Type,ID,Size,Price,Direction\n1.0,1,11,5,99,0", "2: column 'Direction': '0' is not"),
     ],
 )
-def test_error_names_line_column_and_value(replay: Replay, table: str, error: str) -> None:
+def test_error_includes_line_column_and_value(replay: Replay, table: str, error: str) -> None:
     outcome = replay(table)
     assert (outcome.status, outcome.reports) == (2, [])
     assert f"Error: t.csv:{error}" in outcome.stderr

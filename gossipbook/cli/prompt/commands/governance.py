@@ -53,8 +53,8 @@ async def admit(session: SessionState, key: gb.PeerId, witness: bool | None, for
     """Approve the admission of a key as a member.
 
     KEY is a name, or the 64 hex digits that `gossipbook keygen` printed. The key may trade once a
-    quorum of witnesses has run the same command. By default it becomes a witness if all members are
-    witnesses.
+    quorum of witnesses has run the same command. If all members are witnesses, the new member
+    becomes a witness too by default.
     """
     return await approve(session.peer, gb.Admit(key, witness), force=force)
 
@@ -78,8 +78,8 @@ async def remove(session: SessionState, key: gb.PeerId, force: bool) -> Answer:
 async def replace_key(session: SessionState, old: gb.PeerId, new: gb.PeerId, force: bool) -> Answer:
     """Approve the replacement of a member's key.
 
-    Use it for a key whose store was lost, or whose log has forked. The old key is retired as by
-    `remove`, and the new one inherits its funds. `name NEW carol` then transfers the name.
+    Use this command if a key's store was lost, or its log has forked. The old key is retired as by
+    `remove`, and the new key inherits the funds. `name NEW carol` then transfers the name.
     """
     return await approve(session.peer, gb.Replace(old, new), force=force)
 
@@ -152,7 +152,8 @@ async def upgrade(session: SessionState) -> Answer:
     """Approve activating the upgrade from 0.3 now.
 
     Activation starts the ledger, and lets `list` take effect. Peers that still run 0.3 then receive
-    no more seals until they are upgraded. `status` lists them, without approving anything.
+    no more seals until they are upgraded. To see those peers without approving anything, use
+    `status`.
     """
     return await approve_upgrade(session.peer)
 

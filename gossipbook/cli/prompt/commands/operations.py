@@ -24,9 +24,9 @@ async def news(session: SessionState) -> Answer:
 async def peers(session: SessionState) -> Answer:
     """List the links of this peer.
 
-    phi is the failure detector's suspicion level: at 3 the link is closed. `ahead` counts entries
-    that the other peer has and this one lacks, `behind` those that the other may lack. "via ann" is
-    a tunnel to a witness, which ann relays.
+    phi is the failure detector's suspicion level: at 3 the link is closed. `ahead` counts the
+    entries that only the other peer has. `behind` counts the entries that the other peer may lack.
+    "via ann" means that ann relays a tunnel to a witness.
     """
     rows, fields = [], []
     heads = "peer", "address", "link", ">for", ">phi", ">round trip", ">clock", ">ahead", ">behind"

@@ -133,8 +133,8 @@ async def orders(
 ) -> Answer:
     """List own open orders; with `all`, closed ones too.
 
-    `orders all` shows the newest 100, or COUNT. An order's number is that of its entry in this
-    key's log, so it survives a restart. Orders that closed long ago are pruned.
+    `orders all` shows the newest 100, or COUNT. An order's number is its entry number in this key's
+    log, so the number survives a restart. Orders that closed long ago are pruned.
     """
     heads = ("id", "market", "side", ">price", ">remaining", ">filled", "state")
     names, none, total = session.names, "no open orders (`orders all` shows closed ones)", {}

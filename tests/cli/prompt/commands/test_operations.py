@@ -86,7 +86,9 @@ async def test_trade_skipped_by_state_sync_is_not_reported_as_busted() -> None:
 
 
 async def test_notices_wait_for_the_running_command() -> None:
-    """A slow `submit` call's answer is recorded before its events become notifications."""
+    """The answer to a slow `submit` call is recorded first, so its events are not repeated as
+    notifications.
+    """
     async with desk(ALICE) as alice:
         await alice.do("sell 2 50")
         for is_answered in (True, False):

@@ -94,7 +94,7 @@ async def test_replaced_order_keeps_its_order_number_and_may_trade() -> None:
             await bob.do("replace 1 price 51")
 
 
-async def test_cancel_all_cancels_in_one_market_or_in_all() -> None:
+async def test_cancel_all_command_applies_to_one_market_or_to_all() -> None:
     async with desk(ALICE) as alice:
         for price in range(1, 301):  # more than fit into one entry
             await alice.peer.submit(gb.LimitOrder("BTC-USD", "buy", price=price, quantity=1))
@@ -193,7 +193,7 @@ async def test_orders_recovered_from_peers_keep_their_numbers() -> None:
             assert await again.output("cancel 2") == ["#2 buy 2.0 at 51.0 in BTC-USD: cancelled"]
 
 
-async def test_retry_of_a_replace_that_closed_the_order_gets_the_same_answer() -> None:
+async def test_replacement_that_closes_an_order_is_idempotent() -> None:
     async with desk(ALICE, alone=True) as alice:
         await alice.do("buy 1 50")
         first = await alice.output("replace 1 reduce 1 id 7")
@@ -203,7 +203,7 @@ async def test_retry_of_a_replace_that_closed_the_order_gets_the_same_answer() -
         assert alice.peer.entry_count == 2
 
 
-async def test_partly_failed_bulk_cancel_reports_how_many_were_submitted(
+async def test_partly_failed_bulk_cancellation_reports_its_progress(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     store = gb.MemoryStore()

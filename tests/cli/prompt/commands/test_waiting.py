@@ -29,7 +29,7 @@ async def test_wait_returns_as_soon_as_condition_holds() -> None:
         assert await alice.output("wait peers 1") == ["1 of 1 peers"]
 
 
-async def test_wait_timeout_reports_current_state() -> None:
+async def test_timeout_error_of_wait_command_shows_the_current_state() -> None:
     async with desk(ALICE) as alice:
         began_s = trio.current_time()
         with pytest.raises(gb.UsageError, match="timed out after 5 s: 0 of 2 peers"):
@@ -41,7 +41,7 @@ async def test_wait_timeout_reports_current_state() -> None:
         assert trio.current_time() - began_s == pytest.approx(66)
 
 
-async def test_wait_for_equal_entries_also_requires_the_peer_to_have_caught_up() -> None:
+async def test_waiting_for_equal_entries_lasts_until_the_peer_catches_up() -> None:
     """Alice's clock is behind, so she has received bob's entry but cannot apply it yet."""
     network = gb.MemoryNetwork(link=FAST_LINK)
     late = {"clock": lambda: VIRTUAL_EPOCH_S + trio.current_time() - 120, "bootstrap": ["bob"]}
