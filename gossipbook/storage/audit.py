@@ -10,7 +10,7 @@ from gossipbook.replica.checkpoint import Vouched, proven
 from gossipbook.storage.offline_peer import StoredPeer
 
 Progress: TypeAlias = Callable[[Sequence[Entry]], Iterable[Entry]]
-"""A wrapper around the entries to verify that may display a progress bar while it yields them."""
+"""A function that wraps the entries to be verified, for example to display a progress bar."""
 
 
 class StoreAudit(NamedTuple):
@@ -18,8 +18,8 @@ class StoreAudit(NamedTuple):
 
     problems: list[str]
     on_trust: bool
-    """Whether the store's first checkpoint was accepted on trust: no chain of signatures leads from
-    the genesis to its witness set.
+    """Whether the store's first checkpoint was accepted on trust. That is the case if no chain of
+    signatures leads from the genesis to that checkpoint's witnesses.
     """
 
 
@@ -60,10 +60,11 @@ def _bad_signatures(peer: StoredPeer, progress: Progress) -> list[str]:
 
 
 def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
-    """Return the problems with the checkpoints, and whether the first was accepted on trust.
+    """Verify the store's checkpoints. Return the problems found, and whether the first checkpoint
+    was accepted on trust.
 
-    A checkpoint given to ``open_peer(checkpoint=...)`` is accepted on trust: nothing in the store
-    proves its witness set.
+    A checkpoint given to ``open_peer(checkpoint=...)`` is accepted on trust, because nothing in the
+    store proves who its witnesses are.
     """
     genesis, known = peer.genesis, sorted(peer.loaded.vouched)
     chain = proven([Vouched.first(genesis), *known], genesis)

@@ -1,9 +1,9 @@
 """Offline continuation: restarts a network from a new genesis, using the stores of stopped peers.
 
-This is the recovery path when too few witnesses still have their voting state: they each give their
-last word (signed final vote state), and one peer creates the next network
-(``docs/operations/recovery.md``). While a quorum votes, markets can be listed without a restart
-(``ListMarket``).
+This is the recovery path when too few witnesses still have their voting state. Each remaining
+witness gives its last word (signed final vote state), and one peer creates the next network
+(``docs/operations/recovery.md``). As long as a quorum can vote, adding a market needs no
+continuation (``ListMarket``).
 """
 
 import os
@@ -30,14 +30,14 @@ from gossipbook.util.disk import sync_descriptor, sync_folder
 
 
 def last_word(store: str | os.PathLike[str], keypair: Keypair) -> str:
-    """Retire a witness from its network, and return its last word: its signed final vote state, as
-    one line for the peer that creates the next network.
+    """Retire a witness from its network, and return its last word (signed final vote state). The
+    result is one line of text, to be passed to the peer that creates the next network.
 
     ``store`` is the store file of the witness, whose peer must be stopped. The witness never votes
     in that network again, but may still trade there. The call is idempotent.
 
-    Raises UsageError if the peer is not a witness, has lost its votes or has a corrupt store, and
-    StoreError.
+    Raises UsageError if the peer is not a witness, has lost its votes or has a corrupt store.
+    Raises StoreError if the store cannot be read or written.
     """
     with _opened(store) as (file, stored, genesis):
         if keypair.peer_id != file.peer_id:
@@ -62,20 +62,21 @@ def continue_network(
     """Create the network that continues from the final state in ``store``, and write its network
     file.
 
-    - ``store``: the store file of a stopped peer. It becomes that peer's store in the next network;
-      its previous content is kept in a copy next to it.
+    - ``store``: the store file of a stopped peer. The file becomes that peer's store in the next
+      network, and a copy of the previous content is kept next to it.
     - ``terms``: markets, members and witnesses; unchanged by default. Every existing market must be
-      included, with a tick and a lot size that divide the old ones. Funds and hours that it omits
-      are dropped.
+      included, with a tick and a lot size that divide the old ones. Funds and trading hours that
+      ``terms`` omits are dropped.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
 
-    Start this peer first, because the others fetch the state from it. They start with the new
-    network file and their existing stores.
+    Start this peer first, because the other peers fetch the state from it. The other peers start
+    with the new network file and their existing stores.
 
-    Raises UsageError, which states what is missing, if the terms or last words are insufficient,
-    and StoreError. Repeating the call, even after a crash, creates the same network.
+    Raises UsageError if the terms or last words are insufficient; the message states what is
+    missing. Raises StoreError if the store cannot be read or written. Repeating the call, even
+    after a crash, creates the same network.
     """
     last_words = [LastWord.parse(word) for word in words]
     with _opened(store) as (file, stored, genesis):
@@ -100,10 +101,10 @@ def continue_network(
 
 
 def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> int:
-    """Return the ``votes_from`` value that marks the store's owner as retired from voting.
+    """Return the ``votes_from`` value that marks the store's peer as retired from voting.
 
-    If the owner has lost its votes, the value records that too, so that a retry after a crash does
-    not derive a last word from incomplete votes.
+    If the peer has lost its votes, the value also records that loss. A retry after a crash then
+    cannot derive a last word from incomplete votes.
     """
     try:
         last_word_in(genesis, stored, owner)

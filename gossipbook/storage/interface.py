@@ -1,10 +1,12 @@
 """The store interface: durable, atomic writes of a peer's entries and votes.
 
-Users create a ``Store`` and pass it to ``open_peer``. Opening it binds it to a network and a key,
-loads its content, and yields an ``OpenStore``, to which a single task writes one transaction at a
-time. When ``write`` returns, the whole write survives a crash; when it raises ``WriteRolledBack``,
-none of it was stored. After an ambiguous error the store determines the outcome before it answers,
-and raises ``WriteUndecided`` if it cannot. Every store passes the conformance suite in
+Users create a ``Store`` and pass it to ``open_peer``. Opening the store binds it to a network and a
+key, loads its content, and yields an ``OpenStore``. A single task writes to the store, one
+transaction at a time.
+
+If ``write`` returns, the whole write survives a crash. If it raises ``WriteRolledBack``, nothing
+was stored. After an ambiguous error, the store checks whether the data was stored, and raises
+``WriteUndecided`` if that check fails. Every store passes the conformance suite in
 ``tests/storage/suite.py``.
 """
 
@@ -41,9 +43,9 @@ class OpenStore(Protocol):
     - ``ledger``: a ``LedgerStore``. Without it, the peer keeps the ledger in bounded memory, and
       fetches it from other peers after each start.
     - ``genesis``: the peer's current network, which may continue the one given to ``open``.
-    - ``async go_on(genesis, write)``: switch to that network, replacing the logs with its initial
-      write; raises like ``write``. It is needed only if witnesses that run 0.3 have listed a
-      market.
+    - ``async go_on(genesis, write)``: switch to the continued network ``genesis``, and replace the
+      logs with ``write``. It raises the same errors as the method ``write``. It is needed only if
+      witnesses that run release 0.3 have listed a market.
     """
 
     @property
@@ -53,13 +55,14 @@ class OpenStore(Protocol):
     async def write(self, write: Write) -> None:
         """Persist the write atomically.
 
-        Raises WriteRolledBack, or WriteUndecided if the outcome is not yet known: then call
-        ``was_written`` before anything else. Cancellation takes effect only before anything is
-        written.
+        Raises WriteRolledBack if nothing was stored, and WriteUndecided if the outcome is not yet
+        known. After WriteUndecided, call ``was_written`` before anything else. Cancellation takes
+        effect only before anything is written.
         """
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
-        """Return whether the write of these entries, which raised WriteUndecided, is durable.
+        """Return whether these entries are durably stored. Call this after ``write`` has raised
+        WriteUndecided for them.
 
         Raises WriteUndecided if the outcome is still unknown.
         """

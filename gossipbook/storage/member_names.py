@@ -1,8 +1,8 @@
 """A cache of the members' names from the network file, in the file ``STORE.members``.
 
-A store holds the genesis without names, and commands that read a stopped peer's files are not given
-the network file. Each line has a key in hex and a name. Every start with a named genesis restores
-the file, so it needs no sync and no backup.
+Commands that read a stopped peer's files need this cache: they are not given the network file, and
+the store holds the genesis without names. Each line has a key in hex and a name. The cache needs no
+sync and no backup, because a peer restores it whenever it starts with a genesis that has names.
 """
 
 import logging
@@ -38,8 +38,8 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
 
 
 def load_member_names(store: Path) -> dict[PeerId, str]:
-    """Return the cached member names by public key, skipping corrupt lines; empty if the file is
-    unreadable.
+    """Return the cached member names by public key. Corrupt lines are skipped, and an unreadable
+    file gives an empty result.
     """
     try:
         text = _path(store).read_text("ascii", errors="replace")
@@ -49,8 +49,8 @@ def load_member_names(store: Path) -> dict[PeerId, str]:
 
 
 def renamed(old: Mapping[PeerId, str], new: Mapping[PeerId, str]) -> dict[PeerId, str]:
-    """Merge two tables of member names. An old name is dropped if the new table reuses its key or
-    its name.
+    """Merge two mappings from key to member name. An old item is dropped if ``new`` has the same
+    key or the same name.
     """
     taken = {name.lower() for name in new.values()}
     return {**{key: name for key, name in old.items() if name.lower() not in taken}, **new}

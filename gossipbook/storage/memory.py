@@ -1,8 +1,8 @@
 """The in-memory store, for tests, demos and peers that need no persistence.
 
 A ``MemoryStore`` outlives the peer that wrote to it, so a peer can crash and restart within one
-process. ``copy`` makes a backup; tests restore one on purpose, since running a stale backup under
-the same key can fork a log. ``failing`` simulates a full disk, and ``write_s`` a slow one.
+process. ``copy`` makes a backup. Tests use it to restart a peer from a stale backup, which can fork
+the peer's log. ``failing`` simulates a full disk, and ``write_s`` simulates a slow disk.
 """
 
 from __future__ import annotations
@@ -122,10 +122,10 @@ def _owner_mismatch_message(
     if owner_id is None or owner_id == peer_id:
         return (
             f"the store holds logs of network {stored_genesis.network_id.hex()[:16]}, not of "
-            f"{genesis.name!r} ({genesis.network_id.hex()[:16]}); open it with the genesis it was "
-            "made with"
+            f"{genesis.name!r} ({genesis.network_id.hex()[:16]}); open the store with its original "
+            "genesis"
         )
     return (
-        f"the store belongs to peer {short(owner_id)}, not to {short(peer_id)}; open it with its "
-        "own key, and give a new key a new store"
+        f"the store belongs to peer {short(owner_id)}, not to {short(peer_id)}; open the store "
+        f"with the key of {short(owner_id)}, or use a new store"
     )

@@ -33,7 +33,7 @@ class MemoryLedger:
         return None if block is None else block.data
 
     async def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
-        """Add these blocks, and delete those with an earlier time than ``drop_before_ms``."""
+        """Add these blocks, and delete all blocks older than ``drop_before_ms``."""
         await trio.lowlevel.checkpoint()
         self.add(blocks)
         for block in list(self._blocks.values()) if drop_before_ms else ():

@@ -1,9 +1,11 @@
 """Read-only access to the store of a stopped peer.
 
-The store is locked and read through a copy, because opening an SQLite file can change it, and
-corruption must stay as it was found. ``open_ledger`` skips the copy if opening changes nothing.
+Opening an SQLite file can change it, and a corrupt file must stay as it was found. The store is
+therefore locked, and a copy is read. ``open_ledger`` skips the copy if opening would change
+nothing.
 
-An archive is read from the earliest checkpoint from which it replays to its end without a gap.
+An archive (the history kept by ``keep="all"``) is read from the earliest checkpoint that has no gap
+after it.
 """
 
 import os
@@ -43,15 +45,16 @@ class StoredPeer(PeerView):
         self._peer_id = peer_id
         self.loaded = loaded
         self.archive_damage: list[str] = []
-        """The problems in ``loaded.damage`` that concern only archived rows, which a running peer
-        never reads.
+        """The items of ``loaded.damage`` that concern only archived rows. A running peer never
+        reads those rows.
         """
         self.unread_entries = 0
         """The number of archived entries that were not loaded, because they precede the checkpoint
         at which ``loaded`` starts.
         """
         self.before_gaps: list[StoredPeer] = []
-        """The earlier segments of the archive, which gaps separate from ``loaded``; oldest first.
+        """The segments of archived history that precede a gap, oldest first. They are not part of
+        ``loaded``.
         """
 
     @property
@@ -146,8 +149,9 @@ def read_store(path: str | Path) -> StoredPeer:
 
 @contextmanager
 def open_whole_store(path: str | Path) -> Iterator[tuple[StoredPeer, StoredLedger]]:
-    """Lock a store for the ``with`` block, and yield its peer, including the archived history, and
-    its ledger. The store is not modified. Raises the same errors as ``read_store``.
+    """Lock a store for the ``with`` block, and yield the stopped peer and its ledger. The peer
+    includes the archived history. The store is not modified. Raises the same errors as
+    ``read_store``.
     """
     path = _existing(path)
     with _opened_copy(path) as (file, genesis), _ledger_file(path) as blocks:
@@ -172,8 +176,8 @@ def _existing(path: str | Path) -> Path:
 
 
 def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:
-    """Return the stopped peer with its recent history extended back through the archive, as far as
-    there is no gap.
+    """Return the stopped peer with the archived history added before its recent history. History
+    that precedes a gap goes into ``before_gaps`` instead.
     """
     beginning, archive = recent.loaded.checkpoint, file.survey()
     if beginning is None:
@@ -239,7 +243,9 @@ def _first_checkpoint(genesis: Genesis, path: Path) -> Checkpoint | None:
 
 
 def _sealed_part(peer: StoredPeer) -> StoredPeer:
-    """Return a copy of the stopped peer with only the entries that its replayable seals cover."""
+    """Return a copy of the stopped peer without its unsealed entries. Seals that cannot be replayed
+    do not count.
+    """
     logs, loaded = peer.replica.logs, peer.loaded
 
     def sealed(entries: list[Entry]) -> list[Entry]:
@@ -306,8 +312,8 @@ def _ledger_file(store: Path) -> Iterator[LedgerFile]:
 
 
 def _temporary_folder(fallback: Path) -> TemporaryDirectory[str]:
-    """Create a temporary folder, under ``fallback`` if the system has no temporary directory, as in
-    some containers.
+    """Create a temporary folder. It is created under ``fallback`` if the system has no temporary
+    directory, as in some containers.
     """
     try:
         return TemporaryDirectory(prefix="gossipbook-")

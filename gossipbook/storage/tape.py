@@ -77,8 +77,8 @@ def write_tape(
     checkpoint: Checkpoint | None = None,
     book_root: bytes,
 ) -> int:
-    """Write a tape of entries, given in merge order, and the seals that cover them. Return the
-    number of entries. ``checkpoint`` is the state before the first entry.
+    """Write a tape with these entries and the seals that cover them, and return the number of
+    entries. The entries must be in merge order. ``checkpoint`` is the state before the first entry.
     """
     finals = list(seals)
     is_upgraded = (checkpoint is not None and checkpoint.extension is not None) or any(
@@ -124,8 +124,9 @@ class TapeReader:
     """A single-pass reader of a tape. ``checkpoint`` is the initial state, and ``end`` is set after
     the last entry.
 
-    It checks everything except signatures: encoding, hash chains, order, and that each seal covers
-    exactly the entries that follow it. Raises StoreError with the byte offset of a problem.
+    The reader checks the encoding, the hash chains and the order, but not the signatures. It also
+    checks that each seal covers exactly the entries that follow the seal. Raises StoreError with
+    the byte offset of a problem.
     """
 
     def __init__(self, file: BinaryIO) -> None:
@@ -149,12 +150,15 @@ class TapeReader:
         self._closed = {author for author, _, is_closed in state.logs if is_closed}
         self._latest_seal = self.checkpoint.number, state.seal_id
         self.not_before_ms = 0
-        """A lower bound on the effective time of the entry just read, used for order expiry."""
+        """A lower bound on the time at which the entry just read takes effect. Order expiry uses
+        this bound.
+        """
         self.is_sealed = True
         """Whether a seal covers the entry that was just read. Once False, it stays so."""
         self.has_estate: Callable[[PeerId], bool] = lambda _: False
-        """A callback that returns whether a key has funds that a replacement key would inherit. The
-        code that replays the entries sets it; it does not affect who may write or vote.
+        """A callback that returns whether a member's key has funds that a replacement key would
+        inherit. The code that replays the entries sets this callback. The result does not affect
+        who may write or vote.
         """
 
     def entries(self) -> Iterator[Entry]:
@@ -162,8 +166,8 @@ class TapeReader:
         return (item for item in self.read() if isinstance(item, Entry))
 
     def read(self) -> Iterator[Entry | TapeSeal]:
-        """Yield the entries in merge order, with their merge keys set, and each seal after the
-        entries that it covers.
+        """Yield the entries in merge order, with their merge keys set. Each seal is yielded after
+        the entries that it covers.
         """
         number, parent = self._latest_seal
         item = self._next()
@@ -191,8 +195,8 @@ class TapeReader:
             raise self._corruption("a seal follows unsealed entries")
         if item.entries != self._count or self._file.read(1):
             raise StoreError(
-                f"the tape's last frame counts {item.entries} entries, but {self._count} were read "
-                "or extra data follows that frame"
+                f"the tape's end is corrupt: either the entry count is wrong ({item.entries} "
+                f"recorded, {self._count} read), or extra data follows the last frame"
             )
         self.end = item
 
@@ -293,7 +297,9 @@ def _write_entries(file: BinaryIO, entries: Iterable[Entry]) -> int:
 
 
 def _runs(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
-    """Split entries into runs of at most RUN_ENTRIES that each fit into a frame."""
+    """Split entries into batches. Each batch has at most RUN_ENTRIES entries, and fits into a
+    frame.
+    """
     run: list[Entry] = []
     size_bytes = 0
     for entry in entries:

@@ -18,8 +18,8 @@ class TapeMarkets:
     """The state of all markets at the current position of a tape.
 
     ``closed_orders(index)`` returns the storage for one market's closed orders. ``on_trades``
-    receives the trades in batches of one market each; with ``final_only``, only those that a seal
-    covers.
+    receives the trades in batches, each from one market. With ``final_only``, it receives only
+    final trades.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class TapeMarkets:
                 self.markets[index].apply(key, instruction, entry.time_ms, self._tape.not_before_ms)
 
     def seal(self, sealed: TapeSeal) -> None:
-        """Apply the seal that covers the entries since the previous seal."""
+        """Apply a seal to the markets. First ``apply`` the entries that the seal covers."""
         table, quorum = self._table, sealed.membership.quorum
         for market in self.markets if sealed.closed else ():
             market.close(sealed.closed, sealed.seal.time_ms)

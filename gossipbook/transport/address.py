@@ -39,8 +39,8 @@ class HostPort(NamedTuple):
 
     @property
     def is_wildcard(self) -> bool:
-        """Whether the host stands for all local addresses, or all IPv4 ones. A peer can listen at
-        such an address, but cannot be dialled there.
+        """Whether the host is a wildcard: all local addresses, or all local IPv4 addresses. A peer
+        can listen at a wildcard, but cannot be dialled there.
         """
         number = parse_ip(self.host)
         return not self.host or (number is not None and number.is_unspecified)
@@ -77,11 +77,12 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
 
 
 def dial_address_of(claim: bytes, seen_host: str) -> bytes | None:
-    """Return the dial address of a peer that advertises ``claim`` and connects from ``seen_host``.
+    """Return the address at which to dial a peer that advertises ``claim`` and connects from
+    ``seen_host``.
 
-    ``seen_host`` replaces a missing host (":7000"), and also a private host if the peer connects
-    from the Internet, since its router may forward the port. Return None if the claim is malformed,
-    or is a loopback address of another machine.
+    If the claim has no host (":7000"), ``seen_host`` is used. ``seen_host`` also replaces a private
+    host if the peer connects from the Internet, because the peer's router may forward the port.
+    Return None if the claim is malformed, or is a loopback address of another machine.
     """
     try:
         parsed = parse(claim.decode())
@@ -123,8 +124,8 @@ def scope_of_host(host: str) -> str:
 
 
 def source_of(host: str) -> str:
-    """Return a host's key for rate limiting: its IPv4 address, or the /64 prefix of its IPv6
-    address, since one user controls the other 64 bits.
+    """Return the key under which a host is rate-limited: its IPv4 address, or the /64 prefix of its
+    IPv6 address. A single user typically controls a whole /64.
     """
     address = parse_ip(host.partition("%")[0])
     if not isinstance(address, IPv6Address):

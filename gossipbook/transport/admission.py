@@ -1,9 +1,9 @@
 """Admission control: limits the number and the rate of unauthenticated incoming connections.
 
-A connection is unauthenticated until both sides have proven their identity. Each costs memory and a
-TLS handshake. At the limit, the oldest connection of the source with the most connections is
-closed. An honest handshake takes milliseconds, so holding connections open cannot lock honest peers
-out.
+A connection is unauthenticated until both sides have proven their identity. Each such connection
+costs memory and a TLS handshake. When there are too many, the source address with the most
+connections loses its oldest one. An honest handshake takes milliseconds, so an attacker cannot lock
+honest peers out by holding connections open.
 
 Outgoing connections are not counted.
 """
@@ -19,18 +19,18 @@ MAX_UNAUTHENTICATED = 128
 MAX_UNAUTHENTICATED_PER_SOURCE = 32
 CONNECTIONS_PER_S = 10
 """The sustained rate of incoming connections allowed per source address. A handshake costs about 1
-ms of CPU time; in an open network any key can authenticate and send one large invalid frame, which
-costs about 50 ms.
+ms of CPU time. In an open network, an attacker can also authenticate and send one large invalid
+frame, which costs about 50 ms.
 """
 CONNECTION_BURST = 60
 TOTAL_CONNECTIONS_PER_S = 100
 TOTAL_CONNECTION_BURST = 300
-"""The connection rate and burst size for all source addresses together. They limit the handshakes
-of an attacker with many addresses to a tenth of a CPU.
+"""The connection rate and burst size for all source addresses together. With these limits, an
+attacker with many addresses can occupy at most a tenth of a CPU with handshakes.
 """
 VIOLATION_PENALTY = 10
-"""The number of connections deducted from a source address's rate limit budget for each protocol
-violation.
+"""The penalty for a protocol violation: this many connections are deducted from the rate limit
+budget of the source address.
 """
 MAX_SOURCES = 4_096
 """The maximum number of source addresses whose connection rate is tracked; the least recently seen

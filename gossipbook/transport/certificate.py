@@ -1,9 +1,12 @@
-"""TLS contexts for links: a listener has a new self-signed certificate, and a dialler accepts any.
+"""TLS contexts for links: a listener has a new self-signed certificate, and a dialler accepts any
+certificate.
 
-The certificate identifies no peer; `handshake` binds the peers' own signatures to it. It is
-generated at every start and never persisted. OpenSSL reads keys only from files, so the key is
-briefly in one: an in-memory file on Linux, elsewhere a temporary file that only its owner can read.
-Session tickets are disabled, because a resumed session has no certificate to bind to.
+The certificate is generated at every start and never persisted. It identifies no peer; instead,
+`handshake` binds the peers' own signatures to the certificate. Session tickets are disabled,
+because a resumed session has no certificate to bind to.
+
+OpenSSL reads keys only from files, so the key is briefly written to a file. On Linux that file is
+in memory. Elsewhere it is a temporary file that only the current user can read.
 """
 
 from __future__ import annotations

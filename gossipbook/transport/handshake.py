@@ -41,11 +41,13 @@ from gossipbook.transport.framing import framed
 MAX_FRAME_BYTES: Final = 1_024
 NONCE_BYTES: Final = 32
 PROCESS_BYTES: Final = 8
-"""The length of the nonce prefix that is the same in all hellos of one process."""
+"""The length of the nonce prefix that identifies a process. All hellos of one process share this
+prefix.
+"""
 MAX_VERSIONS: Final = 16
 LEG: Final = (1_000,)
-"""The special ``versions`` value with which a hello asks a relay for a tunnel to the ``expected``
-peer, instead of a link.
+"""A special value of a hello's ``versions`` field. It asks a relay for a tunnel to the ``expected``
+peer, instead of a link to the relay itself.
 """
 
 DIALLER: Final = b"\x00"
@@ -128,8 +130,8 @@ def encode_refusal(reason: int, network_id: bytes) -> bytes:
 
 
 def refusal_in(frame: bytes, genesis: Genesis) -> RemoteError | None:
-    """Return the error that a refusal frame stands for, or None for any other frame. The sender of
-    a refusal is not authenticated.
+    """Return the error that a refusal frame reports, or None for any other frame. The sender of a
+    refusal is not authenticated.
     """
     match _fields(frame):
         case [2, int(reason), bytes(network_id)] if len(network_id) == 32:
@@ -182,10 +184,10 @@ def _refusal_reason(hello: Hello, genesis: Genesis, *, is_admitted: bool) -> int
 def wrong_network(genesis: Genesis, other_id: bytes) -> WrongNetwork:
     """Return the error for a peer of another network, naming both networks."""
     return WrongNetwork(
-        f"the peer at the other end is in network {other_id.hex()[:16]}, this one in "
-        f"{genesis.name!r} ({genesis.network_id.hex()[:16]}): open both with the same genesis. If "
-        "the network was continued, get the current network file by typing `network FILE` at the "
-        "prompt of a peer that has switched to it"
+        f"the peer at the other end is in network {other_id.hex()[:16]}, but this peer is in "
+        f"{genesis.name!r} ({genesis.network_id.hex()[:16]}); open both with the same genesis. If "
+        "the network was continued, type `network FILE` at the prompt of an up-to-date peer to "
+        "get the current network file"
     )
 
 

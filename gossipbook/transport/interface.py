@@ -21,11 +21,12 @@ from gossipbook.identity import Keypair, PeerId
 
 
 class Connection(Protocol):
-    """An authenticated, bidirectional channel of frames to one peer.
+    """An authenticated, bidirectional channel of frames to one peer. It may have two optional
+    attributes:
 
-    Optional attribute ``process``: bytes that identify the remote open transport, the same on all
-    connections to it. They distinguish two processes that use the same key. Optional attribute
-    ``scope``: see ``Endpoint``.
+    - ``process``: bytes that identify the remote endpoint, equal on all connections to that
+      endpoint. They distinguish two processes that use the same key.
+    - ``scope``: the kind of network that the connection uses; see ``Endpoint``.
     """
 
     @property
@@ -39,8 +40,8 @@ class Connection(Protocol):
     def send_now(self, frames: Sequence[bytes]) -> bool:
         """Send frames without blocking, and return whether the send buffer has room for more.
 
-        After False, call ``send`` next, with or without frames: it waits for room, or raises
-        ConnectionLost. Do not call this while another task is in ``send``.
+        If the result is False, call ``send`` next, with or without frames. ``send`` waits for room,
+        or raises ConnectionLost. Do not call ``send_now`` while another task is in ``send``.
         """
 
     async def send(self, frames: Sequence[bytes]) -> None:
@@ -84,9 +85,10 @@ def admits_members(genesis: Genesis) -> Admits:
 class Endpoint(Protocol):
     """An open transport, bound to one key and one network.
 
-    It may also be a ``TunnelEndpoint``. It may have a method ``scope_of(address)``, which returns
-    the kind of network to which an address is confined, or "" for none. Such an address is
-    exchanged only over connections with the same ``scope``, or with the scope "loopback".
+    An endpoint may also implement ``TunnelEndpoint``. It may also have a method
+    ``scope_of(address)``, which returns the address's scope: the kind of network from which the
+    address is reachable, or "" for a public address. A non-public address is exchanged only over
+    connections whose ``scope`` is the same or "loopback".
     """
 
     admits: Admits
@@ -100,8 +102,9 @@ class Endpoint(Protocol):
         """Connect to an address. ``expected`` is the peer expected there, though another may
         answer.
 
-        Raises Unreachable, or RemoteError if the remote peer belongs to another network or either
-        side refuses the other. It may block forever, so use a timeout.
+        Raises Unreachable if no connection can be made. Raises RemoteError if the remote peer
+        belongs to another network, or if either side refuses the other. The call may block forever,
+        so use a timeout.
         """
 
     async def accept(self) -> Connection:
@@ -109,8 +112,8 @@ class Endpoint(Protocol):
 
 
 class Leg(Protocol):
-    """One half of a tunnel, as the relay sees it: the connection from the authenticated witness
-    ``peer_id``, which wants to reach the witness ``target``.
+    """One half of a tunnel: the relay's connection to one authenticated witness. That witness,
+    ``peer_id``, wants to reach the witness ``target``.
     """
 
     @property
@@ -141,14 +144,14 @@ class TunnelEndpoint(Protocol):
     """The optional methods with which an endpoint lets witnesses connect through a relay."""
 
     async def open_tunnel(self, address: Address, relay: PeerId, target: PeerId) -> Connection:
-        """Dial the relay, and wait until ``target`` has done the same. The connection is
-        authenticated end to end. Like ``dial``, it raises Unreachable or RemoteError, and may block
-        forever.
+        """Dial the relay, and wait until ``target`` has dialled it too. The connection is
+        authenticated end to end. Like ``dial``, this call raises Unreachable or RemoteError, and
+        may block forever.
         """
 
     async def accept_leg(self) -> Leg:
-        """Wait for a member to request a tunnel through this peer, and return its half of the
-        tunnel. The caller must close it.
+        """Wait for a member to request a tunnel through this peer, and return the member's half of
+        the tunnel. The caller must close the result.
         """
 
 

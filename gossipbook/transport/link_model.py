@@ -25,10 +25,10 @@ from gossipbook.randomness import SeededRandom
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The quality of a simulated link. Raises UsageError.
+    """The quality of a simulated link. Raises UsageError for an invalid value.
 
-    - `latency`: the minimum and maximum one-way delay in seconds, uniformly distributed; or three
-      or more measured delays, of which each message takes one at random.
+    - `latency`: the one-way delay in seconds. Two values are the bounds of a uniform distribution.
+      Three or more values are measured delays, and each message takes one of them at random.
     - `loss`, `duplication`, `reordering`: probabilities per message, from 0 to 1.
     - `bandwidth`: bytes per second; None for no limit.
     """
@@ -62,8 +62,8 @@ class Link:
 
 
 Links: TypeAlias = Link | Callable[[Any, Any], Link]
-"""The links of a network: one `Link` for all, or a function of sender and receiver that returns
-one, and always an equal one for the same pair.
+"""The links of a network: a single `Link` for all pairs of peers, or a function that maps a sender
+and a receiver to a `Link`. The function must always return an equal link for the same pair.
 """
 
 
@@ -82,15 +82,18 @@ def link_between(links: Links, sender: object, receiver: object) -> Link:
         return links
     link = links(sender, receiver)
     if not isinstance(link, Link):
-        raise UsageError(f"the link from {sender!r} to {receiver!r} is {link!r}; return a gb.Link")
+        raise UsageError(
+            f"the link function returned {link!r} for {sender!r} to {receiver!r}; return a gb.Link"
+        )
     return link
 
 
 class RandomStream:
-    """A compact random generator, for one per link: it takes about 100 bytes of memory, where a
-    `SeededRandom` takes 2,500.
+    """A random generator that is small enough to keep one per link. It takes about 100 bytes of
+    memory, compared with 2,500 for a `SeededRandom`.
 
-    It is Lehmer's generator with a 128-bit state, whose top bits are the output.
+    The algorithm is Lehmer's generator with a 128-bit state. The output is the top bits of the
+    state.
     """
 
     __slots__ = ("_state",)
@@ -186,8 +189,8 @@ class LinkModel:
         self._bytes_per_s: Final = None if link.bandwidth is None else max(1, round(link.bandwidth))
         self._last_arrival_us = 0
         self.busy_until_us = 0
-        """The time at which all messages sent so far have been transmitted; never in the future
-        with unlimited bandwidth.
+        """The time at which the link finishes transmitting all messages sent so far. With unlimited
+        bandwidth, this time is never in the future.
         """
 
     def successor(self, link: Link) -> "LinkModel":
@@ -200,10 +203,10 @@ class LinkModel:
         return model
 
     def arrivals(self, size_bytes: int, now_us: int) -> tuple[int, ...]:
-        """Return the arrival times, in microseconds and in order, of a message sent now.
+        """Return the arrival times of a message sent now, in microseconds and in ascending order.
 
-        There is none if it is lost, and two if it is duplicated. Messages with equal arrival times
-        are delivered in sending order.
+        A lost message has no arrival time, and a duplicated message has two. Messages with equal
+        arrival times are delivered in sending order.
         """
         draw = self._random.bits(64)
         sent_us = now_us
@@ -244,8 +247,8 @@ def _parts_per_65536(probability: float) -> int:
 
 
 def _times(latency: object) -> tuple[float, ...]:
-    """Validate a latency, which is a (minimum, maximum) pair or three or more measured delays, and
-    return the delays in ascending order. Raises UsageError.
+    """Validate a ``latency`` argument, and return its delays in ascending order. The argument is
+    either a (minimum, maximum) pair, or three or more measured delays. Raises UsageError.
     """
     given = tuple(latency) if isinstance(latency, Iterable) else ()
     times = [time for time in map(_number, given) if time is not None]
@@ -253,8 +256,8 @@ def _times(latency: object) -> tuple[float, ...]:
         times.sort()
     if len(given) < 2 or len(times) < len(given) or not 0 <= times[0] <= times[-1] <= _LONGEST_S:
         raise UsageError(
-            f"latency={shortened(latency)}; give (lowest, highest) in seconds, or three or more "
-            f"measured times, from 0 to {_LONGEST_S}"
+            f"latency={shortened(latency)}; give (lowest, highest), or three or more measured "
+            f"delays. Each value must be from 0 to {_LONGEST_S} seconds"
         )
     return tuple(times)
 

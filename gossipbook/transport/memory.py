@@ -100,8 +100,8 @@ class MemoryNetwork:
         return f"<MemoryNetwork of {len(self._endpoints)} open transports, {self.link}>"
 
     def transport(self, address: str | None = None, *, dialable: bool = True) -> MemoryTransport:
-        """Return a transport at ``address``, by default "peer-0", "peer-1" and so on. With
-        ``dialable=False`` it is behind NAT: see ``set_dialable``.
+        """Return a transport at ``address``. The default addresses are "peer-0", "peer-1" and so
+        on. ``dialable=False`` simulates a peer behind NAT: see ``set_dialable``.
         """
         if address is None:
             address = f"peer-{self._named_count}"
@@ -112,8 +112,8 @@ class MemoryNetwork:
         return transport
 
     def set_dialable(self, peer: str | Addressed, dialable: bool) -> None:
-        """Put a peer behind NAT, or make it dialable again. Behind NAT it can dial, but dials to it
-        are never answered. Its open connections are unaffected.
+        """Put a peer behind NAT, or make it dialable again. A peer behind NAT can dial, but never
+        answers a dial. Open connections are unaffected.
         """
         address = _address_of(peer).encode()
         if dialable:
@@ -127,8 +127,8 @@ class MemoryNetwork:
         *more: Iterable[str | Addressed],
         one_way: bool = False,
     ) -> None:
-        """Partition the network into groups that cannot reach each other, replacing any earlier
-        partition. A group holds addresses, or peers or transports that have one.
+        """Partition the network into groups that cannot reach each other. This replaces any earlier
+        partition. Each group lists addresses, peers or transports.
 
         Peers in no group form a group of their own, so ``partition(["alice"])`` isolates Alice. A
         peer in several groups bridges them. With ``one_way``, messages from peers in no group still
@@ -173,8 +173,8 @@ class MemoryTransport:
         return f"<MemoryTransport {self.address!r}>"
 
     def parse_address(self, text: str) -> Address:
-        """Return a name as an address on this network. Raises UsageError if it is empty or too
-        long.
+        """Convert a name to an address on this network. Raises UsageError if the name is empty or
+        too long.
         """
         if not isinstance(text, str) or not 1 <= len(text.encode()) <= MAX_ADDRESS_BYTES:
             raise UsageError(
@@ -190,7 +190,7 @@ class MemoryTransport:
         endpoints, address = self.network._endpoints, self._encoded
         if address in endpoints:
             raise UsageError(
-                f"another peer is open at {self.address!r} on this network; give each its own "
+                f"another peer is open at {self.address!r} on this network; give each peer its own "
                 "transport, such as network.transport()"
             )
         endpoint = endpoints[address] = MemoryEndpoint(self.network, address, genesis, keypair)
@@ -435,7 +435,9 @@ class _Pipe:
         return self._unread_bytes > UNREAD_LIMIT_BYTES and not self._abandoned
 
     async def take(self) -> list[bytes]:
-        """Wait for frames, and return all that have arrived; none at the end of the stream."""
+        """Wait for frames, and return all that have arrived. At the end of the stream, return no
+        frames.
+        """
         if self._next_us() <= _now_us():
             await trio.lowlevel.checkpoint()  # more may come while other tasks run
         while True:

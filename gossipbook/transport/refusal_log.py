@@ -14,8 +14,9 @@ LINES_PER_S = 1
 
 
 class RefusalLog:
-    """A log of refusals at INFO: a burst of `LINES_AT_ONCE` lines, then one per second with a count
-    of the suppressed ones, which are logged at DEBUG.
+    """A rate-limited log of refused connections. It logs a burst of `LINES_AT_ONCE` lines at INFO,
+    and then one line per second. The other refusals are logged at DEBUG, and counted in the next
+    INFO line.
     """
 
     def __init__(self) -> None:

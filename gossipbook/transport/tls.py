@@ -62,8 +62,8 @@ from gossipbook.transport.tls_stream import TlsStream
 from gossipbook.util.descriptors import close_on_fork
 
 HANDSHAKE_S = 15.0
-"""The timeout for the TLS and authentication handshakes together, which take 2.5 round trips after
-the TCP connection is made.
+"""The timeout for the TLS handshake and the authentication together. Both take 2.5 round trips in
+total, after the TCP connection is made.
 """
 
 ACCEPT_LIMIT = 64
@@ -75,12 +75,12 @@ PORT_TRIES = 20
 
 PIECE_BYTES = 65_536
 FRAME_TIMEOUT_S = 10.0
-"""The timeout for receiving one frame, extended by a second for each `MIN_BYTES_PER_S` received."""
+"""The timeout for receiving one frame. Every `MIN_BYTES_PER_S` bytes received add a second."""
 MIN_BYTES_PER_S = 2_048
 
 SUSPENDED_S = 1.0
-"""If a frame deadline is noticed at least this late, the delay is attributed to a suspension of
-this process, not to a slow link.
+"""The lateness that indicates that this process was suspended. If a frame's deadline is noticed
+more than this many seconds late, the link is not blamed for the delay.
 """
 
 LINGER_S = 0.25
@@ -92,12 +92,12 @@ LOST = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, SSLError)
 class TlsTransport:
     """The transport for real networks: TLS 1.3 over TCP. One instance serves one peer at a time.
 
-    - ``listen``: the "HOST:PORT" to listen at: "[::]:7000" or ":7000" for all addresses of the
-      machine, "0.0.0.0:7000" for all IPv4 addresses, port 0 for any free port. Without it the peer
-      only dials.
-    - ``advertise``: the address to announce, if it differs from ``listen``: that of a router or a
-      proxy, or a host name. Without it, a peer that listens at all addresses is dialled at the
-      address from which it connects.
+    - ``listen``: the "HOST:PORT" to listen at. Use "[::]:7000" or ":7000" for all addresses of the
+      machine, "0.0.0.0:7000" for all IPv4 addresses, and port 0 for any free port. Without
+      ``listen``, the peer only dials.
+    - ``advertise``: the address that other peers should dial, if it differs from ``listen``.
+      Examples are a host name, or the address of a router or proxy. By default, a peer that listens
+      at all addresses is dialled at the source address of its connections.
 
     Raises UsageError for a malformed address.
     """
@@ -108,7 +108,7 @@ class TlsTransport:
         if self.advertise is not None and self.advertise.is_wildcard:
             raise UsageError(
                 f"advertise={advertise!r} stands for all addresses of a machine and cannot be "
-                "dialled; name one, or leave it out"
+                "dialled; give a specific address, or omit advertise="
             )
         if self.advertise is not None and self.listen is None:
             raise UsageError(f"advertise={advertise!r} without listen=; give both, or only listen=")
@@ -281,7 +281,9 @@ class TlsEndpoint:
                 tls.close()
 
     async def accept_leg(self) -> Leg:
-        """Return the authenticated half of the next tunnel that is requested through this peer."""
+        """Wait for an authenticated peer to request a tunnel through this peer, and return the
+        requester's half of the tunnel.
+        """
         return await self._accepting_legs.receive()
 
     # ---------------------------------------------------------------- closing
@@ -518,8 +520,8 @@ class TlsConnection:
         return ConnectionLost("the connection broke, or the other end closed")
 
     def penalize(self) -> None:
-        """Temporarily lower the connection rate allowed from the remote host, if it dialled this
-        connection.
+        """Temporarily lower the connection rate allowed from the remote host. This does nothing for
+        an outgoing connection.
         """
         if self._source is not None:
             self._endpoint.admission.penalize(self._source, trio.current_time())
@@ -542,7 +544,9 @@ class TlsConnection:
 
 
 def _pieces(frames: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-    """Group frames into batches that exceed `PIECE_BYTES` by at most one frame."""
+    """Group frames into batches of about `PIECE_BYTES`. A batch exceeds that size by at most one
+    frame.
+    """
     piece: list[bytes] = []
     size = 0
     for frame in frames:

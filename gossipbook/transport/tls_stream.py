@@ -25,8 +25,8 @@ RECORD_BYTES = 16_384
 RECEIVE_BYTES = 65_536
 
 ANSWERS_LIMIT_BYTES = 65_536
-"""The limit on unsent replies to TLS key updates (about 2,400). A remote end that leaves more of
-them unread is treated as hostile.
+"""The maximum total size of unsent replies to TLS key updates, enough for about 2,400 replies. A
+remote end that leaves more replies unread is treated as hostile.
 """
 
 
@@ -101,8 +101,8 @@ class TlsStream:
     # ---------------------------------------------------------------- receiving
 
     async def receive_some(self) -> bytes:
-        """Wait for data, and return all that has arrived; no bytes if the remote end has closed or
-        violated TLS. Cancellation loses no data.
+        """Wait for data, and return all that has arrived. Return no bytes if the remote end has
+        closed or violated TLS. Cancellation loses no data.
         """
         while not (data := self._decrypted()) and not self._has_ended:
             await self._receive()

@@ -43,7 +43,9 @@ class Tally:
     unanswered: int
     """Orders whose call got no result and has not been retried yet."""
     stored: int
-    """Orders that a retry found in the log: the peer was killed between the write and the reply."""
+    """Orders that a retry found in the log, because the peer was killed after writing them but
+    before replying.
+    """
     lost: int
     """Orders whose first ``submit`` call was lost, so that the retry placed them."""
     too_old: int
@@ -92,8 +94,8 @@ def check_finality(replica: Replica, observations: Observations) -> list[str]:
 
 
 def _conflicting_votes(voted: Iterable[Voted]) -> list[str]:
-    """Return a witness's conflicting votes: two of one kind in a view, or both a "final" and a
-    "skip" vote.
+    """Return a witness's conflicting votes. Two votes in one view conflict if they are different
+    votes of the same kind, or if one is "final" and the other is "skip".
     """
     first_votes: dict[tuple[int, int, str], Voted] = {}
     violations = []
@@ -107,7 +109,8 @@ def _conflicting_votes(voted: Iterable[Voted]) -> list[str]:
 
 
 def _missing_entries(replica: Replica, seal: Seal) -> Iterator[str]:
-    """Yield a violation for each log that an accepted seal covers and the replica lacks.
+    """Yield a violation for each log in which the replica lacks entries that an accepted seal
+    covers.
 
     A witness must keep those entries on disk until a checkpoint replaces them.
     """

@@ -267,10 +267,12 @@ class Process:
             die()
 
     async def _advance_without_submitter(self, others: Sequence[gb.Peer]) -> None:
-        """Trade until the other peers have pruned the history that the submitter needs next.
+        """Trade at the other peers until they have pruned the history that the submitter needs
+        next.
 
-        Does nothing if one of them was killed before it confirmed that it had never voted, because
-        that peer needs the submitter in order to resume voting.
+        This does nothing if one of the other peers may not vote yet. That happens if the peer was
+        killed before it confirmed that it had never voted. Such a peer needs the submitter in order
+        to resume voting.
         """
         if not all(peer.running.consensus.voting.may_vote for peer in others):
             return
@@ -297,8 +299,8 @@ class Process:
             await trio.sleep(self.random.uniform(0, 0.02))
 
     async def _run_script(self, trader: Trader, witness: gb.Peer) -> None:
-        """Make rounds ("waves") of three concurrent ``submit`` calls. A persistent disk fault is
-        removed after ``heal_after`` rounds with a refused call.
+        """Run rounds ("waves") of three concurrent ``submit`` calls. Remove a persistent disk fault
+        once ``heal_after`` rounds have had a refused call.
         """
         refused_waves = 0
         for _ in range(self.task.waves):
@@ -354,7 +356,9 @@ def _limit_files(size_bytes: int) -> None:
 
 
 async def _limit_virtual_time() -> None:
-    """Give the mock clock a deadline to jump to, and exit when virtual time runs out."""
+    """Exit the process when its virtual time runs out. The sleep also gives the mock clock a
+    deadline to jump to.
+    """
     await trio.sleep(PROCESS_S - 10)
     print("virtual time limit exceeded", file=sys.stderr)
     os._exit(4)

@@ -52,8 +52,9 @@ BOUGHT = 7
 
 
 def prepare_others(folder: Path, scenario: str) -> None:
-    """Perform the steps of the other peers' operators. Also run the submitter's command on a copy
-    of its store, and record the output that the real run must produce despite kills.
+    """Run the commands that the other peers' operators would run. Also run the submitter's command
+    on a copy of its store, and record the output. The real run must produce the same output despite
+    kills.
     """
     copy = Path(shutil.copytree(folder / "disk", folder / "copy")) / "peer.db"
     if scenario == "continuing":
@@ -85,8 +86,8 @@ class Operator(Process):
 
     @property
     def _last_word_marker(self) -> Path:
-        """The path of the file that is created once the witness's last word has been printed. It
-        holds the number of votes cast until then.
+        """The path of a marker file, which is created once the witness's last word has been
+        printed. The file holds the number of votes cast until then.
         """
         return self.folder / "last-word-printed"
 
@@ -138,8 +139,9 @@ class Operator(Process):
     # ---------------------------------------------------------------- trading
 
     async def _prepare(self, trader: Trader, submitter: gb.Peer, others: Sequence[gb.Peer]) -> None:
-        """Make a trade, some resting orders and some unreplicated commands, then kill the
-        process."""
+        """Create the initial state, and then kill the process. The state has a trade, some resting
+        orders and some unreplicated commands.
+        """
         await others[0].submit(gb.LimitOrder("AAA", "sell", price=50, quantity=BOUGHT))
         await trio.sleep(0.2)
         bought = await submitter.submit(gb.LimitOrder("AAA", "buy", price=50, quantity=BOUGHT))

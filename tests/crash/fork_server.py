@@ -23,7 +23,7 @@ from typing import Any
 TESTS = Path(__file__).parent.parent
 
 HANG_TIMEOUT_S = 60.0
-"""A process that runs for longer is considered hung."""
+"""The time after which a process that is still running is considered hung."""
 
 
 @dataclass(frozen=True)

@@ -133,8 +133,8 @@ class LedgerProcess(Process):
         return member
 
     async def _pause(self, seconds: float) -> None:
-        """Sleep while the peer writes and prunes. If the disk has failed, kill the process or heal
-        the disk, as the task specifies.
+        """Sleep while the peer writes and prunes. If the disk has failed, either kill the process
+        or remove the fault, depending on the task.
         """
         await trio.sleep(seconds)
         if self.has_failed and not self.disk_works:

@@ -111,13 +111,13 @@ class Disk:
             path.name: CachedFile.synced(path.read_bytes()) for path in folder.iterdir()
         }
         self._undo: list[dict[str, CachedFile | None]] = []
-        """For each unlink or rename that is not yet durable, what the affected file names referred
-        to before it.
+        """The undo records for unlinks and renames that are not yet durable. Each record holds the
+        previous files of the affected names.
         """
 
     def apply_trace(self, trace: bytes) -> None:
-        """Apply a trace, and then reconcile the model with the folder, because a killed process may
-        have made one more change than it traced.
+        """Apply a trace to the model, and then update the model from the real folder. The update is
+        needed because a killed process may have made one last change without tracing it.
         """
         for record in read_trace(trace):
             if not record.kind & DEATH:
@@ -131,8 +131,8 @@ class Disk:
     def lose_power(self, *, kept: float | None = None) -> int:
         """Rewrite the folder as after a power loss, and return the number of sectors lost.
 
-        ``kept`` is the probability that an unsynced sector survives. By default it is chosen at
-        random: 0 or 1 with a probability of a quarter each, and otherwise 0.5.
+        ``kept`` is the probability that an unsynced sector survives. By default, ``kept`` is drawn
+        at random from (0, 0.5, 0.5, 1).
         """
         probability = self._random.choice((0.0, 0.5, 0.5, 1.0)) if kept is None else kept
         for names in reversed(self._undo[self._random.randint(0, len(self._undo)) :]):

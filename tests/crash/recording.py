@@ -1,4 +1,5 @@
-"""Hooks that record the submitter's entries and votes, and final seals, at the other peers.
+"""Hooks that record what the other peers observe: the submitter's entries and votes, and final
+seals.
 
 Entries and votes are recorded before they are processed, so the journal includes everything that
 those peers may have acted on.
@@ -40,7 +41,9 @@ class RecordingVerifier(Verifier):
 
 
 def record_votes(peer: gb.Peer, witness: PeerId, journal: Journal) -> None:
-    """Record the votes of ``witness`` that ``peer`` receives, and each seal that it finalizes."""
+    """Record each vote that ``peer`` receives from ``witness``, and each seal that ``peer``
+    finalizes.
+    """
     protocol = peer.running
     handle = protocol.handle
     last_recorded = max((number for number, _ in journal.read().sealed), default=0)

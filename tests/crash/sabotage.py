@@ -1,7 +1,7 @@
 """Source mutations that each violate one durability guarantee, to test the crash harness.
 
-A ``Sabotage`` is applied to a copy of the package. It fails, with its name, if the text to replace
-does not occur exactly once.
+A ``Sabotage`` is applied to a copy of the package. The text to replace must occur exactly once;
+otherwise an error names the sabotage.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ class Sabotage:
     old: str
     new: str
     selects: Callable[[Case, Record], bool]
-    """A predicate that selects the test cases that can expose the bug, given a case and the disk
-    call at which its fault is injected.
+    """A predicate that returns whether a test case can expose the bug. It takes the case, and the
+    disk call at which the case's fault is injected.
     """
     violation: str
     """A substring of the expected violation message."""
@@ -60,7 +60,7 @@ def killed_after_commit(case: Case, call: Record) -> bool:
 
 
 def killed_after_failed_commit(case: Case, call: Record) -> bool:
-    """Return whether the case fails a commit's sync, and then kills the process."""
+    """Return whether the case makes the fsync of a commit fail, and then kills the process."""
     return case.fault.error == BROKEN and case.die_after == "failure" and is_commit(call)
 
 

@@ -208,8 +208,8 @@ class ScriptRunner:
         return Script("recovering", waves=2, template=self._template("killed", killed))
 
     def repairing(self) -> Script:
-        """Return the script that opens a store whose main file has a corrupt entry of the witness,
-        with newer entries in the write-ahead log.
+        """Return the script that repairs a store. In the store's main file, one of the witness's
+        entries is corrupt. The write-ahead log holds newer entries.
         """
 
         def corrupted(trial: Trial) -> None:
@@ -280,7 +280,9 @@ PREPARE: dict[str, Callable[[ScriptRunner], Script]] = {
 
 
 def _checkpoint(calls: Sequence[Record]) -> range:
-    """Return the numbers of the calls of SQLite's first WAL checkpoint, and a few around them."""
+    """Return the numbers of the disk calls in SQLite's first WAL checkpoint, and of a few calls
+    before and after it.
+    """
     names = [(call.kind, call.name) for call in calls]
     first = names.index((WRITE, "peer.db"))
     last = names.index((SYNC, "peer.db"), first)
@@ -289,7 +291,7 @@ def _checkpoint(calls: Sequence[Record]) -> range:
 
 def _ledger_calls(calls: Sequence[Record]) -> list[int]:
     """Return the numbers of the disk calls that change the ledger's files, and of the syncs that
-    follow them: those of the folder, and the store's next one, which commits the pruning.
+    follow. Those are the syncs of the folder, and the store's next sync, which commits the pruning.
     """
     places, follows_ledger = [], False
     for at, call in enumerate(calls, 1):
@@ -303,8 +305,8 @@ def _ledger_calls(calls: Sequence[Record]) -> list[int]:
 
 
 def _corrupt_entry(path: Path) -> None:
-    """Flip a bit in the signature of one of the witness's entries, on a page of the main file that
-    the write-ahead log does not supersede.
+    """Flip a bit in the signature of one of the witness's entries. The entry is on a page that has
+    no newer version in the write-ahead log.
     """
     main, log = path.read_bytes(), Path(f"{path}-wal").read_bytes()
     renewed = {

@@ -29,8 +29,8 @@ class Task:
     waves: int = 10
     """The number of rounds in a script, each with three concurrent ``submit`` calls."""
     heal_after: int = 3
-    """The number of rounds with a refused ``submit`` call after which a persistent disk fault is
-    removed.
+    """When to remove a persistent disk fault: after this many rounds have had a refused ``submit``
+    call.
     """
     die_after: str = ""
     """When to kill the process. "failure": after the first round of ``submit`` calls in which a

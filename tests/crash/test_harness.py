@@ -1,7 +1,7 @@
 """Tests that the crash harness detects violations.
 
-The harness runs on mutated packages that each violate one guarantee. Checks that no mutation
-reaches are tested with a journal that contradicts a log.
+The harness runs on mutated packages that each violate one guarantee. Some checks are not triggered
+by any mutation; those are tested with a journal that contradicts a log.
 """
 
 from __future__ import annotations

@@ -86,11 +86,11 @@ def test_peer_recovers_after_unwritten_history_was_pruned_from_memory(
 
 @pytest.mark.long
 @pytest.mark.parametrize(("kinds", "first"), [(SYNC, 16), (SYNC | READ, 46)])
-def test_submit_fails_and_reads_work_while_write_outcome_is_undecided(
+def test_undecided_write_blocks_submissions_but_not_reads(
     server: ForkServer, folder: Path, tmp_path: Path, kinds: int, first: int
 ) -> None:
-    """Every sync fails from some point on, and optionally every read. Whether the pending commit
-    reached the file is determined once the disk is healed.
+    """From some point on, every sync fails, and in some cases every read too. Once the disk is
+    healed, the store determines whether the pending commit reached the file.
     """
     counts = Counts()
     with keeping_evidence(tmp_path):

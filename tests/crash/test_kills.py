@@ -133,7 +133,7 @@ def test_store_creation_is_atomic(runner: ScriptRunner, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_peer_survives_transient_sync_error_followed_by_kill_and_power_loss(
+def test_acknowledged_orders_survive_power_loss_after_a_failed_sync(
     server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:
     """A sync fails once, and the peer keeps trading for a while before it is killed."""

@@ -1,8 +1,9 @@
 """The trader of the crash tests: submits unique orders, and journals the outcome of each.
 
-Each command has a serial number as its quantity, or is the only one to change its target. Its
-encoded instruction therefore identifies it in the ``journal``, and duplicates in a log are
-detectable. Every call has a client id, and is journaled with enough data to retry it.
+Every command is unique: either its quantity is a serial number, or no other command changes the
+same order. The encoded instruction therefore identifies a command in the ``journal``, and
+duplicates in a log are detectable. Every call has a client id, and is journaled with enough data
+for a retry.
 """
 
 from __future__ import annotations
@@ -41,8 +42,8 @@ class Trader:
         random: Random,
         error_problems: Callable[[gb.StoreError], Iterable[str]],
     ) -> None:
-        """``error_problems`` checks an error that ``submit`` raised, and yields a message for each
-        way in which it is not the expected error.
+        """Create a trader. ``error_problems`` takes an error that ``submit`` raised, and yields a
+        message for each difference from the expected error.
         """
         self._peer = peer
         self._journal = journal
@@ -80,7 +81,9 @@ class Trader:
                 await self.submit(self.commands(kind))
 
     def commands(self, kind: str) -> list[gb.Command]:
-        """Return one new order, several, or a change to an earlier order if there is one."""
+        """Return the commands for one ``submit`` call. Depending on ``kind``, they are one new
+        order, several new orders, or a change to an earlier order.
+        """
         if kind == "list":
             return [self._new_order() for _ in range(self._random.randint(2, 5))]
         if kind == "change" and self._orders:

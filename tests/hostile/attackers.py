@@ -179,8 +179,8 @@ async def authenticated_connection(
 async def serving(
     serve: Callable[[trio.abc.Stream], Awaitable[object]], *, tls: bool = True
 ) -> AsyncIterator[str]:
-    """Yield a listening address at which ``serve`` handles each connection, after the TLS handshake
-    unless ``tls`` is false.
+    """Listen at a new address, and yield that address. ``serve`` handles each connection. If
+    ``tls`` is true, the TLS handshake runs first.
     """
     context = listener_context().context
 
@@ -275,7 +275,9 @@ async def stand_idle(target: Target, *, sources: int = 1, count: int = 1_000) ->
 
 
 async def _repeat(visit: Callable[[str], Awaitable[None]], sources: int, each: int = 4) -> None:
-    """Call ``visit`` in a loop, in ``each`` tasks for each of ``sources`` loopback addresses."""
+    """Call ``visit`` in a loop from ``sources`` loopback addresses, with ``each`` tasks per
+    address.
+    """
 
     async def loop(source: str) -> None:
         while True:

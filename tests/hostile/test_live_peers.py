@@ -53,7 +53,7 @@ NAME = MALLORY.peer_id.hex()[:8]
 
 TIMEOUT_S = 20
 SHORT_S = 0.3
-"""The value to which a test shortens a timeout that it wants to see expire."""
+"""A shortened timeout, for tests that wait for the timeout to expire."""
 
 
 @dataclass
@@ -242,7 +242,9 @@ async def _drip(stream: trio.abc.SendStream, data: bytes) -> None:
 
 
 async def test_hundreds_of_idle_connections_do_not_block_new_peers(attacked: Attack) -> None:
-    """A new peer connects from another address and, within seconds, from a flooding address."""
+    """A new peer can connect from another address. Within seconds, it can also connect from an
+    address that the flood uses.
+    """
     async with attacked() as victim, AsyncExitStack() as idle:
         for number in range(300):
             source = f"127.0.0.{1 + number % 10}"
@@ -322,7 +324,7 @@ async def test_flood_blocks_neither_order_submission_nor_new_peers(
 
 
 @pytest.mark.long
-async def test_flood_of_valid_entries_is_accepted_and_does_not_block_order_submission(
+async def test_flood_of_valid_entries_does_not_block_order_submission(
     attacked: Attack,
 ) -> None:
     async with attacked() as victim, trio.open_nursery() as nursery:

@@ -45,9 +45,7 @@ async def replay(data, random):
 
 
 @pytest.mark.parametrize("tamper", [drop, delay, flip, replay])
-async def test_witnesses_agree_on_final_trades_and_blame_nobody_despite_faulty_relay(
-    tamper, monkeypatch
-):
+async def test_faulty_relay_causes_no_disagreement_and_no_false_blame(tamper, monkeypatch):
     random, send, tampered = Random(1), TlsLeg.send, []
 
     async def hostile_send(leg, pieces):

@@ -179,7 +179,7 @@ def test_honest_peers_converge_and_stay_linked_despite_adversary(name: str, witn
 
 
 def test_seal_without_matching_vote_is_not_retained() -> None:
-    """A seal with a number that is never reached would otherwise stay in memory permanently."""
+    """Otherwise, a seal would stay in memory forever if the network never reaches its number."""
     harness = Harness()
     far = Seal.make(harness.network_id, 1 << 60, NO_SEAL, 1, ())
     unnamed = harness.seal([8])

@@ -317,7 +317,7 @@ class StoreSuite:
         ],
         ids=["key", "network"],
     )
-    async def test_wrong_key_or_network_error_names_both(
+    async def test_wrong_key_or_network_error_shows_expected_and_actual_values(
         self, place: Place, genesis: gb.Genesis, peer_id: gb.PeerId, names: list[str]
     ) -> None:
         entries = written_by(1, 1)
@@ -331,7 +331,7 @@ class StoreSuite:
 
     # ---------------------------------------------------------------- the next network
 
-    async def test_store_switched_to_next_network_opens_with_either_genesis(
+    async def test_continued_store_opens_with_the_old_or_the_new_genesis(
         self, place: Place
     ) -> None:
         await write(place, Write(written_by(1, 3)))

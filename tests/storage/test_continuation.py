@@ -39,7 +39,7 @@ def test_repeated_continue_network_gives_same_network_and_file(stores: list[Path
     assert made.names == gb.Genesis.load(file).names == CLUB.names
 
 
-def test_continuing_with_different_markets_creates_another_network_and_overwrites_no_file(
+def test_second_continuation_with_other_markets_overwrites_no_file(
     stores: list[Path],
 ) -> None:
     """The archives of both earlier networks are kept, although no seal was finalized in between."""
@@ -59,7 +59,7 @@ def damage(store: Path) -> None:
     tamper(store, "INSERT INTO sealing VALUES (x'01', 2, 1, x'02', x'03')")
 
 
-def test_last_word_and_continue_refuse_corrupt_store_without_repairing_it(
+def test_offline_commands_refuse_a_corrupt_store_without_repairing_it(
     stores: list[Path],
 ) -> None:
     damage(stores[0])
@@ -84,7 +84,7 @@ def test_witness_cannot_give_its_last_word_again_after_store_repair(stores: list
         gb.continue_network(stores[0], stores[0].with_name("next"), words=[word])
 
 
-def test_witness_with_lost_votes_cannot_give_last_word_after_interrupted_continuation(
+def test_lost_votes_stay_marked_as_lost_after_interrupted_continuation(
     stores: list[Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*arguments: object) -> None:

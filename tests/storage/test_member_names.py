@@ -18,7 +18,7 @@ async def open_once(store: Path, members: dict[str, gb.PeerId] | list[gb.PeerId]
 
 
 @virtual_time
-async def test_cached_member_names_are_updated_and_survive_a_genesis_without_names(
+async def test_name_cache_keeps_the_latest_names_if_a_genesis_has_none(
     tmp_path: Path,
 ) -> None:
     store = tmp_path / "me.db"

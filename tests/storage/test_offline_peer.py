@@ -1,5 +1,5 @@
-"""A stopped peer that is loaded from its store has the finalized history, even if a seal covers the
-other branch of a fork.
+"""Loading a stopped peer from its store restores the finalized history. This holds even if an
+author has forked, and the sealed branch is not the stored one.
 """
 
 import pytest
@@ -26,7 +26,7 @@ WITNESSES = [TestAuthor(number, GENESIS) for number in (1, 2, 3, 4)]
 
 def sealed_branch(votes: int = 3) -> tuple[StoredState, list[bytes]]:
     """Return a store in which an author has forked at entry 2, and the entry ids of the sealed
-    branch, which is not the branch in the stored log.
+    branch. The stored log follows the other branch.
     """
     trunk = TestAuthor(4, GENESIS)
     for step in range(4):

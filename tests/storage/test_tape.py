@@ -120,7 +120,7 @@ def test_sealed_tape_replays_to_the_merkle_root_of_the_recording_peer(tmp_path: 
     assert replay_tape(str(path), check_signatures=True, trades=None, as_json=False)
 
 
-def test_each_seal_follows_its_entries_and_unsealed_ones_come_last() -> None:
+def test_reader_yields_each_seal_after_its_entries() -> None:
     reader = TapeReader(io.BytesIO(tape_of(SEALS)))
     items = list(reader.read())
     seals = [item for item in items if isinstance(item, TapeSeal)]
@@ -194,7 +194,7 @@ def replayed(peer: gb.sim.SimulatedPeer, path: Path, *, final_only: bool) -> lis
     return sorted([row["market"], row["price"], row["quantity"]] for row in rows)
 
 
-def test_replay_converts_resting_and_late_orders_when_a_market_gets_finer_units(
+def test_replay_converts_orders_to_a_finer_tick_and_lot_size(
     tmp_path: Path,
 ) -> None:
     cluster = cluster_of(2, witnesses=1)
@@ -218,7 +218,7 @@ def test_replay_converts_resting_and_late_orders_when_a_market_gets_finer_units(
     assert replayed(member, tmp_path / "tape", final_only=False) == sorted(final + tentative)
 
 
-def test_replay_applies_a_deferred_market_change_at_the_same_point_as_the_peer(
+def test_replay_defers_a_market_change_exactly_as_the_peer_does(
     tmp_path: Path,
 ) -> None:
     genesis = GENESIS.changed(checkpoint_every=12, witnesses=[])
@@ -238,9 +238,7 @@ def test_replay_applies_a_deferred_market_change_at_the_same_point_as_the_peer(
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_tape_recorded_at_any_time_during_market_listings_replays_to_the_same_books(
-    tmp_path: Path, seed: int
-) -> None:
+def test_replay_reproduces_the_books_at_every_stage_of_a_listing(tmp_path: Path, seed: int) -> None:
     genesis = GENESIS.changed(checkpoint_every=25 + 20 * seed)
     cluster = gb.sim.Cluster(genesis, peers=4, witnesses=3, seed=seed)
     changes = [

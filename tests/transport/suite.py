@@ -358,7 +358,7 @@ class TransportSuite:
         assert near.peer_id == far.peer_id == keypair(1).peer_id
 
     @pytest.mark.parametrize("expected", [None, keypair(2).peer_id, keypair(3).peer_id])
-    async def test_dial_reports_the_peer_that_answered_even_if_another_was_expected(
+    async def test_dial_reports_the_actual_peer_rather_than_the_expected_one(
         self, pair: Pair, expected: gb.PeerId | None
     ) -> None:
         with trio.fail_after(TIMEOUT_S):

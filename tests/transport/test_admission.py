@@ -50,7 +50,7 @@ def test_per_source_limit_evicts_oldest_connection_of_that_source() -> None:
     assert len(crowd.admission) == 1 + MAX_UNAUTHENTICATED_PER_SOURCE
 
 
-def test_total_limit_evicts_oldest_connection_of_source_with_most_connections() -> None:
+def test_total_limit_evicts_oldest_connection_of_the_busiest_source() -> None:
     crowd = Crowd()
     crowd.add("honest", "honest")
     sources = MAX_UNAUTHENTICATED // MAX_UNAUTHENTICATED_PER_SOURCE

@@ -194,7 +194,7 @@ def test_refusal_frame_maps_to_matching_error(
         raise refusal
 
 
-def test_wrong_network_refusal_that_quotes_our_own_network_id_is_a_protocol_violation() -> None:
+def test_wrong_network_refusal_from_the_same_network_is_a_violation() -> None:
     refusal = refusal_in(encode_refusal(WRONG_NETWORK, OPEN.network_id), OPEN)
     assert type(refusal) is ProtocolViolation
 

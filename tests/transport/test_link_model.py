@@ -159,7 +159,7 @@ def test_draws_are_uniform_within_and_across_streams() -> None:
     assert sorted(rolls) == [1, 2, 3, 4, 5, 6] and min(rolls.values()) > 880  # four deviations
 
 
-def test_tiny_probability_is_not_rounded_to_0_nor_a_near_certain_one_to_1() -> None:
+def test_probabilities_are_never_rounded_to_0_or_1() -> None:
     assert scripted(Link(loss=0.0), {"loss": 0}).arrivals(1, 0) == (5_000,)
     assert scripted(Link(loss=1), {"loss": 0xFFFF}).arrivals(1, 0) == ()
     assert scripted(Link(loss=1e-9), {"loss": 0}).arrivals(1, 0) == ()

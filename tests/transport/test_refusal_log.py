@@ -9,7 +9,7 @@ import pytest
 from gossipbook.transport.refusal_log import LINES_AT_ONCE, RefusalLog
 
 
-def test_refusals_beyond_log_rate_limit_are_counted_in_the_next_log_line(
+def test_suppressed_refusals_are_counted_in_the_next_log_line(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now_s = 1_000.0

@@ -317,7 +317,7 @@ async def test_first_frames_may_arrive_together_with_the_last_handshake_frame() 
         assert await receive_frames(far, 2) == [b"first", long]
 
 
-async def test_frame_arriving_above_minimum_byte_rate_may_exceed_frame_timeout(
+async def test_slow_frame_does_not_time_out_above_the_minimum_byte_rate(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(tls, "FRAME_TIMEOUT_S", 0.2)
@@ -339,7 +339,7 @@ async def test_frame_arriving_above_minimum_byte_rate_may_exceed_frame_timeout(
         assert await receive_frames(far, 1) == [bytes(1_000)]
 
 
-async def test_byte_noticed_after_frame_deadline_is_a_violation(
+async def test_frame_deadline_is_enforced_even_if_a_late_byte_is_waiting(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The event loop was busy, so it sees the byte and the expired deadline together."""

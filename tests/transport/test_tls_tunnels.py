@@ -80,7 +80,7 @@ async def relaying():
             nursery.cancel_scope.cancel()
 
 
-async def test_frames_cross_in_both_directions_and_the_relay_cannot_read_them():
+async def test_tunnel_carries_frames_both_ways_and_hides_them_from_the_relay():
     async with relaying() as relay:
         ann, ben = await relay.join_ann_and_ben()
         assert (ann.peer_id, ben.peer_id, ann.address, ben.scope) == (BEN, ANN, None, "")
@@ -166,7 +166,7 @@ async def test_relay_cannot_terminate_tls_in_the_middle():
         assert ANN in relay.seen, "the relay did read the hellos"
 
 
-async def test_tunnel_is_not_opened_if_another_peer_answers_at_the_relay_address():
+async def test_tunnel_is_refused_if_the_wrong_relay_answers():
     async with relaying() as relay:
         leg = await relay.leg(ANN, BEN, relay=CAT)
         assert isinstance(await relay.outcome(ANN), Unreachable)

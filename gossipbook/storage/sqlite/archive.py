@@ -1,8 +1,8 @@
-"""Archives: the rows before a store's checkpoint, and the files that belong to them.
+"""Archives: the old rows that a store keeps instead of pruning them, and the related files.
 
-Archived rows can be replayed only from the state that precedes them. That is the genesis, or else a
-checkpoint, which the store replaces as it advances. So an archive that does not reach back to the
-genesis keeps that checkpoint in a base file, which is a store without logs::
+Archived rows can be replayed only from the state that precedes them: the genesis, or a checkpoint.
+The store overwrites its checkpoint as it advances. An archive that begins at a checkpoint therefore
+saves that checkpoint in a base file, which is a store without logs::
 
     a.db                    seals 59 to 900; a peer starts from the checkpoint at 880
     a.db.base-58-4c8e2d8f   the checkpoint at seal 58 of network 4c8e2d8f...
@@ -42,15 +42,15 @@ _COPY_SUFFIX = re.compile(r"(\.(until|damaged)-\d+(-\d+)?)+$")
 
 
 def base_path(store: Path, genesis: Genesis, number: int) -> Path:
-    """Return the path of the base file that holds the checkpoint at seal ``number``, from which an
-    archive is replayed.
+    """Return the path of the base file for the checkpoint at seal ``number``. A base file holds the
+    checkpoint from which an archive is replayed.
     """
     return Path(f"{_original(store)}.base-{number}-{genesis.network_id.hex()[:8]}")
 
 
 def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoint]:
-    """Return the checkpoints from which the archive can be replayed, oldest first, by reading the
-    valid ``STORE.base-*`` files.
+    """Return the checkpoints in the valid ``STORE.base-*`` files, oldest first. The archive can be
+    replayed from these checkpoints.
     """
     bases = []
     for _, path in _numbered_siblings(store, rf"\.base-(\d+)-{genesis.network_id.hex()[:8]}"):
@@ -70,11 +70,11 @@ def earlier_copies(store: Path, number: int) -> list[Path]:
 
 
 def copy_path(store: Path, connection: sqlite3.Connection, number: int) -> Path:
-    """Return the path for a copy of the store whose history ends at seal ``number``.
+    """Return the path for a copy of the store. ``number`` is the store's latest seal.
 
-    An existing file is reused only if the store contains all of that file's history, as after an
-    interrupted copy. A copy from another network, or from before a state sync, can end at the same
-    seal number and must not be overwritten.
+    The path of an existing copy is reused only if the store contains all of that copy's history, as
+    after an interrupted copy. Other copies must not be overwritten: a copy from another network, or
+    from before a state sync, can end at the same seal number.
     """
     first = Path(f"{store}.until-{number}")
     paths = chain([first], (Path(f"{first}-{attempt}") for attempt in count(2)))
@@ -168,12 +168,13 @@ def copy_archive(
     authors: Mapping[PeerId, AuthorRow],
     bases: Sequence[Checkpoint],
 ) -> bool:
-    """Copy the rows before ``checkpoint`` from a corrupt file into its replacement, whose logs are
-    ``authors``. Return whether the copied archive is non-empty and has a gap.
+    """Copy the rows before ``checkpoint`` from a corrupt file into its replacement. ``authors``
+    describes the logs in the replacement. Return whether the copied archive is non-empty and has a
+    gap.
 
-    Entries are copied unverified: each checksum depends on the previous entry, so valid entries
-    after a corrupt one are indistinguishable from corrupt ones here. Reading the archive verifies
-    them.
+    Entries are copied without verification, and are verified when the archive is read. Each
+    checksum depends on the previous entry, so every entry after a corrupt one would look corrupt
+    here.
     """
     starts = [Checkpoint.of(genesis), *bases]
     owners = _identify_authors(source, genesis, checkpoint, starts)
@@ -229,8 +230,8 @@ def _identify_authors(
     checkpoint: Checkpoint,
     starts: Sequence[Checkpoint],
 ) -> dict[int, PeerId]:
-    """Return the authors by row number. An author whose row is corrupt is identified by the
-    checksum of an entry that follows a known log head.
+    """Return the authors' keys by author number. If an author's row is corrupt, the key is inferred
+    from the checksum of an entry that follows a known log head.
     """
     owners = _valid_authors(connection)
     heads: dict[int, list[tuple[PeerId, LogBegin]]] = {}

@@ -142,8 +142,9 @@ class LogFile:
         return loaded
 
     def _read_from_base(self) -> StoredState | None:
-        """Recover from a lost starting checkpoint by reading the archive from the checkpoint in its
-        latest base file. Return None unless this yields more entries than the previous read.
+        """Recover from a lost starting checkpoint: read the logs again, starting from the
+        checkpoint in the latest ``STORE.base-*`` file. Return None unless this yields more entries
+        than the previous read.
         """
         bases = read_bases(self.path, self._genesis, self.peer_id)
         if not bases:
@@ -216,8 +217,9 @@ class LogFile:
     def holds(self, entry: Entry, checkpoint: Checkpoint | None = None) -> bool:
         """Return whether exactly this entry is stored. Raises sqlite3.Error.
 
-        If ``checkpoint`` was part of the same write, it must be stored too: the entry may predate
-        that write, or may have been pruned by it.
+        If the entry was written together with a ``checkpoint``, that checkpoint must be stored too.
+        The entry alone proves nothing: an earlier write may have stored it, or the checkpoint may
+        have pruned it.
         """
         if checkpoint is not None:
             row = self._connection.execute("SELECT checksum FROM beginning").fetchone()
@@ -363,8 +365,9 @@ class LogFile:
     def _archive(self) -> None:
         """Atomically copy the whole store to ``STORE.until-N``, where N is the latest seal.
 
-        SQLite makes the copy: opening and closing the file here would drop this process's POSIX
-        locks on it, and the next program to read it would delete the write-ahead log.
+        The copy is made through SQLite. Opening and closing the file directly would drop this
+        process's POSIX locks, and the next program to read the store would then delete the
+        write-ahead log.
         """
         archive = copy_path(self.path, self._connection, self._latest_seal())
         fresh = Path(f"{archive}.new")
@@ -381,16 +384,16 @@ class LogFile:
             raise
 
     def _replaces_base(self, write: Write) -> bool:
-        """Return whether the write replaces the checkpoint at which a new archive starts, so that
-        this checkpoint must first be saved in a base file.
+        """Return whether the write would overwrite the checkpoint at which a new archive starts. If
+        so, that checkpoint must first be saved in a ``STORE.base-*`` file.
         """
         if write.checkpoint is None or write.is_anew or self._beginning is None:
             return False
         return 0 < self._beginning.number < write.checkpoint.number and not self.has_archive()
 
     def _save_base(self) -> None:
-        """Save the checkpoint at which the logs start in a base file, from which the archive can be
-        replayed.
+        """Save the starting checkpoint of the logs in a ``STORE.base-*`` file, so that the archive
+        can be replayed from that checkpoint.
         """
         assert self._beginning is not None
         fresh = self._write_file(self._genesis, Write(checkpoint=self._beginning, is_anew=True))
@@ -407,8 +410,8 @@ class LogFile:
         return fresh
 
     def go_on(self, genesis: Genesis, write: Write) -> None:
-        """Switch to the next network: archive and close this file, and replace it with one that
-        holds only this write. Raises sqlite3.Error, OSError or StoreError.
+        """Switch to the continued network ``genesis``. The store file is copied, closed, and
+        replaced with a file that holds only ``write``. Raises sqlite3.Error, OSError or StoreError.
 
         After a crash, either the old file or the complete new one is in place.
         """
@@ -419,8 +422,8 @@ class LogFile:
         rename(fresh, self.path)
 
     def make_durable(self) -> None:
-        """Move the write-ahead log into the main file and sync it. After a failed sync, readable
-        data may not be durable until this succeeds. Raises sqlite3.Error.
+        """Move the write-ahead log into the main file, and sync that file. After a failed sync,
+        readable data may not be durable until this call succeeds. Raises sqlite3.Error.
         """
         busy, _, _ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
         if busy:
@@ -429,7 +432,9 @@ class LogFile:
     # ---------------------------------------------------------------- opening
 
     def _open(self) -> sqlite3.Connection:
-        """Connect to the file, in a tolerant mode for salvage if SQLite finds it malformed."""
+        """Connect to the file. If SQLite finds the file malformed, connect in a tolerant mode, so
+        that rows can be salvaged.
+        """
         try:
             return connect_exclusively(self.path, check_kind=True)
         except READ_ERRORS as error:
@@ -464,7 +469,8 @@ class LogFile:
     # ---------------------------------------------------------------- repair
 
     def _repair(self, loaded: StoredState) -> None:
-        """Replace the corrupt file with a new one that holds all valid rows, and keep a copy.
+        """Replace the corrupt file with a new one that holds all valid rows. A copy of the corrupt
+        file is kept.
 
         After a crash, either the corrupt file or the complete new one is in place.
         """
@@ -514,7 +520,9 @@ class LogFile:
 
 
 def _editable_row(authors: dict[PeerId, AuthorRow], author: PeerId, new_count: int) -> AuthorRow:
-    """Return a copy of an author's row, or a new row, to modify before the commit."""
+    """Return an ``authors`` row that may be modified before the commit: a copy of the author's row,
+    or a new row.
+    """
     known = authors.get(author)
     if known is None:
         numbers = [author.number for author in authors.values()]
@@ -523,11 +531,11 @@ def _editable_row(authors: dict[PeerId, AuthorRow], author: PeerId, new_count: i
 
 
 def _skipped_logs(write: Write, known: Mapping[PeerId, AuthorRow]) -> dict[PeerId, AuthorRow]:
-    """Return new ``authors`` rows for the logs that must jump forward to the write's checkpoint,
-    because the file lacks the entries that lead up to it.
+    """Return new ``authors`` rows for the logs that must skip ahead to the write's checkpoint. A
+    log must skip ahead if the file lacks some of its entries before that checkpoint.
 
-    This affects all logs after a state sync. It affects some logs if writes kept failing until the
-    peer had pruned the unwritten entries from memory.
+    After a state sync, this applies to all logs. It also applies to some logs after repeated write
+    failures, if the peer has pruned the unwritten entries from memory.
     """
     skipped: dict[PeerId, AuthorRow] = {}
     if write.checkpoint is None:

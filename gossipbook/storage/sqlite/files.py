@@ -28,8 +28,8 @@ except ImportError:  # Windows: rely on SQLite's own lock
 
 
 READ_ERRORS = (sqlite3.DatabaseError, UnicodeDecodeError)
-"""The exceptions that reading a corrupt file can raise. SQLite quotes a corrupt schema in its error
-message, which Python may then fail to decode as UTF-8.
+"""The exceptions that reading a corrupt file can raise. They include a decoding error, because
+SQLite's error message may quote a corrupt schema that is not valid UTF-8.
 """
 
 AUTOCOMMIT: dict[str, Any] = (
@@ -54,10 +54,10 @@ WAL_VERSIONS = b"\x02\x02"
 
 
 class _Connection(sqlite3.Connection):
-    """A connection that only the process that opened it can close.
+    """An SQLite connection that a forked child process cannot close.
 
-    Closing it in a forked child would checkpoint and delete the write-ahead log that the parent is
-    still writing to.
+    Closing the connection in the child would checkpoint and delete the write-ahead log while the
+    parent is still writing to it.
     """
 
     is_inherited = False
@@ -99,8 +99,8 @@ def absolute(path: Path) -> Path:
 def connect(
     path: Path | Literal["", ":memory:"], *, check_same_thread: bool = True
 ) -> sqlite3.Connection:
-    """Open a connection in autocommit mode that does not wait for locks, needs no temporary folder,
-    and syncs durably on macOS too.
+    """Open an SQLite connection in autocommit mode. The connection does not wait for locks, needs
+    no temporary folder, and syncs durably even on macOS.
     """
     # SQLite reads a relative name such as "file:a.db" or ":memory:" as a URI or a special name.
     name = path.absolute() if isinstance(path, Path) else path
@@ -158,11 +158,11 @@ def _check_kind(connection: sqlite3.Connection, path: Path) -> None:
 
 
 def lock(path: Path) -> FileIO | None:
-    """Take the store's lock file, which also excludes tools that only copy the store. Raises
+    """Acquire the store's lock file. Tools that only copy the store take this lock too. Raises
     StoreError.
 
     The lock is released by ``unlock`` or when this process exits. Forked children do not inherit
-    it.
+    the lock.
     """
     if fcntl is None:
         return None
@@ -179,8 +179,8 @@ def lock(path: Path) -> FileIO | None:
         with file:
             holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
         raise StoreError(
-            f"the store {path} is in use by another peer (process {holder}); stop that one first, "
-            "or give this peer a store and a key of its own"
+            f"the store {path} is in use by another peer (process {holder}); stop that process "
+            "first, or give this peer its own store and key"
         ) from error
     with suppress(OSError):  # the process id is only for the message above
         os.ftruncate(descriptor, 0)
@@ -219,8 +219,8 @@ def remove(path: Path) -> None:
 
 
 def set_aside(path: Path, connection: sqlite3.Connection | None = None) -> Path:
-    """Make an unmodified backup of a corrupt file, close the connection to it, and return the
-    backup's path.
+    """Back up a corrupt file unchanged, close ``connection`` if given, and return the backup's
+    path.
     """
     number = 1
     while Path(f"{path}.damaged-{number}").exists():
@@ -249,19 +249,20 @@ def cannot_open(path: Path, error: Exception) -> StoreError:
     """Return the StoreError that explains why opening the store failed."""
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
-        return StoreError(f"the store {path} is in use by another process; stop that one first")
+        return StoreError(f"the store {path} is in use by another process; stop that process")
     if code in (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT):
         return StoreError(
-            f"{path} is not a gossipbook store, or its header is corrupt ({error}). If it was this "
-            "peer's store, move it away (keep it) and restart: the peer fetches its history from "
-            "other peers, and signs nothing until then"
+            f"{path} is not a gossipbook store, or its header is corrupt ({error}). If the file "
+            "was this peer's store, move it elsewhere and restart the peer. The peer will fetch "
+            "its history from other peers before it signs anything"
         )
     return StoreError(f"the store {path} cannot be opened: {error}")
 
 
 def is_transient(error: BaseException) -> bool:
-    """Return whether a store error was caused by a lock, a full disk or another shortage, which may
-    end without any change to the store."""
+    """Return whether a store error may go away by itself: whether its cause is a lock, a full disk
+    or another resource shortage.
+    """
     if isinstance(error, OSError):
         return error.errno in TRANSIENT_ERRNOS
     if isinstance(error, sqlite3.Error):

@@ -1,11 +1,12 @@
 """The on-disk ledger: blocks by hash, in the SQLite file ``STORE.ledger``.
 
-It is a separate file so that the store's start-up check and repair do not grow with it, and its
-writes do not delay votes. The store's lock covers it. It is not tied to a network, since a block is
-used only if a checkpoint leads to its hash, so it survives a continuation.
+The ledger is separate from the store file, so it does not slow down the store's start-up check,
+repairs or writes of votes. The store's lock covers the ledger too. The ledger is not tied to one
+network and survives a continuation, because a block is used only if a checkpoint leads to the
+block's hash.
 
-The file is created by the first write. At any sign of corruption it is copied to
-``STORE.ledger.damaged-N``, and replaced by one with every intact block (``ledger_salvage.py``).
+The file is created by the first write. A corrupt file is copied to ``STORE.ledger.damaged-N``, and
+replaced by a file with every intact block (``ledger_salvage.py``).
 """
 
 import errno
@@ -98,8 +99,7 @@ class LedgerFile:
         return self._run(partial(self._get, id)) if self._exists() else None
 
     def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
-        """Add these blocks durably, and delete those with an earlier time than
-        ``drop_before_ms``."""
+        """Add these blocks durably, and delete all blocks older than ``drop_before_ms``."""
         if self._exists() or blocks:
             self._run(partial(self._put, blocks, drop_before_ms))
 
@@ -225,8 +225,9 @@ class SqliteLedger:
             await self._run(self.file.create)
 
     async def aclose(self) -> None:
-        """Wait for the call in progress, close the file and end the thread. It cannot be
-        cancelled."""
+        """Wait for the call in progress, close the file and end the thread. This method cannot be
+        cancelled.
+        """
         self._is_closed = True
         if self._is_used and not self._worker.is_inherited:
             with trio.CancelScope(shield=True):
@@ -279,8 +280,9 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 
 def _check_format(connection: sqlite3.Connection, path: Path, *, is_owner: bool) -> None:
-    """Raise sqlite3.DatabaseError unless the header and schema are those of a ledger. The file size
-    is checked only with ``is_owner``, since it can change while another process writes.
+    """Raise sqlite3.DatabaseError unless the file has a ledger's header and schema. The file size
+    is checked only if ``is_owner`` is true, because otherwise another process may be writing to the
+    file.
     """
     schema = _schema_of(connection)  # first, since reading rolls an interrupted write back
     with open(path, "rb") as file:

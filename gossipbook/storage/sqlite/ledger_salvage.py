@@ -63,8 +63,8 @@ def _read_block(file: BinaryIO, header: re.Match[bytes]) -> LedgerBlock | None:
 
 
 def _read_row(file: BinaryIO, start: bytes, size_bytes: int) -> bytes:
-    """Return the row whose first bytes are ``start``, following its overflow pages. It is truncated
-    if one of them is missing.
+    """Return a complete row: its first bytes, ``start``, and the content of its overflow pages. The
+    row is truncated if a page is missing.
     """
     if size_bytes <= _MAX_LOCAL_BYTES:
         return start[:size_bytes]

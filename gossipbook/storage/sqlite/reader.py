@@ -62,14 +62,16 @@ class OtherNetwork(StoreError):
     def __init__(self, path: Path, genesis: Genesis, held: Genesis | None) -> None:
         name = "another network" if held is None else repr(held.name)
         super().__init__(
-            f"the store {path} holds the logs of {name}, not of {genesis.name!r} as this genesis "
-            "describes it; open it with the genesis it was made with, or name another file"
+            f"the store {path} holds the logs of {name}, which does not match the given genesis of "
+            f"{genesis.name!r}; open the store with its original genesis, or use another file"
         )
         self.held = held
 
 
 class Reader:
-    """One pass over a store file. Afterwards ``authors`` holds the end of each valid log."""
+    """A reader that makes one pass over a store file. After the pass, ``authors`` holds the valid
+    length and head of each log.
+    """
 
     def __init__(
         self,
@@ -169,9 +171,9 @@ class Reader:
         if peer_id != self._peer_id:
             raise StoreError(
                 f"the store {self._path} belongs to peer {short(peer_id)}, not to "
-                f"{short(self._peer_id)}; open it with its own key. If that key is lost, give the "
-                "new one a new store, and have the witnesses put it in the place of the old one: "
-                f"`replace-key {short(peer_id)} {self._peer_id.hex()}`"
+                f"{short(self._peer_id)}; open the store with the key of {short(peer_id)}. If that "
+                "key is lost, generate another key and give the new one a new store. Then have the "
+                f"witnesses approve `replace-key {short(peer_id)} {self._peer_id.hex()}`"
             )
 
     def _read_genesis(self, loaded: StoredState) -> None:
@@ -191,8 +193,8 @@ class Reader:
         entries: Iterable[Sequence[Any]],
         loaded: StoredState,
     ) -> tuple[dict[int, AuthorRow], dict[int, None]]:
-        """Load each log up to its first corrupt entry. Return the stored ``authors`` rows by author
-        number, and the author numbers whose logs were truncated.
+        """Load each log up to its first corrupt entry. Return the stored ``authors`` rows, keyed by
+        author number, and the numbers of the authors with truncated logs.
         """
         written: dict[int, AuthorRow] = {}
         for row in authors:
@@ -359,8 +361,8 @@ def owner_of(path: Path) -> tuple[Genesis, PeerId]:
 
 
 def _stored_genesis(connection: sqlite3.Connection) -> bytes:
-    """Return the encoded genesis as stored. If its row was altered, lost or duplicated, the result
-    does not match the network id.
+    """Return the encoded genesis as stored. If the genesis row was altered, lost or duplicated, the
+    hash of the result differs from the network id.
     """
     rows = connection.execute("SELECT encoded FROM genesis").fetchall()
     return b"".join(encoded for (encoded,) in rows if isinstance(encoded, bytes))

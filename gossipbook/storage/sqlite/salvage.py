@@ -60,8 +60,8 @@ def _until_damage(connection: sqlite3.Connection, query: str, *values: int) -> I
 
 
 def _require_damage(error: Exception) -> None:
-    """Re-raise the error unless it indicates corruption. After a disk error the rows may become
-    readable again, so they do not count as lost.
+    """Re-raise the error unless it indicates corruption. Rows must not count as lost after a mere
+    disk error, because they may become readable again.
     """
     if not is_damage(error):
         raise error

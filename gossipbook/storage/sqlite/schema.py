@@ -70,8 +70,8 @@ CREATE TABLE beginning (
 """
 
 ASIDE, SEAL, VOTE = range(3)
-"""The kinds of rows in the table ``sealing``. ``ASIDE`` marks a sealed entry from the branch of a
-fork that the stored log does not follow.
+"""The kinds of rows in the table ``sealing``. ``ASIDE`` marks an entry of a forked log that a seal
+covers, but that is not on the stored branch of that log.
 """
 
 SEALED_BEFORE = f"""
@@ -94,7 +94,9 @@ CHECKSUM_BYTES = 16
 
 @dataclass(slots=True)
 class AuthorRow:
-    """A row of ``authors``: an author's number in this file, and the end of its log."""
+    """A row of ``authors``: an author's number in this file, and the length and head of the
+    author's log.
+    """
 
     number: int
     author: PeerId

@@ -147,10 +147,11 @@ class OpenSqliteStore:
             log.warning("%s: %s", self._path, problem)
 
     def _reconcile_network(self, held: Genesis) -> list[str]:
-        """Resolve a mismatch between the file's network, ``held``, and the requested one.
+        """Resolve a mismatch between the file's network, ``held``, and the requested network.
 
-        If the file's network continues the requested one, adopt it. Otherwise migrate the file to
-        the requested network, and return the corruption that was repaired before the migration.
+        If ``held`` is a continuation of the requested network, use ``held``. Otherwise migrate the
+        file to the requested network. Return descriptions of any corruption that was repaired
+        before the migration.
         """
         if held.follows(self.genesis.network_id):
             self.genesis = held
@@ -205,8 +206,8 @@ class OpenSqliteStore:
         return await self._worker.run(partial(self._check_written, entries))
 
     async def go_on(self, genesis: Genesis, write: Write) -> None:
-        """Archive the file, and start the next network with this write. Raises WriteRolledBack; the
-        call can then be repeated.
+        """Keep a copy of the file, and switch to the continued network ``genesis``, starting with
+        ``write``. Raises WriteRolledBack; the call can then be repeated.
         """
         await self._worker.run(partial(self._switch_network, genesis, write))
 
@@ -278,7 +279,7 @@ class OpenSqliteStore:
 
 
 def _references_blocks(checkpoint: Checkpoint | None) -> bool:
-    """Return whether the checkpoint refers to ledger blocks, so that a ledger file must exist."""
+    """Return whether the checkpoint refers to ledger blocks. If so, a ledger file must exist."""
     extension = checkpoint.extension if checkpoint else None
     return extension is not None and any(ledger.roots for ledger in extension.ledgers)
 

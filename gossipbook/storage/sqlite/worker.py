@@ -1,7 +1,7 @@
 """The worker thread that runs a store's blocking calls, one at a time.
 
-``trio.to_thread`` serves any number of tasks, but needs nearly twice the CPU time per call. An
-order that is not part of a batch would pay that cost in full.
+``trio.to_thread`` is not used, because it needs nearly twice the CPU time per call. That overhead
+matters when orders are written one by one.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Worker:
         return os.getpid() != self._process_id
 
     async def run(self, work: Callable[[], T]) -> T:
-        """Run ``work`` and return its result or raise its error. Once started, it cannot be
+        """Run ``work``, and return its result or raise its error. Work that has started cannot be
         cancelled.
         """
         if self.is_inherited:

@@ -171,7 +171,7 @@ def test_history_after_a_repaired_gap_can_be_recorded_to_tape(store: Path) -> No
 
 
 @pytest.mark.long
-def test_repair_of_the_checkpoint_keeps_the_archive_of_a_continued_network(store: Path) -> None:
+def test_continued_network_keeps_its_archive_after_checkpoint_repair(store: Path) -> None:
     trade(store, 2, genesis=continued(store))
     tamper(store, "UPDATE beginning SET checksum = x'00'")
     assert load(store).damage
@@ -193,7 +193,7 @@ def test_migration_to_continued_network_preserves_repaired_archive(store: Path) 
     assert rows_in(copy) == before
 
 
-def test_archive_copy_never_overwrites_a_different_copy_with_the_same_seal_number(
+def test_archive_copies_with_the_same_seal_number_are_both_kept(
     tmp_path: Path,
 ) -> None:
     path, log = tmp_path / "a.db", written_by(1, 6)
@@ -247,7 +247,7 @@ def test_archive_replays_across_a_market_listing(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_archive_copy_is_replayed_from_the_base_file_of_the_original_store(store: Path) -> None:
+def test_archive_copy_uses_the_base_file_of_the_original_store(store: Path) -> None:
     second = continued(store)
     trade(store, 2, genesis=second)
     next(store.parent.glob("a.db.until-*")).unlink()
@@ -276,7 +276,7 @@ def test_state_synced_archive_is_recorded_from_its_checkpoint(tmp_path: Path) ->
 
 
 @pytest.mark.long
-def test_archive_resumes_after_switching_keep_to_recent_and_back(
+def test_archiving_restarts_when_keep_all_is_enabled_again(
     store: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     for price in (2, 4):

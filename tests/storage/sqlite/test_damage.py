@@ -355,8 +355,8 @@ def write_back(source: Original, file: LogFile, found: Contents) -> Contents:
 
 
 def check_whole(path: Path, expected: Contents) -> None:
-    """Check that the reopened store has the expected content, and no longer marks its own log as
-    possibly incomplete.
+    """Check that the reopened store has the expected content. Also check that the peer's own log is
+    no longer marked as possibly incomplete.
     """
     with closing(LogFile(path, GENESIS, OWNER)) as file:
         loaded = file.load()
@@ -424,8 +424,8 @@ def with_checkpoint(path: Path, *, keep_all: bool) -> bytes:
 
 
 def unreported_changes(path: Path, content: bytes, bits: Iterable[tuple[int, int]]) -> list[str]:
-    """Flip each (offset, bit) in turn, and return those that change the loaded content without
-    being reported as corruption.
+    """Flip each (offset, bit) in turn. Return the flips that change the loaded content but are not
+    reported as corruption.
     """
 
     def read(data: bytes) -> StoredState:
@@ -457,7 +457,7 @@ def before_live_sealing(content: bytes, count: int) -> list[int]:
 
 
 @pytest.mark.parametrize("keep_all", [False, True])
-def test_bit_flip_in_kind_or_number_of_an_unarchived_vote_is_reported(
+def test_corrupt_kind_or_number_of_an_unarchived_vote_is_reported(
     tmp_path: Path, keep_all: bool
 ) -> None:
     content = with_checkpoint(tmp_path / "store.db", keep_all=keep_all)
@@ -485,7 +485,7 @@ def test_pruning_keeps_a_vote_whose_number_is_corrupt(tmp_path: Path) -> None:
     assert "a vote or a seal" in opened(path).damage[0]
 
 
-def test_corrupt_primary_key_of_a_certificate_row_is_reported_and_repaired(tmp_path: Path) -> None:
+def test_corrupt_certificate_row_key_is_reported_and_repaired(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     whole = filled(path)
     tamper(path, "UPDATE vouched SET number = 3 WHERE number = 1")

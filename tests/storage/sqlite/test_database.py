@@ -175,7 +175,9 @@ def test_append_rejects_entry_that_does_not_extend_its_log(path: Path) -> None:
 
 
 def test_commit_does_not_rewrite_genesis(path: Path) -> None:
-    """A genesis of 10,000 members has 340 kB. This one takes three pages; a commit writes one."""
+    """A genesis of 10,000 members has 340 kB. The genesis in this test takes three pages, whereas a
+    commit writes one page.
+    """
     members = [TestAuthor(number).author for number in range(1, 256)]
     genesis = gb.Genesis("many", GENESIS.markets, members=members)
     with closing(LogFile(path, genesis, OWNER)) as file:
@@ -437,7 +439,7 @@ def test_duplicated_or_dropped_cell_pointer_is_detected(
 
 
 @pytest.mark.parametrize("offset", [18, 19])
-def test_corrupt_wal_flag_in_header_loses_no_commit_from_write_ahead_log(
+def test_corrupt_wal_flag_in_header_loses_no_commit(
     tmp_path: Path, path: Path, offset: int
 ) -> None:
     store = FilledStore(tmp_path / "original.db")
@@ -591,7 +593,7 @@ def test_own_log_length_survives_loss_of_own_entries(path: Path, full: Contents)
     assert opened(path).own_length == 6
 
 
-def test_own_log_stays_marked_as_possibly_incomplete_until_peer_signs_an_entry(
+def test_own_log_is_flagged_as_incomplete_until_the_peer_signs_again(
     path: Path, full: Contents
 ) -> None:
     lose_own_tail(path, 3)
@@ -698,7 +700,7 @@ BEGINNING_DAMAGE = {
 
 @pytest.mark.parametrize("damage", BEGINNING_DAMAGE)
 @pytest.mark.parametrize("kept", ["pruned", "archive"])
-def test_corrupt_checkpoint_loses_pruned_logs_but_no_archived_ones(
+def test_logs_survive_a_corrupt_checkpoint_only_if_archived(
     path: Path, full: Contents, damage: str, kept: str, request: pytest.FixtureRequest
 ) -> None:
     pruned: Contents = request.getfixturevalue(kept)
@@ -803,7 +805,9 @@ def test_logs_begin_with_the_latest_checkpoint(
     left: dict[int, tuple[int, int]],
     replaced: bool,
 ) -> None:
-    """If an archive lacks entries that precede the checkpoint, it is first saved as a copy."""
+    """If an archive lacks entries that precede the new checkpoint, the store is copied before the
+    write.
+    """
     write(path, *writes, keep_all=keep_all)
     loaded = opened(path, keep_all=keep_all)
     assert (loaded.checkpoint, loaded.damage) == (writes[0].checkpoint, [])

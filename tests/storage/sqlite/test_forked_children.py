@@ -166,6 +166,6 @@ trio.run(main)
 
 
 @pytest.mark.long
-def test_child_keeps_neither_port_nor_control_socket(tmp_path: Path) -> None:
+def test_forked_child_does_not_hold_the_port_or_the_control_socket(tmp_path: Path) -> None:
     with start(LISTENERS, tmp_path / "s") as parent:
         assert parent.wait() == 0

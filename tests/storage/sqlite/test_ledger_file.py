@@ -58,13 +58,13 @@ def test_ledger_file_matches_documented_format(path: Path) -> None:
     assert file_suffixes(path) == [""]
 
 
-def test_reading_and_retention_create_no_file(tmp_path: Path) -> None:
+def test_reading_or_deleting_blocks_does_not_create_the_file(tmp_path: Path) -> None:
     file = LedgerFile(tmp_path / "ledger")
     file.put([], drop_before_ms=5)
     assert (file.get(NEW.id), file.damage, os.listdir(tmp_path)) == (None, [], [])
 
 
-def test_retention_reuses_the_space_that_it_frees(path: Path) -> None:
+def test_space_of_deleted_blocks_is_reused(path: Path) -> None:
     size_bytes = path.stat().st_size
     with closing(LedgerFile(path)) as file:
         for time_ms in range(2_000, 2_030):
@@ -236,7 +236,7 @@ def test_failing_repair_makes_one_copy_and_leaves_no_temporary_file(
 
 
 @real_time
-async def test_closing_waits_for_the_call_in_progress_and_refuses_later_ones(
+async def test_close_waits_for_a_running_write_and_refuses_later_calls(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     has_begun, may_end, put = threading.Event(), threading.Event(), LedgerFile.put

@@ -163,7 +163,7 @@ async def test_ledger_that_is_deleted_while_the_peer_runs_is_fetched_again(folde
     assert blocks_in(path) == blocks_in(folder / "witness.db.ledger")
 
 
-async def test_new_peer_that_could_fetch_no_block_does_not_report_a_missing_ledger_file(
+async def test_ledger_file_that_never_existed_is_not_reported_as_missing(
     folder: Path,
 ) -> None:
     network = gb.MemoryNetwork()
@@ -213,7 +213,7 @@ class UserLedger:
 
 
 @pytest.mark.parametrize("ledger", [None, {"accounts": []}], ids=["none", "unrelated attribute"])
-async def test_store_without_a_ledger_fetches_it_after_each_start(
+async def test_peer_without_ledger_storage_refetches_blocks_at_each_start(
     folder: Path, ledger: object
 ) -> None:
     network, store = gb.MemoryNetwork(), UserStore(ledger)
@@ -224,7 +224,7 @@ async def test_store_without_a_ledger_fetches_it_after_each_start(
             assert (await numbers(member), member.damage) == (ALL, ())
 
 
-async def test_ledger_in_bounded_memory_keeps_the_newest_blocks_and_fetches_the_others(
+async def test_blocks_evicted_from_a_memory_ledger_are_fetched_from_peers(
     folder: Path,
 ) -> None:
     blocks, network = blocks_in(folder / "witness.db.ledger"), gb.MemoryNetwork()
@@ -295,7 +295,7 @@ async def test_full_ledger_disk_delays_pruning_but_neither_orders_nor_finality(
         assert (await numbers(witness), witness.damage) == (list(range(60)), ())
 
 
-async def test_retention_deletes_old_blocks_and_backfill_does_not_fetch_them(folder: Path) -> None:
+async def test_expired_blocks_are_deleted_and_not_fetched_again(folder: Path) -> None:
     path, network = folder / "member.db.ledger", gb.MemoryNetwork()
     keep = timedelta(seconds=50)
     async with member_at(network, folder / "member.db", clock=later, keep_trades=keep) as member:

@@ -209,7 +209,7 @@ async def test_failed_commit_without_entries_counts_as_rolled_back(
 
 @virtual_time
 @pytest.mark.parametrize("commit", [True, False])
-async def test_failed_commit_counts_as_written_only_if_its_checkpoint_is_stored_too(
+async def test_write_with_checkpoint_is_durable_only_if_checkpoint_is_stored(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch, commit: bool
 ) -> None:
     """The entries alone prove nothing: after a state sync, a peer rewrites entries that the file
@@ -276,8 +276,8 @@ async def test_missing_file_is_not_recreated_while_running(
 async def test_corruption_found_while_running_is_repaired_at_next_start(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The running replica is ahead of the file's valid rows, so it could not append to a repaired
-    file.
+    """A repair would leave the file with fewer entries than the running replica, so the replica
+    could not append to the file.
     """
     filled(path)
     log = written_by(1, 6)
