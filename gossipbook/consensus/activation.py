@@ -1,17 +1,18 @@
-"""Upgrade activation: decides when witnesses finalize the upgrade seal.
+"""Upgrade activation: decides when to finalize the upgrade seal, which enables the new protocol.
 
 Release 0.3 cannot follow that seal, so a witness is *ready* for it only if one of these holds:
 
-- It has had no link to a 0.3 peer for ten minutes, or since it started in a new network.
-- Every member is linked to it, and is upgraded.
-- Its operator has approved ``Upgrade``, or a listing has a quorum.
+- The witness has had no link to a 0.3 peer for ten minutes (in a new network, since its start).
+- Every member is linked to the witness, and is upgraded.
+- The witness's operator has approved ``Upgrade``, or a quorum has approved a market listing.
 
 Pings announce readiness. A leader proposes the upgrade seal once a quorum is ready. If that fails,
-it proposes plain seals for a while, so a witness that misreports its readiness cannot stall
-finality, unless it and the witnesses that still run 0.3 exceed the tolerated faults together.
-None of this affects safety: to consensus the upgrade seal is a value like any other.
+the leader proposes plain seals for a while. So false claims of readiness cannot stall finality, as
+long as the Byzantine and the 0.3 witnesses together are within the fault tolerance. None of this
+affects safety: to consensus the upgrade seal is a value like any other.
 
-Until then each witness repeats the approvals that checkpoints drop (``replica/own_approvals.py``).
+Checkpoints from before the upgrade drop pending approvals, so each witness resubmits its own
+(``replica/own_approvals.py``).
 """
 
 from gossipbook.gossip.apply_scheduler import ApplyScheduler
@@ -27,8 +28,8 @@ from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
 
 QUIET_PERIOD_US = 600_000_000
-"""The time without a link to a release 0.3 peer after which a witness is ready for the protocol
-upgrade. It is long enough for such a peer to finish a restart.
+"""A witness is ready for the protocol upgrade once it has had no link to a release 0.3 peer for
+this long. The period allows such a peer to finish a restart.
 """
 
 RETRY_US = 5_000_000
@@ -66,8 +67,8 @@ class Activation:
         self._approvals = OwnApprovals(replica, own_id)
 
     def after_step(self) -> None:
-        """Announce any change in our readiness for the upgrade, and resubmit those of our approvals
-        that a checkpoint has dropped.
+        """Announce any change in our readiness for the upgrade. Also resubmit our approvals if a
+        checkpoint has dropped them.
         """
         replica = self._replica
         self._approvals.read_log()
@@ -108,7 +109,9 @@ class Activation:
         return seal
 
     def note_proposal(self, seal: UpgradeSeal) -> None:
-        """Start the backoff that applies if our proposal of the upgrade seal fails."""
+        """Record that we proposed the upgrade seal, and delay our next attempt in case this one
+        fails.
+        """
         self._proposed_number = seal.number
         self._pause_us = min(2 * self._pause_us or RETRY_US, LONGEST_RETRY_US)
         self._retry_us = self._outbox.now_us + self._pause_us

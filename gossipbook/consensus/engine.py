@@ -2,8 +2,8 @@
 
 ``voting.py`` has the rules. A vote is persisted, with everything that justifies it, before it is
 sent or counted. Witnesses send their votes to all witnesses; other peers receive each seal with its
-certificate. A peer detects that it has missed a message from the next vote, or from the seal number
-in every ``Compare``. No messages are sent while there is nothing to seal.
+certificate. A peer detects a missed message when the next vote arrives, or by the seal number in
+each ``Compare`` message. No messages are sent while there is nothing to seal.
 """
 
 from collections.abc import Sequence
@@ -54,13 +54,13 @@ from gossipbook.sync.state_sync import StateSync
 from gossipbook.sync.trade_totals import TradeTotals
 
 VOTES_PER_TOKEN = 16
-"""The signature checks that one token of a link's rate limit pays for. This bounds the cost of a
-link to 0.2 s of processor time per second.
+"""The number of signature checks that cost one token of a link's rate limit. With this value, a
+link uses at most 0.2 s of processor time per second.
 """
 FIRST_RESENDS = 3
-"""The number of witnesses in our fully connected group (mesh) that get the first retransmission of
-votes in a view. Their replies usually supply the missing votes. Later retransmissions go to all
-witnesses.
+"""The first retransmission of votes in a view goes to only this many witnesses of our fully
+connected group (mesh). Their replies usually supply the missing votes. Later retransmissions go to
+all witnesses.
 """
 
 
@@ -155,8 +155,9 @@ class ConsensusEngine:
         return self.stalls.is_stalled
 
     def begin(self, *, after_seal: bool = False) -> None:
-        """Start consensus on the next seal, after a seal was committed or a checkpoint
-        installed."""
+        """Start consensus on the next seal, once a seal has been committed or a checkpoint has been
+        installed.
+        """
         latest = self._replica.sealed.number
         self.voting.begin(latest + 1, self.witnesses, self.quorum)
         self._adapt_timeouts()
@@ -170,10 +171,11 @@ class ConsensusEngine:
             self._ask_soon(source if source and source in ahead else self._random.choice(ahead))
 
     def _adapt_timeouts(self) -> None:
-        """Adapt the consensus timeouts to the round-trip times of the nearest quorum.
+        """Adapt the consensus timeouts to the round-trip times of the fastest witnesses that form a
+        quorum.
 
-        Once every leader has failed, use the slowest witness instead: a nearby Byzantine witness
-        may answer pings and withhold its votes.
+        Once every witness has failed as leader, use the slowest witness instead: a fast Byzantine
+        witness may answer pings and withhold its votes.
         """
         has_rotated = self.voting.view >= len(self.witnesses)
         needed = len(self.witnesses) if has_rotated else self.quorum - 1
@@ -208,8 +210,8 @@ class ConsensusEngine:
         self._vote_from(NEVER)
 
     def _vote_from(self, number: int) -> None:
-        """Persist the first seal number to vote on. A witness that has signed its last word never
-        votes again.
+        """Persist the first seal number to vote on. A witness never votes again after signing its
+        final vote state (last word).
         """
         if self.voting.votes_from != number and self.voting.votes_from < LAST_WORD_SIGNED:
             self.voting.votes_from = number
@@ -256,8 +258,8 @@ class ConsensusEngine:
     def _must_seal_expiry(self) -> bool:
         """Whether an empty seal is needed to finalize the expiry of an order.
 
-        Without a linked quorum, the expiry waits for the next entry: a consensus round that cannot
-        finish would only delay that entry.
+        False while we are not linked to a quorum: a consensus round could not finish, and would
+        only delay the next entry. The seal of that entry then finalizes the expiry.
         """
         present = self._present
         return (
@@ -343,7 +345,7 @@ class ConsensusEngine:
         """Set the timer for the next attempt to advance consensus.
 
         ``is_first`` means that we have not yet tried to draft a seal with the new entries. On a
-        slow link they may already be old enough to seal when they arrive.
+        slow link, entries may already have the minimum age for sealing when they arrive.
         """
         now_us, since_us = self._outbox.now_us, self.voting.since_us
         if since_us is not None:
@@ -388,7 +390,9 @@ class ConsensusEngine:
         return resent_us + max(self.timeouts.resend_us, resent_us - since_us)
 
     def _sign(self, vote: Vote) -> None:
-        """Sign a vote, persist it with its seal and the votes that justify it, and broadcast it."""
+        """Sign, persist and broadcast a vote. Its seal and the votes that justify it are persisted
+        in the same write.
+        """
         signed = vote.signed_by(self._keypair, self._replica.genesis.network_id)
         seal = self.voting.seals.get(vote.value)
         if isinstance(seal, UpgradeSeal):
@@ -470,8 +474,8 @@ class ConsensusEngine:
         return True
 
     def _is_admitted_now(self, after_seal: bool) -> bool:
-        """Return whether the latest seal, which admits this witness, was made after this process
-        started, allowing for clock error. If so, no earlier process can have voted with this key.
+        """Return whether this witness was admitted after this process started, allowing for clock
+        error. If so, no earlier process can have voted with this key.
         """
         seal_age_ms = self._outbox.local_ms - self._replica.sealed.time_ms
         uptime_ms = (self._outbox.now_us - self._began_us) // 1_000
@@ -551,8 +555,8 @@ class ConsensusEngine:
     def _help_lagging(self, link: Link, message: Votes, number: int) -> None:
         """Send a finalized seal to a witness that is still voting on it.
 
-        Later seals are not sent: its votes may only have been delayed, and it will request more if
-        it is further behind.
+        Later seals are not sent, because the witness's votes may only have been delayed. A witness
+        that is further behind requests more seals itself.
         """
         # Otherwise it is about to commit the seal.
         if any(vote.kind != FINAL for vote in message.votes):
@@ -560,8 +564,8 @@ class ConsensusEngine:
             self._send_seals(link, most=1)
 
     def _ask_soon(self, link: Link, voted_number: int = 0) -> None:
-        """Schedule a request for seals to a linked peer that is ahead of us. The request is
-        delayed, because the seals may already be in flight.
+        """Schedule a request for seals, because a linked peer is ahead of us. The request is
+        delayed, since the seals may already be in flight.
         """
         self._highest_voted = max(voted_number, self._highest_voted if self._link_to_ask else 0)
         self._link_to_ask = link
@@ -594,8 +598,8 @@ class ConsensusEngine:
                 self._outbox.send(link.id, GetSeals(number))
 
     def on_number(self, link: Link, number: int, view: int) -> None:
-        """Handle a linked peer's latest seal number and view: send it the seals or votes that it
-        lacks, or request the seals that we lack.
+        """Handle a linked peer's report of its latest seal number and view. Send the peer the seals
+        or votes that it lacks, or request the seals that we lack.
         """
         ours = self._replica.sealed.number
         link.seal_number = number
@@ -622,7 +626,9 @@ class ConsensusEngine:
             self._send_votes(link)
 
     def _send_seals(self, link: Link, *, most: int = SEALS_AT_ONCE) -> None:
-        """Send a linked peer the next batch of seals that it lacks. It requests the rest itself."""
+        """Send a linked peer the next batch of seals that it lacks. The peer requests the rest
+        itself.
+        """
         seals = self._replica.seals
         pruned = self._replica.sealed.number - len(seals)  # the last pruned seal
         if link.seal_number < pruned:
@@ -666,8 +672,8 @@ class ConsensusEngine:
         return sum(seal.size_bytes for number, seal in seals.items() if before < number <= ours)
 
     def _count_early_seal(self) -> bool:
-        """Verify a buffered seal with the next number, and count the votes of its certificate.
-        Return whether such a seal was buffered.
+        """Verify the next seal if it is buffered, and count the votes of its certificate. Return
+        whether the seal was buffered.
         """
         if self._has_next_seal or (early := self._backlog.take_next()) is None:
             return False
@@ -686,10 +692,11 @@ class ConsensusEngine:
         return True
 
     def _send_votes(self, link: Link, view: int | None = None) -> None:
-        """Send the votes that a witness in ``view`` may lack; by default, the view before ours.
+        """Send the votes that a witness in ``view`` may lack. ``view`` defaults to the view before
+        ours.
 
-        The seals that we voted for come first, because Byzantine witnesses may have proposed large
-        ones to fill the frame.
+        The message also carries seals. The seals that we voted for come first, because Byzantine
+        witnesses may have proposed large seals to fill the frame.
         """
         voting = self.voting
         known = voting.lacking(voting.view - 1 if view is None else view)[:MAX_VOTES]
@@ -715,8 +722,9 @@ class ConsensusEngine:
         """Find the first seal that is safe to vote on after this witness has lost its votes.
 
         A vote on seal n means that we held seal n - 1, for which a quorum voted "final". Any quorum
-        of other witnesses includes a correct one of those voters, which held seal n - 2. So if a
-        quorum reports no seal beyond ours, we cannot have voted more than two seals ahead.
+        of other witnesses includes at least one correct witness from that quorum, and that witness
+        held seal n - 2. So if a quorum reports no seal beyond ours, we cannot have voted more than
+        two seals ahead.
         """
         if not self._replica.has_begun:
             return
@@ -742,7 +750,7 @@ class ConsensusEngine:
 
     def _count_present(self, witnesses: Sequence[PeerId]) -> int:
         """Count the given witnesses that are linked to this peer, or are this peer. After the
-        upgrade seal, those that run release 0.3 cannot vote and are not counted.
+        upgrade seal, witnesses that run release 0.3 cannot vote and are not counted.
         """
         links = map(self._peering.by_peer.get, witnesses)
         is_upgraded = self._replica.is_upgraded
@@ -770,8 +778,8 @@ class ConsensusEngine:
 
 
 def _is_straggler(message: Votes) -> bool:
-    """Return whether this is a single late vote that the quorum did not wait for. The votes that
-    decided the seal are then already in flight to the sender.
+    """Return whether the message is a single vote that merely arrived after its seal was decided.
+    The votes that decided the seal are then already in flight to the sender.
     """
     return len(message.votes) == 1 and not message.seals and message.votes[0].kind != SKIP
 

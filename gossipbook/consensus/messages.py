@@ -13,11 +13,15 @@ from gossipbook.log.seal import (
 )
 
 MAX_VOTES = 900
-"""The most votes in one message. They take 127 kB, which fits a frame with the largest seal."""
+"""The maximum number of votes in one message. That many take 127 kB, so they fit in one frame
+together with the largest seal.
+"""
 
 
 class Votes(NamedTuple):
-    """Consensus votes, with the seals that they refer to if the receiver may lack them."""
+    """A message with consensus votes. It also carries the seals voted on, if the receiver may lack
+    those seals.
+    """
 
     votes: tuple[Vote, ...]
     seals: tuple[bytes, ...] = ()

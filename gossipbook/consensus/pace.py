@@ -1,9 +1,10 @@
-"""Seal pacing: how long a leader waits for earlier entries, and between two seals.
+"""Seal pacing: how long a leader waits for delayed entries, and how long it pauses between seals.
 
-A seal fixes the order, so an entry that arrives after a later one was sealed loses its time
+A seal fixes the order of entries. If a newer entry is sealed first, a delayed entry loses its time
 priority, and its tentative trades may be rolled back. A leader therefore omits entries below a
-minimum age. If every author is linked, that age adapts to the round-trip times and to the recent
-arrival delays of entries, which include their authors' disk latency and clock error.
+minimum age. If the leader is linked to every author, the minimum age adapts to the round-trip times
+and to the recent arrival delays of entries. An arrival delay includes the author's disk latency and
+clock error.
 """
 
 from gossipbook.gossip.config import GossipConfig
@@ -22,12 +23,12 @@ timestamps, and the time that an author takes to batch its commands.
 
 DELAY_RETENTION_US = 60_000_000
 MAX_AUTHORS = 64
-"""The maximum number of authors whose entry arrival delay is tracked. A measurement is used for
+"""The maximum number of authors whose entry arrival delay is tracked. A measurement expires after
 ``DELAY_RETENTION_US``.
 """
 
 FRESH_MS = 5
-"""The age up to which an entry was probably submitted in response to the latest seal."""
+"""An entry up to this age was probably submitted in response to the latest seal."""
 
 QUIET_GAP_DIVISOR = 8
 
@@ -72,7 +73,7 @@ class SealPace:
         return peering.is_linked_to_everyone or not (peering.links or peering.is_cut_off)
 
     def gap_us(self) -> int:
-        """Return the minimum time between starting consensus on the latest seal and on the next.
+        """Return the minimum time between the starts of two consecutive consensus rounds.
 
         The gap lets several entries share a seal. If no entry arrived during the latest round, the
         authors are probably waiting for each seal, so the gap is shortened.

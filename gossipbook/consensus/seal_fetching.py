@@ -1,8 +1,9 @@
-"""Fetches a backlog of seals at line speed, and buffers those that arrive early.
+"""Fetches a backlog of seals as fast as the link allows, and buffers seals that arrive early.
 
 ``GetSeals(n)`` is answered with up to 16 seals after n. A peer that is far behind keeps several
-such requests open at the link that last sent it seals. A seal can be verified only once the one
-before is final here, so each link has its own buffer, and a forged seal cannot evict a valid one.
+such requests in flight on the link that last delivered seals. A seal can be verified only after its
+predecessor is committed. Each link therefore has its own buffer, so that a forged seal cannot evict
+a valid one.
 """
 
 from collections.abc import Iterator
@@ -88,7 +89,7 @@ class SealFetching:
             buffered_bytes -= buffer.pop(max(buffer)).size_bytes
 
     def take_next(self) -> tuple[Link, EarlySeal] | None:
-        """Remove a buffered seal with the next number, and return (sender's link, seal)."""
+        """Remove the next seal from a buffer that has it, and return (sender's link, seal)."""
         ours = self._replica.sealed.number
         for link_id, buffer in list(self._buffers.items()):
             for number in [number for number in buffer if number <= ours]:
@@ -100,11 +101,12 @@ class SealFetching:
         return None
 
     def plan(self, link: Link, *, has_next: bool) -> Iterator[int]:
-        """Yield the ``number`` field of each ``GetSeals`` to send now to a peer that is ahead.
+        """Plan the ``GetSeals`` requests to a peer that is ahead, and yield each one's ``number``
+        field.
 
-        ``has_next`` means that the next seal has arrived and awaits its entries. Links other than
-        ``self.source`` are asked only for the next seal, and only once that link has stopped
-        answering.
+        ``has_next`` means that the next seal has arrived and awaits its entries. A link other than
+        ``self.source`` is asked only for the next seal. If that link is far ahead, it is asked only
+        after ``self.source`` has stopped answering.
         """
         ours, now_us, requests = (
             self._replica.sealed.number,
@@ -130,8 +132,8 @@ class SealFetching:
                 yield number - 1
 
     def _expire(self, link: Link) -> None:
-        """Drop requests for seals that were lost or have timed out. If we are only a few seals
-        behind, the timeout is one round trip, since consensus may be waiting for us.
+        """Drop the lost and timed-out ``GetSeals`` requests. If we are only a few seals behind, the
+        timeout is one round trip, since consensus may be waiting for us.
         """
         ours, pending = self._replica.sealed.number, self._requests[link].pending
         is_far = link.seal_number > ours + SEALS_AT_ONCE

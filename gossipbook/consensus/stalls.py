@@ -1,8 +1,8 @@
 """Stall diagnosis: the most likely reason why nothing becomes final, and when to report it.
 
-Witnesses that cannot vote are subtracted one kind of problem at a time, the most certain kind
-first. The kind that leaves fewer than a quorum is reported as the cause. So an offline witness is
-not blamed if the others would suffice.
+The diagnosis checks each kind of problem in turn, the most certain kind first, and subtracts the
+affected witnesses. The first problem that leaves fewer than a quorum is reported as the cause. So
+an offline witness is not blamed if the others would suffice.
 """
 
 from collections.abc import Callable, Collection
@@ -16,7 +16,7 @@ from gossipbook.identity import PeerId
 from gossipbook.replica.replica import Replica
 
 SLOW_US = 1_000_000
-"""The round-trip time from which latency alone can explain a stall: a seal takes several trips."""
+"""A round-trip time this long can explain a stall by itself, since a seal takes several trips."""
 
 
 class Evidence(NamedTuple):
@@ -31,8 +31,8 @@ class Evidence(NamedTuple):
     outdated: Collection[PeerId] = ()
     """The witnesses that cannot read the current seal format."""
     seeking: Collection[PeerId] = ()
-    """The witnesses that are not linked to this peer, and have announced in a ``Seeking`` message
-    that they lack a link to another witness.
+    """The witnesses that are not linked to this peer and are still trying to reach another witness.
+    They announce this in ``Seeking`` messages.
     """
     round_trip_us: int = 0
     """The round-trip time to the slowest witness that a quorum needs."""
@@ -77,11 +77,11 @@ def _cause(evidence: Evidence) -> StallCause:
 
 
 def _assume_silent_offline(evidence: Evidence) -> Evidence:
-    """Mark the witnesses that show no sign of life as offline, if all witnesses are silent or
-    others are sending ``Seeking`` messages.
+    """Treat witnesses of unknown status as offline. This applies only if no witness is known to be
+    online, or if some witnesses are sending ``Seeking`` messages.
 
-    A non-witness may see nothing of a running witness, but during a stall this is the most likely
-    explanation.
+    A non-witness may receive nothing from a running witness. During a stall, however, a silent
+    witness is most likely offline.
     """
     if not evidence.seeking and any(witness.is_online for witness in evidence.witnesses):
         return evidence
@@ -93,7 +93,7 @@ def _assume_silent_offline(evidence: Evidence) -> Evidence:
 
 
 def _is_search_the_cause(evidence: Evidence) -> bool:
-    """Return whether a quorum needs witnesses that are still trying to link to other witnesses."""
+    """Return whether the quorum depends on witnesses that are still trying to connect."""
     online_count = sum(witness.absence != "offline" for witness in evidence.witnesses)
     return online_count - len(evidence.seeking) < evidence.needed
 
@@ -104,8 +104,8 @@ def _is_cut_off(witness: WitnessStatus) -> bool:
 
 @dataclass(eq=False)
 class StallReports:
-    """Decides when an ongoing stall is reported again: once for each new cause that has lasted for
-    ``steady_us``, and when the stall can no longer end without an operator.
+    """Decides when an ongoing stall is reported again. Each new cause is reported once, after it
+    has lasted for ``steady_us``. A stall is also reported when it starts to require an operator.
     """
 
     steady_us: int

@@ -21,7 +21,7 @@ class SealTimeouts(NamedTuple):
     fetch_us: int
     stalled_us: int
     max_age_ms: int
-    """The age beyond which a new proposal is refused."""
+    """The maximum age of a newly proposed seal. An older proposal is refused."""
 
 
 def seal_timeouts(config: GossipConfig, round_trips_us: Iterable[int], needed: int) -> SealTimeouts:

@@ -14,9 +14,9 @@ leader proposes a value by casting the first "accept" for it. A witness follows 
 2. Never cast both "final" and "skip" in one view.
 3. Cast "accept x" only if x is allowed: every earlier view has a "skip" certificate, back to view 0
    or to a view with an "accept x" certificate.
-4. Accept a new seal only if it is valid as a proposal of your own. Always accept one with an
-   earlier certificate: correct witnesses hold its entries, possibly on a branch of a fork that is
-   otherwise unavailable.
+4. Accept a new seal only if it would be valid as your own proposal. Always accept a seal that has a
+   certificate from an earlier view. Correct witnesses hold that seal's entries, even if the entries
+   are on a branch of a fork that is otherwise unavailable.
 5. Advance to the next view on a "skip" certificate. With an "accept" certificate, advance once the
    view times out or f + 1 witnesses have voted in a higher view.
 
@@ -67,7 +67,8 @@ class VotingState:
     witnesses: tuple[PeerId, ...] = ()
     quorum: int = 1
     votes_from: int = 1
-    """The first seal number that is safe to vote on: own votes for lower ones may have been lost.
+    """The first seal number that is safe to vote on. This witness may have lost its votes on
+    earlier seals.
     """
     view: int = 0
     since_us: int | None = None
@@ -81,8 +82,9 @@ class VotingState:
     """The seal ids that have a certificate, by (seal number, vote kind) and then by view."""
     _first: dict[tuple[int, int, int, PeerId], SealId] = field(default_factory=dict)
     _absent: dict[PeerId, None] = field(default_factory=dict)
-    """Leaders whose latest view was skipped and who have not voted since. Their views time out at
-    once. Our own views never do, or a sole witness would skip views forever.
+    """The leaders whose latest view was skipped and who have not voted since. A view with such a
+    leader times out at once. A view that we lead is exempt, because a sole witness would otherwise
+    skip views forever.
     """
 
     def begin(self, number: int, witnesses: Sequence[PeerId], quorum: int) -> None:
@@ -105,8 +107,8 @@ class VotingState:
     # ---------------------------------------------------------------- votes and certificates
 
     def wanted(self, votes: Iterable[Vote]) -> list[Vote]:
-        """Return the votes that are worth a signature check: those that are new and would be
-        counted.
+        """Return the votes that are worth a signature check: the new votes that ``count`` would
+        accept.
 
         A vote that only adds to a complete certificate is omitted, unless it shows that an absent
         witness is back online.
@@ -122,9 +124,9 @@ class VotingState:
     def count(self, votes: Iterable[Vote]) -> list[Vote]:
         """Count votes with verified signatures, and return those that were new.
 
-        Only a witness's first vote of each kind in a view counts, and only in nearby views. A whole
-        certificate counts in any view, even if its signers equivocated. So Byzantine witnesses can
-        neither exhaust memory nor suppress a certificate.
+        Only a witness's first vote of each kind in a view counts, and only in views close to the
+        current one. A complete certificate counts in any view, even if its signers equivocated. So
+        Byzantine witnesses can neither exhaust memory nor suppress a certificate.
         """
         counted: list[Vote] = []
         for (number, ballot), voters in self._group_new(votes).items():
@@ -145,7 +147,7 @@ class VotingState:
         return counted
 
     def _group_new(self, votes: Iterable[Vote]) -> dict[tuple[int, Ballot], dict[PeerId, Vote]]:
-        """Group the witnesses' votes that are not counted yet by seal number and ballot."""
+        """Group the votes by seal number and ballot, omitting non-witnesses and counted votes."""
         equal: dict[tuple[int, Ballot], dict[PeerId, Vote]] = {}
         for vote in votes:
             if (
@@ -205,8 +207,8 @@ class VotingState:
     def lacking(self, view: int) -> list[Vote]:
         """Return the votes that a witness in ``view`` may have missed, oldest first.
 
-        These are the votes of that view and later ones, and of the last earlier view with an
-        "accept" certificate.
+        The result has all votes from ``view`` on. It also has the votes of the latest earlier view
+        with an "accept" certificate.
         """
         accepted = self._certified.get((self.number, ACCEPT), {})
         latest = max((at for at in accepted if at < view), default=view)
@@ -237,7 +239,7 @@ class VotingState:
         """Whether this witness can vote on the current seal without contradicting a lost vote.
 
         If the quorum is all witnesses, lost votes are harmless: every certificate also needs the
-        vote of a witness that still has its own.
+        vote of a witness that has not lost its votes.
         """
         all_must_sign = self.quorum == len(self.witnesses) > 1
         is_safe = self.number >= self.votes_from or (all_must_sign and self.votes_from <= NEVER)
@@ -269,9 +271,9 @@ class VotingState:
     def view_deadline_us(self) -> int | None:
         """Return the time at which this view times out, or None while there is nothing to seal.
 
-        After half an hour without a seal, the timeout starts to grow with the view number, so a
-        stall of one day takes 6,000 views instead of 36,000. Growing it earlier would slow recovery
-        from a short stall, such as one caused by a leader's wrong clock, by 9 s.
+        After half an hour without a seal, the timeout starts to grow with the view number. A stall
+        of one day then takes 6,000 views instead of 36,000. Earlier growth would add 9 s to the
+        recovery from a short stall, such as one caused by a leader's wrong clock.
         """
         if self.since_us is None:
             return None

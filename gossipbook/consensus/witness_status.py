@@ -1,9 +1,9 @@
 """Witness status: which witnesses vote, why the others do not, and whether a quorum remains.
 
 A peer observes directly that a witness is not linked, or that its clock is skewed. The witness
-reports other problems itself, with each ping (``CannotVote`` and the flag ``NO_QUORUM``). A witness
-without a link counts as online while its signature is on a recent ``Seeking`` message or seal. The
-status is only for operators, and does not affect consensus.
+reports other problems itself, with each ping (``CannotVote`` and the flag ``NO_QUORUM``). An
+unlinked witness counts as online if it has recently signed a seal or a ``Seeking`` message (a
+request for links). The status is only for operators, and does not affect consensus.
 """
 
 from datetime import datetime
@@ -44,33 +44,36 @@ the wire; other numbers are read as "unknown".
 """
 
 REPORT_VALID_PINGS = 3
-"""The number of ping intervals for which a witness's report of a problem stays valid. It is more
-than one, since reports may be lost.
+"""A witness's report of a problem stays valid for this many ping intervals. One interval would not
+be enough, since reports may be lost.
 """
 
 ONLINE_US = 15_000_000
 """How long a witness counts as online after signing a seal or a ``Seeking`` message. A witness
-without a quorum sends ``Seeking`` at least every 5 s, and the others answer at least every second
-message.
+without a quorum sends ``Seeking`` at least every 5 s, and the other witnesses answer at least one
+in two of these messages.
 """
 
 IN_FLIGHT_MS = 1_000
-"""The time after losing the link to a witness during which its signatures do not show that it is
-online: they may have been in flight.
+"""After the link to a witness is lost, the witness's signatures are ignored as evidence that it is
+online for this long. They may have been in flight when the link was lost.
 """
 
 RECENT_SEALS = 32
 
 LINKING_US = 3_000_000
-"""The time allowed for links and tunnels to form, before a witness reports that it lacks them."""
+"""The time allowed for links and tunnels to form. After this time, a witness reports that it is not
+linked to a quorum.
+"""
 
 NO_QUORUM_US = 10_000_000
 """A witness that has lacked a quorum for this long is unhealthy, even with no unsealed entries."""
 
 
 class CannotVote(NamedTuple):
-    """Reports why the sending witness cannot vote. It accompanies each ping while the cause
-    lasts."""
+    """Reports why the sending witness cannot vote. The message accompanies each ping while the
+    problem lasts.
+    """
 
     reason: int
 
@@ -195,7 +198,7 @@ class WitnessMonitor:
         )
 
     def _proofs_expire_ms(self, witness: PeerId) -> int:
-        """Return the time after which a witness's signature must be dated to show it is online."""
+        """Return a cutoff time: only a later signature shows that this witness is online."""
         lost_ms = self._lost_ms.get(witness, 0)
         return max(self._outbox.local_ms - ONLINE_US // 1_000, lost_ms + IN_FLIGHT_MS)
 
@@ -207,8 +210,8 @@ class WitnessMonitor:
 
     @property
     def lacks_quorum(self) -> bool:
-        """Whether this peer is a witness, and for ``NO_QUORUM_US`` has not been linked to a quorum
-        of witnesses that are able to vote.
+        """Whether this peer is a witness that has lacked a quorum for ``NO_QUORUM_US``. Only
+        witnesses that are linked and able to vote count towards the quorum.
         """
         return self._outbox.now_us >= self._quorum_us + NO_QUORUM_US and not self._has_quorum()
 

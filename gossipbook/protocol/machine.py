@@ -7,9 +7,9 @@ logs with one random link, and fetches what is missing. Anti-entropy never stops
 message needs reliable delivery.
 
 ``GossipProtocol`` dispatches each input to the component that handles it; ``wiring.py`` constructs
-the components. It never reads a clock and never waits. Slow work, such as a write or a signature
-check, is an output with a token, and its result returns as an input. ``gossip/interface.py``
-defines both.
+the components. It never reads a clock and never waits. It requests slow work, such as a write or a
+signature check, through an output with a request id (token). The result returns as an input.
+``gossip/interface.py`` defines the inputs and outputs.
 """
 
 from collections.abc import Callable, Iterable
@@ -47,14 +47,14 @@ from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVote
 class Rule(NamedTuple):
     """The handler, rate limit and access check for one kind of message.
 
-    A handler raises ``RemoteError`` for a protocol violation. That closes the link, and bans its
-    peer for a minute.
+    A handler raises ``RemoteError`` for a protocol violation. The link is then closed, and the
+    sender is banned for a minute.
     """
 
     handle: Callable[[Link, Any], object]
     tokens: Callable[[Any], int] = lambda _: 0
     """Returns a message's cost in rate limit tokens. A message is ignored if its link has too few
-    left. Votes cost tokens only if they are new, so their handlers charge for them.
+    tokens left. Only new votes cost tokens, so the vote handlers charge the cost themselves.
     """
     sender: Callable[[PeerId], bool] = lambda _: True
     """Returns whether a peer may send this kind of message. If not, the message is ignored."""
@@ -240,8 +240,7 @@ class GossipProtocol:
         return self._finish()
 
     def apply_now(self, now: Instant) -> list[interface.Output]:
-        """Apply pending entries to the books, which are about to be read, and return the
-        outputs."""
+        """Apply pending entries so that the books can be read, and return the outputs."""
         self._outbox.now = now
         self._apply_scheduler.release()
         self._apply_scheduler.apply_pending()
@@ -311,8 +310,8 @@ class GossipProtocol:
 
     @property
     def reached_ms(self) -> dict[str, int]:
-        """The time of the latest inbound connection, for each scope of address (such as LAN or
-        public) that one came from.
+        """The time of the latest inbound connection, by the scope of its source address (such as
+        LAN or public).
         """
         return dict(self._peering.reached_ms)
 
@@ -323,13 +322,15 @@ class GossipProtocol:
 
     @property
     def local_ms(self) -> int:
-        """The network-corrected time of the latest input, in milliseconds since 1970."""
+        """The time of the latest input, in milliseconds since 1970, corrected by the other peers'
+        clocks.
+        """
         return self._outbox.local_ms
 
     @property
     def caught_up(self) -> bool:
-        """Whether this peer has fetched and applied all entries that its linked peers held when it
-        first compared logs with them.
+        """Whether this peer has caught up: it has applied all entries that its linked peers held at
+        the first comparison of logs.
         """
         return self._catch_up.is_done
 

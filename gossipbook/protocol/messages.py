@@ -4,8 +4,9 @@ A message is one CBOR array ``[kind, ...]`` of integers and byte strings. Repeat
 ids, cuts) are packed into one byte string, fixed-width and big-endian. A malformed frame raises a
 ``RemoteError``, which closes its link. ``docs/reference/wire.md`` specifies the format.
 
-Each kind is defined next to the component that handles it. Its ``fields`` method returns the
-array's items, and its ``read`` method parses them. A message of integers alone needs neither.
+Each kind is defined next to the component that handles it. A message's ``fields`` method returns
+the array's items, and ``read`` parses them. A message with only integer fields needs neither
+method.
 """
 
 from struct import error as StructError
@@ -62,7 +63,7 @@ KINDS: tuple[Any, ...] = (
     TunnelCall,
 )
 """All message classes. The index of a class is its number on the wire, so the order is fixed for a
-version of the link protocol. Those from ``GetBlock`` on are sent only to peers that announce
+version of the link protocol. ``GetBlock`` and later classes are sent only to peers that announce
 support for them.
 """
 

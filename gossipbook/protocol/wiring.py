@@ -1,7 +1,8 @@
 """Constructs the components of the protocol, and gives each the collaborators that it uses.
 
-Each component owns the messages, timers and state of one mechanism. Components depend only on
-their own subsystem and on lower ones; what they need from a higher one is passed as a callback::
+Each component owns the messages, timers and state of one mechanism. A component depends only on its
+own subsystem and on lower ones, and reaches higher ones through callbacks. The subsystems are, from
+highest to lowest::
 
     consensus   votes and seals: which entries are final
     sync        checkpoints, pruning, state sync and the ledger

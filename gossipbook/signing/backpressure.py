@@ -1,16 +1,18 @@
 """Backpressure: keeps an author from signing orders faster than they become final.
 
-Without it, a producer that outruns its links or the witnesses builds a backlog without bound, and
-every new order waits behind it. So the author's unsealed entries must fit a window::
+An author that outruns its links or the witnesses would otherwise build an unbounded backlog, and
+every new order would wait behind that backlog. So new orders wait while the author's unsealed
+entries exceed a window::
 
-    window = the size of its entries that were sealed within the horizon, or ``backlog_bytes``
+    horizon = 3 * the shortest time to finality, but at least one second
+    window  = max(``backlog_bytes``, bytes of the author's entries sealed during the last horizon)
 
-By Little's law the backlog then drains within about the horizon: one second, or on slow links three
-times the shortest time to finality. While entries are sealed sooner, the window grows with every
-seal.
+By Little's law, the backlog then drains in about one horizon. While entries are sealed faster than
+that, the window grows with every seal.
 
-Trading must remain possible without finality. So nothing waits while the peer is cut off, lacks a
-quorum, or sees its backlog stall, and ``own_log`` never holds back cancels or approvals.
+Trading must remain possible without finality. So backpressure is lifted while the peer is
+disconnected, no quorum is reachable, or the backlog has stalled. ``own_log`` never holds back
+cancels or approvals.
 """
 
 from collections import deque
@@ -97,7 +99,7 @@ class Backpressure:
         return not self._has_stalled(self._progress_us)
 
     def _can_reach_quorum(self) -> bool:
-        """Return whether a quorum of witnesses is reachable. A witness counts its own links; any
+        """Return whether a quorum of witnesses is reachable. A witness counts its own links. Any
         other peer relies on the ``NO_QUORUM`` flags of its linked peers.
         """
         now_us, membership = self._outbox.now_us, self._replica.sealed.membership

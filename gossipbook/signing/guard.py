@@ -39,8 +39,9 @@ class KeyState(Enum):
 
     (*) Only if this process has persisted no entry yet. A mere claim cannot stop an active signer.
 
-    (**) Only if it has: then another process signs with our key. The key stays valid unless a fork
-    is proven; this process stops signing, and the other one may continue.
+    (**) Only if this process has persisted an entry. Another process must then be signing with our
+    key. This process stops signing, and the other one may continue. The key stays valid unless a
+    fork is proven.
     """
 
     UNCONFIRMED = "unconfirmed"
@@ -63,8 +64,8 @@ class SigningGuard:
 
     @property
     def key_state(self) -> KeyState:
-        """The double-signing state of this peer's key. A fork proof, whether stored or received,
-        makes it ``FORKED`` regardless of any other event.
+        """The double-signing state of this peer's key. The state is always ``FORKED`` once a proof
+        of our fork has been stored or received.
         """
         is_forked = self._replica.head(self._own_id).forked_at is not None
         return KeyState.FORKED if is_forked else self._key_state
@@ -108,8 +109,9 @@ class SigningGuard:
     def early_ms(self, now: Instant) -> int:
         """Return the time until the next entry may be signed; 0 or less if it may be signed now.
 
-        A timestamp may be at most twice the clock tolerance ahead of the peers' median clock: an
-        applied entry may be one tolerance ahead, and our entry must be dated after it.
+        A timestamp may be ahead of the peers' median clock by at most twice the clock tolerance.
+        The limit is doubled because our entry must be dated after all applied entries, which may
+        already be one tolerance ahead.
         """
         ahead_ms = hlc_milliseconds(self.next_hlc(now)) - self._clock.median_ms(now.wall_us)
         return ahead_ms - 2 * self._replica.settings.tolerance_ms
@@ -119,13 +121,13 @@ class SigningGuard:
         if self._clock.is_jump_unconfirmed:
             return ClockError(
                 f"this machine's clock has just jumped by {self._clock.jump_us / 1e6:+.1f} s; "
-                "submit again in two seconds, when it has been compared with other peers' clocks"
+                "submit again in two seconds, after the clock has been checked against other peers"
             )
         if lag_us := self._clock.uncorrected_lag_us:
             return ClockError(
                 f"this machine's clock is {(MAX_CORRECTION_US + lag_us) / 1e6:.1f} s behind most "
-                f"peers' clocks, and at most {MAX_CORRECTION_US // 10**6} s are corrected; set the "
-                "clock (NTP) and submit again"
+                f"peers' clocks, but gossipbook corrects at most {MAX_CORRECTION_US // 10**6} s; "
+                "set the clock (NTP) and submit again"
             )
         early_ms = self.early_ms(now)
         if early_ms <= 0:
@@ -168,8 +170,9 @@ class SigningGuard:
             return self._ended_error()
         if self._replica.sealed.listed:
             return PeerClosed(
-                "witnesses that run 0.3 have listed a market, which has ended this network; "
-                "restart this peer with the same store and network file, and it continues with them"
+                "witnesses that run 0.3 have listed a market, which has ended this network. To "
+                "join the successor network, restart this peer with the same store and network "
+                "file"
             )
         return self._shared_error() if self._key_state is KeyState.SHARED else None
 
@@ -183,7 +186,8 @@ class SigningGuard:
         """Return the error that prevents signing now, or None.
 
         ``answers`` describes how each peer responded when asked for the length of our log. If
-        ``is_in_use``, it instead lists the peers that are linked to another process with this key.
+        ``is_in_use``, ``answers`` instead lists the peers that are linked to another process with
+        this key.
         """
         if self.has_ended:
             return self._ended_error()
@@ -196,7 +200,7 @@ class SigningGuard:
         own, network = short(self._own_id), self._replica.genesis.name
         return NotAMember(
             f"{own} is not a member of {network!r}; it may write once enough witnesses have "
-            "approved that (Admit)"
+            "approved its admission (Admit)"
         )
 
     # ---------------------------------------------------------------- state changes
@@ -222,8 +226,8 @@ class SigningGuard:
     def write_undecided(self, reason: str) -> None:
         """Record that it is unknown whether the entry that we last signed was persisted."""
         self._undecided = (
-            f"the disk failed while an order was being written, and the outcome is not known yet; "
-            f"if the order was stored, it stands: {reason}"
+            f"the disk failed while an order was being written, and the outcome is not known yet. "
+            f"If the order was stored, it remains valid. Cause: {reason}"
         )
 
     def write_decided(self) -> None:
@@ -231,8 +235,8 @@ class SigningGuard:
         self._undecided = None
 
     def revoke_confirmation(self) -> None:
-        """Require our log's length to be confirmed again, unless this process has already persisted
-        an entry that it signed.
+        """Require a new confirmation of our log's length. Do nothing if this process has already
+        signed and persisted an entry.
         """
         if not self._has_persisted and self._key_state is KeyState.CONFIRMED:
             self._key_state = KeyState.UNCONFIRMED
@@ -241,14 +245,15 @@ class SigningGuard:
         peer_id, remedy = short(self._own_id), "start a peer with a new one"
         genesis = self._replica.genesis
         if genesis.witnesses and any(market.funds for market in genesis.markets):
-            remedy += ", to which the witnesses can pass its funds on (Replace)"
+            remedy += ". The witnesses can transfer the old key's funds to the new key (Replace)"
         elif self._replica.members_may_change:
-            remedy += ", which the witnesses can admit (Admit)"
+            remedy += ". The witnesses can admit the new key (Admit)"
         if not self.is_forked:
             return NotAMember(f"the witnesses have removed the key {peer_id}; {remedy}")
         return IdentityForked(
-            f"two different histories are signed with the key of {peer_id}: another process uses "
-            f"it, or an old copy of its store was written to. Stop using this key and {remedy}"
+            f"two different histories are signed with the key of {peer_id}. The key has been used "
+            "twice: either another process uses it, or a peer has run on an old copy of the "
+            f"store. Stop using this key and {remedy}"
         )
 
     def _shared_error(self) -> OwnHeadUnconfirmed:
@@ -259,8 +264,8 @@ class SigningGuard:
 
     def _in_use_error(self, linked: Sequence[str]) -> OwnHeadUnconfirmed:
         return OwnHeadUnconfirmed(
-            f"{IN_USE}; stop one of the two. This peer signs once the other is gone. "
-            f"The other is linked to {', '.join(linked)}"
+            f"{IN_USE}; stop one of the two. This peer can sign once the other process has "
+            f"stopped. The other process is linked to {', '.join(linked)}"
         )
 
     def _unconfirmed_error(self, answers: Sequence[str]) -> OwnHeadUnconfirmed:
@@ -268,8 +273,8 @@ class SigningGuard:
         if self._is_log_corrupt:
             return OwnHeadUnconfirmed(
                 f"our own log in the store is corrupt, so signing could fork it: {details}. Keep "
-                "the key and the store, and wait until a peer is reachable that holds the rest of "
-                "it: start the peers that this one was last linked to, and pass them to --join"
+                "the key and the store. Another peer must supply the missing entries: start the "
+                "peers that this one was last linked to, and pass their addresses to --join"
             )
         remedy = "Check the addresses, or join a running peer"
         if any(NO_ROOM in answer for answer in answers):

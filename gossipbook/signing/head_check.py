@@ -1,6 +1,7 @@
 """The head check, or double-sign check: asks linked peers for the length of our own log.
 
-The first message on every link is ``YourHead``. Depending on the replies, the peer proceeds::
+The first message on every link is ``YourHead``. That message reports how much of the receiver's log
+the sender holds. The reports decide whether this peer may sign::
 
     another process with our key is linked   sign nothing until that process is gone
     a link holds more of our log than we do  sign nothing until the rest is fetched
@@ -35,8 +36,9 @@ MAX_ADDRESSES_IN_ERROR = 5
 
 
 class YourHead(NamedTuple):
-    """The first message on every link: the head of the receiver's own log, as the sender holds
-    it."""
+    """Reports the head of the receiver's own log, according to the sender's copy. This is the first
+    message on every link.
+    """
 
     head: Head
 
@@ -96,16 +98,16 @@ class HeadCheck:
         self._relay = relay
         self._confirmed_us: int | None = None  # when links first confirmed our log
         self._backed_claims: dict[PeerId, int] = {}
-        """The length of our log as claimed by each peer that has sent us entries of it that we
-        lacked. A claim is kept after its link closes.
+        """The length of our log as claimed by each peer. Only peers that have sent us missing
+        entries of our log are listed. A claim is kept after its link closes.
         """
         self._claims = PerLink(lambda link: _Claim(link.opened_us))  # its ``YourHead`` is in flight
         peering.ping_callbacks.append(self.ask)
         peering.link_lost_callbacks.append(self._drop_unbacked_claim)
 
     def greet(self, link: Link) -> None:
-        """Send a linked peer the head of its own log as we hold it, unless another process with the
-        same key linked first. The peer repeats its request until it gets an answer.
+        """Send a linked peer the head of our copy of its log. Send nothing if another process with
+        that peer's key linked first; the peer repeats its request until it gets an answer.
         """
         if self._peering.duplicate_keys.has_key(link, self._outbox.now_us):
             self._outbox.send(link.id, YourHead(self._replica.head(link.peer_id)))
@@ -135,8 +137,8 @@ class HeadCheck:
         self._relay.on_head(link, head, from_frontier=True)
 
     def on_key_in_use(self, link: Link, _: KeyInUse) -> None:
-        """Record a linked peer's report that another process uses our key. That peer does not
-        confirm the head of our log while the other process is alive.
+        """Record a linked peer's report that another process uses our key. The reporting peer does
+        not confirm the head of our log while the other process is alive.
         """
         claim = self._claims[link]
         is_first_claim = not (claim.is_consistent or claim.length or claim.reports_duplicate)
@@ -158,9 +160,7 @@ class HeadCheck:
             self._revoke_confirmation()
 
     def _revoke_confirmation(self) -> None:
-        """Restart the head check, because some peer may hold more of our log than the peer that
-        confirmed its length.
-        """
+        """Restart the head check, because our log may be longer than was confirmed."""
         self._guard.revoke_confirmation()
         self._confirmed_us = None
 
@@ -172,8 +172,8 @@ class HeadCheck:
                 self.ask(link)
 
     def ask(self, link: Link) -> None:
-        """Ask a linked peer for the ids of our last entry and the next one, since its ``YourHead``
-        message may have been lost.
+        """Ask a linked peer for the ids of our log's last entry and of any entry after it. The
+        reply replaces a ``YourHead`` message that may have been lost.
         """
         if self._guard.is_confirmed or self._claims[link].is_consistent:
             return
@@ -225,16 +225,16 @@ class HeadCheck:
     def _has_clock_sample(self, link: Link) -> bool:
         """Return whether the link's clock offset is measured, or the wait for it has timed out.
 
-        An entry that a wrong clock dates in the future blocks the key, so offsets are measured
-        before the first entry is signed.
+        Offsets are measured before the first entry is signed. Otherwise a wrong clock could date
+        that entry in the future, and the key could not sign again until then.
         """
         grace_us = self._config.confirm_grace_us + 3 * self._claims[link].took_us
         is_late = self._outbox.now_us >= link.opened_us + grace_us
         return link.clock.offset_us is not None or is_late
 
     def _drop_unbacked_claim(self, link: Link) -> None:
-        """Discard a disconnected peer's claim about our log's length, if it repeatedly failed to
-        deliver the claimed entries.
+        """Discard a disconnected peer's claim about our log's length, if the peer repeatedly failed
+        to deliver the claimed entries.
         """
         if self._fetching.reliability[link].unanswered > MAX_OBJECTIONS:
             self._backed_claims.pop(link.peer_id, None)
@@ -244,8 +244,8 @@ class HeadCheck:
         if self._guard.obstacle(()) is None:
             if self._write_queue.is_failing:
                 return WriteRolledBack(
-                    "the latest write to the store failed and is being retried: free disk space or "
-                    "check the disk; the log has the cause"
+                    "the latest write to the store failed and is being retried; free disk space or "
+                    "check the disk. The cause has been logged"
                 )
             return self._guard.clock_error(self._outbox.now)
         if others := self._links_reporting_duplicate:
@@ -255,7 +255,7 @@ class HeadCheck:
         for link in self._peering.links.values():
             more = max(self._claims[link].length, link.known_length(self._own_id)) - length
             if more > 0:
-                answers.append(f"{short(link.peer_id)} holds {more} of its entries that we lack")
+                answers.append(f"{short(link.peer_id)} holds {more} missing entries of our log")
             elif not self._claims[link].is_consistent:
                 answers.append(f"{short(link.peer_id)} is linked but has not answered yet")
         linked = self._peering.by_peer

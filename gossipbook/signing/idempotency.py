@@ -13,8 +13,8 @@ from gossipbook.replica.replica import Replica
 
 
 class OwnCalls:
-    """One author's ``submit`` calls, indexed by client id. They are read from the author's log and
-    from the oldest retained checkpoint.
+    """One author's ``submit`` calls, indexed by client id. The calls are read from the author's log
+    and from the oldest retained checkpoint.
 
     Each lookup first indexes the entries that were appended since the previous lookup.
     """

@@ -39,8 +39,8 @@ class _Queued(NamedTuple):
 
     @property
     def is_query(self) -> bool:
-        """Whether the submission has nothing to sign, and only looks up a client id or waits until
-        our log is recovered.
+        """Whether the submission has nothing to sign. Such a submission only looks up a client id,
+        or waits until our log is recovered.
         """
         return not (self.commands or self.approval)
 
@@ -85,8 +85,9 @@ class OwnLog:
 
     @property
     def is_recovered(self) -> bool:
-        """Whether the local log holds everything that this key has submitted: a peer has confirmed
-        the log's length, and no entry from before a continuation remains to be signed again.
+        """Whether the local log holds everything that this key has submitted. This requires that a
+        peer has confirmed the log's length, and that all unsealed entries from a previous network
+        have been signed again.
         """
         return self.guard.is_log_known and not self.has_late_entries
 
@@ -126,8 +127,8 @@ class OwnLog:
         self._queue.pop(token, None)
 
     def next_deadline_us(self) -> int | None:
-        """Return the earliest time at which a queued submission times out, while waiting for our
-        log's length to be confirmed or for this key to become a member.
+        """Return the earliest time at which a queued submission times out. Submissions time out
+        only while our log's length is unconfirmed or this key is not a member.
         """
         if self.guard.is_granted or not self._queue:
             return None
@@ -180,7 +181,7 @@ class OwnLog:
     def take_batch(
         self, now: Instant, *, only_urgent: bool = False
     ) -> tuple[InFlight | None, list[Refusal]]:
-        """Sign the next entry if permitted. Return it, if any, and the refused submissions.
+        """Sign the next entry if permitted. Return the entry (or None) and the refused submissions.
 
         With ``only_urgent``, only cancels and approvals leave the queue.
         """
@@ -222,8 +223,8 @@ class OwnLog:
     def _urgent_tokens(self) -> list[int]:
         """Return the request tokens of the submissions that bypass backpressure.
 
-        Client ids must increase along the log, so an urgent submission with a client id also
-        selects all earlier submissions that have one.
+        Client ids must increase along the log. So if an urgent submission has a client id, all
+        earlier submissions with a client id bypass backpressure too.
         """
         tokens: list[int] = []
         takes_ids = False
@@ -247,8 +248,8 @@ class OwnLog:
     ) -> tuple[int, bytes, list[tuple[int, int]]]:
         """Dequeue as many submissions as fit into one entry, or a single approval.
 
-        Return the entry's kind, its payload, and for each submission its request token and the
-        index of its first command.
+        Return the entry's kind, its payload, and one pair per submission: (request token, index of
+        the first command).
         """
         commands: list[Instruction] = []
         client_ids: list[int] = []
@@ -308,7 +309,9 @@ class OwnLog:
         return [(token, error) for token, _ in submits] + self.refuse_all(error)
 
     def decided(self) -> None:
-        """Record that no write has an unknown outcome, unless our entry is still being written."""
+        """Record that the outcome of all writes is known again. Do nothing while our entry is still
+        being written.
+        """
         if self.in_flight is None:
             self.guard.write_decided()
 

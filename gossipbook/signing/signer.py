@@ -36,8 +36,8 @@ from gossipbook.signing.head_check import HeadCheck, YourHead
 from gossipbook.signing.own_log import OwnLog, Refusal
 
 CONFIRM_TRIPS = 4
-"""The number of round trips that a submission waits beyond ``confirm_timeout_us``: one for a peer
-to confirm our log's length, and three for other peers to report a longer log.
+"""The number of round trips added to ``confirm_timeout_us`` before a submission times out. One trip
+lets a peer confirm our log's length, and three let other peers report a longer log.
 """
 
 
@@ -83,7 +83,7 @@ class Signer:
     # ---------------------------------------------------------------- the head check
 
     def on_your_head(self, link: Link, message: YourHead) -> None:
-        """Handle a link's report of how much of our log it holds."""
+        """Handle a linked peer's report of how much of our log it holds."""
         self._head_check.on_your_head(link, message)
         self.check_may_sign()
 

@@ -2,8 +2,8 @@
 
 An adversary controls one peer. From ``begin`` on, the peer counts as Byzantine and performs one
 kind of attack, while its honest protocol continues to relay and respond. An adversary uses only
-what a real attacker has: its own key, its own links, and the data that it has received. Its actions
-are determined by the cluster's seed, and it stops when its peer does.
+what a real attacker has: its own key, its own links, and the data that it has received. The
+cluster's seed determines the adversary's actions. The adversary stops when its peer stops.
 
     cluster.call_at --> act --> signed or malformed bytes --> cluster.send_raw --> a linked peer
 """
@@ -78,7 +78,7 @@ class Adversary:
         self._incarnation = self.peer.incarnation
 
     def begin(self) -> None:
-        """Start the attack now. It ends at the latest when the peer crashes or leaves."""
+        """Start the attack now. The attack ends, at the latest, when the peer crashes or leaves."""
         self.cluster.log_call(self._transcript_line())
         self.peer.correct = False
         self.peer.cheat = self
@@ -184,9 +184,9 @@ class Adversary:
 class Equivocator(Adversary):
     """Signs conflicting entries with one sequence number, and sends each branch to different peers.
 
-    ``branches``: the number of branches; ``lengths``: the entries in each (by default one to
-    three); ``first``: the branch that is sent ``head_start_s`` before the others. Each linked peer
-    is sent one branch repeatedly, since messages may be lost.
+    ``branches``: the number of branches; ``lengths``: the number of entries in each branch (by
+    default one to three); ``first``: the branch that is sent ``head_start_s`` before the others.
+    Each linked peer is sent one branch repeatedly, since messages may be lost.
     """
 
     ROUNDS = 40
@@ -306,7 +306,9 @@ class Forger(Adversary):
             self._send(link, News((encode_run([self._forged(victim)]),)))
 
     def _forged(self, victim: PeerId) -> Entry:
-        """Forge the victim's next entry, or a replacement for its last, signed with our own key."""
+        """Forge the victim's next entry, or a replacement for its last entry. The forgery is signed
+        with the adversary's key.
+        """
         head = self.peer.replica.head(victim)
         seq, prev = head.length, head.head_id
         log = self.peer.replica.logs.get(victim)
@@ -416,9 +418,9 @@ class Flooder(Adversary):
 class Claimer(Adversary):
     """Advertises log heads that it does not hold, and Merkle roots of books that no peer has.
 
-    ``frontiers``: whether it overstates the length of known authors' logs, and advertises logs of
-    ``unknown_authors`` invented authors. ``books``: whether it reports false book roots for the log
-    prefixes (cuts) that peers compare.
+    ``frontiers``: whether the adversary overstates the length of known authors' logs, and
+    advertises logs of ``unknown_authors`` invented authors. ``books``: whether it reports false
+    book roots for the log prefixes (cuts) that peers compare.
     """
 
     interval_s: float = 0.25
@@ -455,7 +457,7 @@ class Claimer(Adversary):
 
 @dataclass(kw_only=True)
 class HeadLiar(Adversary):
-    """Tells each peer that its own log is longer than it really is, to keep it from signing."""
+    """Overstates the length of each peer's log to that peer, so that the peer does not sign."""
 
     interval_s: float = 0.25
     length: int = LONGEST_LOG
@@ -471,8 +473,8 @@ class LyingWitness(Adversary):
     """A Byzantine witness: signs every possible vote, and sends different ones to each peer. In
     views that it leads, it proposes conflicting seals.
 
-    Its honest votes are sent too. With fewer than a third of the witnesses doing this, there must
-    still be only one final seal per number.
+    The witness also sends its honest votes. As long as fewer than a third of the witnesses are
+    Byzantine, each seal number must still have only one final seal.
     """
 
     interval_s: float = 0.06
@@ -520,9 +522,9 @@ class LyingWitness(Adversary):
 
 @dataclass(kw_only=True)
 class FalseUpgrades(LyingWitness):
-    """A ``LyingWitness`` that proposes upgrade seals, even after the upgrade. The trade totals in
-    them are correct, have a false digest, or start at the wrong checkpoint. It also announces at
-    random whether it is ready for the upgrade.
+    """A ``LyingWitness`` that proposes upgrade seals, even after the upgrade. Each seal commits to
+    the authors' trade totals in one of three ways: correctly, with a false digest, or from the
+    wrong checkpoint. The witness also announces at random whether it is ready for the upgrade.
     """
 
     lies = 0
@@ -571,7 +573,7 @@ class FalseBlocks(Adversary):
 @dataclass(kw_only=True)
 class RevisionGuesser(Adversary):
     """Writes valid entries for arbitrary market revisions: current, outdated or not yet existing.
-    Some prices would overflow with any finer tick size.
+    Some prices are so high that they would overflow if the tick size were reduced.
     """
 
     interval_s: float = 0.5
@@ -590,9 +592,9 @@ class RevisionGuesser(Adversary):
 @dataclass(kw_only=True)
 class FalseStates(Adversary):
     """Attacks state sync: signs false checkpoints and trade totals, offers false checkpoints to
-    other peers, and answers requests for genuine ones with false chunks or not at all.
+    other peers, and answers requests for genuine checkpoints with false chunks or not at all.
 
-    ``offers``: the number of false checkpoints to offer, to one peer each. That peer bans the
+    ``offers``: the number of false checkpoints to offer. Each goes to one peer, which then bans the
     sender for a minute.
     """
 
@@ -659,8 +661,8 @@ class FalseStates(Adversary):
 
     def _filter_compare(self, compare: Compare) -> bool:
         """Sometimes replace an outgoing ``Compare`` message with one that claims a future
-        checkpoint, and possibly that all earlier history is pruned. Return whether to send the
-        original.
+        checkpoint. The replacement may also claim that all earlier history is pruned. Return
+        whether to send the original.
         """
         if self.random.chance(50_000):
             return True

@@ -22,8 +22,8 @@ POLL_S = 0.1
 
 
 class Approvals:
-    """A queue of proposed membership and market changes, which witnesses approve in order as they
-    become available.
+    """A queue of proposed membership and market changes. Each witness approves the changes in
+    order, as soon as it is able to.
     """
 
     def __init__(self) -> None:
@@ -45,8 +45,8 @@ class Approvals:
         self.pending.append(change)
 
     def due(self, running: Sequence[View]) -> list[tuple[View, Change]]:
-        """Return (witness, change) for each witness that has not approved the first pending change
-        and can do so now.
+        """Return the approvals to submit now, as (witness, first pending change). A witness is
+        listed if it can submit and has not approved that change yet.
         """
         self._count_revisions(running)
         while self.pending and any(
@@ -67,8 +67,8 @@ class Approvals:
 
     @contextmanager
     def approving(self, witness: PeerView, change: Change) -> Iterator[None]:
-        """Record whether the approval in the ``with`` block succeeds. If it fails, ``due`` returns
-        it again.
+        """Record whether the approval in the ``with`` block succeeds. ``due`` returns a failed
+        approval again.
         """
         try:
             yield
@@ -99,8 +99,8 @@ class Approvals:
     def _up_to_date(self, running: Sequence[View]) -> Sequence[View]:
         """Return the peers that are current enough to evaluate the first pending change.
 
-        For a market listing, these are the peers that have every market revision. To a peer that
-        has missed a trading halt, a listing that reopens the market would appear to be in effect.
+        For a market listing, these are the peers that have every market revision. A peer that has
+        missed a trading halt would wrongly report that the market has already been reopened.
         """
         if not isinstance(self.pending[0], ListMarket):
             return running

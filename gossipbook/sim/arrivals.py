@@ -1,7 +1,7 @@
 """Propagation tracking for the simulator: when each entry reached each peer, and from whom.
 
 ``Arrivals`` tracks the entries that have a receipt. The first arrival at a peer is the delivery
-that was appended to its log after signature verification; all others are copies.
+that the peer verified and appended to the log. All other deliveries are duplicates (copies).
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Invariant checkers for simulated clusters, one for each guaranteed property.
 
 A checker inspects all running correct peers, and raises AssertionError with the difference if its
-property is violated. Byzantine peers are skipped, and for some properties so are authors whose
-store was rolled back. ``check_all`` runs the checks that hold once a cluster has converged;
-``check_bounds``, ``check_books`` and ``OwnWordsFirst`` also hold after every step::
+property is violated. Byzantine peers are skipped. Some checkers also skip authors whose store was
+rolled back. ``check_all`` runs the checks that hold once a cluster has converged; ``check_bounds``,
+``check_books`` and ``OwnWordsFirst`` also hold after every step::
 
     cluster.on_step(OwnWordsFirst())
     ...
@@ -84,8 +84,8 @@ def check_equal(cluster: Cluster) -> None:
 def check_receipts(cluster: Cluster) -> None:
     """Check durability: every correct peer has every command for which a receipt was issued.
 
-    Covers the receipts of running correct peers whose store was never rolled back. An entry that a
-    peer holds back, because it is dated ahead of its clock, only has to be in its log. Pruned
+    Covers the receipts of running correct peers whose store was never rolled back. An entry that is
+    dated ahead of a peer's clock must be stored at that peer, but need not be applied yet. Pruned
     entries are exempt.
     """
     authors = {peer.peer_id: peer for peer in cluster.correct_peers if not peer.rolled_back}
@@ -114,7 +114,7 @@ def check_receipts(cluster: Cluster) -> None:
 
 def check_no_false_forks(cluster: Cluster) -> None:
     """Check that correct authors never equivocate: no peer holds a fork proof against a correct
-    author whose store was never rolled back.
+    author. Authors whose store was rolled back are exempt.
     """
     for author in cluster.peers:
         if not author.correct or author.rolled_back:
@@ -205,8 +205,8 @@ def check_books(cluster: Cluster) -> None:
 
 
 def check_replay(cluster: Cluster) -> None:
-    """Check that state is independent of arrival order: merging a correct peer's logs from scratch
-    and matching them in one pass reproduces its books, trades and Merkle root.
+    """Check that state is independent of arrival order. Each correct peer's logs are merged and
+    replayed from scratch. The replay must reproduce that peer's books, trades and Merkle root.
     """
     replayed: dict[tuple[bytes, frozenset[EntryId]], dict[str, MatchingEngine]] = {}
     for peer in cluster.correct_peers:
@@ -237,8 +237,9 @@ def check_replay(cluster: Cluster) -> None:
 
 
 def check_funds(cluster: Cluster) -> None:
-    """Check that no account is overdrawn: in each market with funds, every author's funds cover its
-    trades and open orders, in the final and the tentative state. Also holds after every step.
+    """Check that no account is overdrawn. In each market with funds, every author's funds must
+    cover its trades and open orders, in both the final and the tentative state. This property holds
+    after every simulator step.
     """
     for peer in cluster.correct_peers:
         funded = [market.symbol for market in peer.genesis.markets if market.funds]
@@ -251,11 +252,11 @@ def check_funds(cluster: Cluster) -> None:
 
 
 def check_ledger(cluster: Cluster) -> None:
-    """Check that all correct peers have the same ledger, as far as their seals reach, and that each
-    ledger agrees with its peer's final trades and positions.
+    """Check that all correct peers have the same ledger, up to each peer's latest seal. Also check
+    that each ledger agrees with its peer's final trades and positions.
 
-    Nothing is fetched: a peer whose backfill is incomplete is checked from its last gap on. Without
-    witnesses there is nothing to check.
+    No blocks are fetched: if a ledger has gaps, only the trades after the last gap are checked.
+    Without witnesses there is nothing to check.
     """
     known: dict[tuple[str, int], tuple[int, Trade]] = {}  # with the first peer that had each
     for peer in cluster.correct_peers if cluster.genesis.witnesses else ():
@@ -271,7 +272,7 @@ def check_ledger(cluster: Cluster) -> None:
 
 
 def _local_ledger(peer: SimulatedPeer, symbol: str, start: int | None = None) -> LedgerPage:
-    """Return the trades in a peer's ledger that follow the last block that it lacks."""
+    """Return the trades in a peer's ledger, starting after the last missing block."""
     reading = peer._read_ledger(symbol, None, Query(start=start))
     while (reference := reading.advance()) is not None:
         if (data := peer._local_block(reference.id)) is None:
@@ -398,8 +399,8 @@ class SealsAgree:
     after equal seals, and equal checkpoints.
 
     For ``Cluster.on_step``: inspects only peers that have committed a seal since the previous step.
-    If every peer that had a seal has lost its store, no protocol can prevent a different seal with
-    that number, so the checker discards its records from that seal on.
+    A seal is lost if all peers that held it lose their stores. No protocol can then prevent a
+    different seal with the same number, so the checker discards its records from the lost seal on.
     """
 
     def __init__(self) -> None:
@@ -454,8 +455,8 @@ def _survives(cluster: Cluster, number: int, seal_id: bytes) -> bool:
 
 
 def check_bounds(cluster: Cluster) -> None:
-    """Check resource bounds: no state that remote peers can grow exceeds its limit at a correct
-    peer.
+    """Check resource bounds: at each correct peer, all state that remote peers can enlarge is
+    within its limit.
     """
     for peer in cluster.correct_peers:
         for subject, count, limit in _bounded_state(peer, cluster.config, len(cluster.peers)):
@@ -465,7 +466,7 @@ def check_bounds(cluster: Cluster) -> None:
 def _bounded_state(
     peer: SimulatedPeer, config: GossipConfig, peers: int
 ) -> Iterator[tuple[str, int, int]]:
-    """Yield (description, size, limit) for all state that remote peers can grow."""
+    """Yield (description, size, limit) for all state that remote peers can enlarge."""
     protocol, where = peer.running, f"peer {peer.index}"
     book, requests = protocol.address_book, protocol._fetching._requests
     # Witness links are exempt from the link limit.

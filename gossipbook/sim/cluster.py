@@ -1,13 +1,13 @@
 """The simulator's driver: runs a cluster of peers deterministically from one seed.
 
-The cluster drives the same ``GossipProtocol`` objects as a real peer does. It controls when
-messages arrive, when writes complete, which peers can reach each other and what each clock shows.
-The same calls with the same seed produce the same bytes in every process; ``trace_hash`` covers
-every event.
+The cluster drives the same ``GossipProtocol`` objects as a real peer does. The cluster controls
+when messages arrive, when writes complete, which peers can reach each other and what each clock
+shows. The same calls with the same seed produce the same bytes in every process; ``trace_hash``
+covers every event.
 
-A step takes the earliest event from the ``Scheduler``, passes it to its peer as one input, and
-executes the outputs. Frames and dials go to the ``Network``; writes and signature checks complete
-after a delay. Events for an earlier incarnation of a restarted peer are dropped::
+A step takes the earliest event from the ``Scheduler``, passes the event to its peer as one input,
+and executes the outputs. Frames and dials go to the ``Network``; writes and signature checks
+complete after a delay. Events for an earlier incarnation of a restarted peer are dropped::
 
     scheduler --event--> protocol.handle(input, now) --outputs--> network, disk --> scheduler
 """
@@ -135,12 +135,13 @@ class Cluster:
       signature check, in seconds.
     - ``watched``: whether peers record book changes (``peer.updates``) and count busted trades.
     - ``keypairs``: the keys of the first peers, for a genesis that lists its members. Other keys
-      are derived from the seed. Without any, the peers replace the members, as in ``open_peers``.
+      are derived from the seed. If no keys are given, the peers replace the genesis's members, as
+      in ``open_peers``.
     - ``witnesses``: the number of peers, from index 0, that are witnesses; 0 uses the genesis's
       witnesses.
     - ``track_arrivals``: whether to record how orders propagate, for ``arrivals`` and ``copies``.
-    - ``dialable``: the indices of the peers that can be dialled; by default all. The others, and
-      those that join later, are behind NAT and bootstrap from the dialable peers.
+    - ``dialable``: the indices of the peers that can be dialled; by default all. All other peers,
+      including those that join later, are behind NAT and bootstrap from the dialable peers.
     """
 
     def __init__(
@@ -187,7 +188,7 @@ class Cluster:
         self._random = SeededRandom(seed)
         self._chances = RandomStreams(self._random.child("network"))
         """Independent random streams for each link direction, each disk and each peer's signature
-        checks, so that an event in one does not affect the others.
+        checks, so that a draw from one stream does not affect the others.
         """
         self.choices = self._random.child("choices")
         """The random number generator for adversaries and faults. Drawing from it does not affect
@@ -243,7 +244,7 @@ class Cluster:
 
         Returns a receipt, or a list of receipts, once the entry is in the simulated store. No
         simulated time passes, so backpressure does not apply. Raises UsageError for a command that
-        is invalid in any state, and IdentityForked, ClockError or OwnHeadUnconfirmed if the peer
+        can never be valid. Raises IdentityForked, ClockError or OwnHeadUnconfirmed if the peer
         cannot sign.
         """
         line = _format_submit("submit", index, command, client_id)
@@ -292,8 +293,9 @@ class Cluster:
         self._complete_submit(self._submit(index, (), approval))
 
     def propose(self, change: MemberChange | ListMarket) -> None:
-        """Have every witness approve a change as soon as it can, after those proposed earlier.
-        Raises NoFinality in a network without witnesses."""
+        """Have every witness approve a change as soon as possible. Changes are approved in the
+        order in which they were proposed. Raises NoFinality in a network without witnesses.
+        """
         self._approvals.propose(change, self.genesis, [peer.keypair for peer in self.peers])
         if len(self._approvals.pending) == 1:
             self.call_at(0, self._approve_proposed)
@@ -340,7 +342,7 @@ class Cluster:
 
         Peers in no group form a group of their own: ``partition({0, 1})`` isolates these two from
         all others. A peer in several groups is a bridge between them. With ``one_way``, messages
-        from the groups are lost, while those from peers in no group still reach everyone.
+        that leave a group are lost, but messages from peers in no group still reach everyone.
         """
         groups = []
         for given in (group, *more):
@@ -368,14 +370,16 @@ class Cluster:
         self.log_call(f"cluster.set_link({_format_link(link)})")
 
     def set_dialable(self, index: int, dialable: bool) -> None:
-        """Put a peer behind NAT, or open its port. Behind NAT it can dial, but dials to it are
-        never answered. Its open connections are not affected.
+        """Put a peer behind NAT, or open its port. A peer behind NAT can dial others, but cannot be
+        dialled. Open connections are not affected.
         """
         self._peer(index).dialable = dialable
         self.log_call(f"cluster.set_dialable({index}, {dialable})")
 
     def join(self) -> int:
-        """Add a peer with a new key and the addresses of a few others, and return its index."""
+        """Add a peer with a new key, and return its index. The peer is given a few addresses to
+        dial.
+        """
         self.log_call("cluster.join()")
         peer = self._add_peer()
         self._start(peer, self._contacts(peer.index), alone=True)
@@ -403,9 +407,9 @@ class Cluster:
             self._stop(peer, orderly=False)
 
     def restart(self, index: int, store: str = "kept", network: Genesis | None = None) -> None:
-        """Restart a peer that crashed or left. Its store is "kept", "lost", or "stale": rolled back
-        to the first half of its entries. ``network``: the result of ``continue_network``, to
-        migrate the peer to that network.
+        """Restart a peer that crashed or left. ``store`` is "kept", "lost" or "stale". A stale
+        store is rolled back to the first half of its entries. To migrate the peer to a successor
+        network, pass the result of ``continue_network`` as ``network``.
         """
         more = ", network=network" * bool(network)
         self.log_call(f"cluster.restart({index}, store={store!r}{more})")
@@ -422,8 +426,9 @@ class Cluster:
         self._start(peer, self._contacts(index))
 
     def restart_with_new_key(self, index: int) -> None:
-        """Start a peer that is down with a new key and an empty store, and ``propose`` to replace
-        its old key."""
+        """Give a stopped peer a new key and an empty store, and restart it. Also ask the witnesses
+        to replace the old key, as ``propose`` does.
+        """
         self.log_call(f"cluster.restart_with_new_key({index})")
         peer = self._stopped_peer(index)
         old = peer.peer_id
@@ -451,8 +456,8 @@ class Cluster:
         *,
         accept_loss: bool = False,
     ) -> Genesis:
-        """Create a successor network from the store of a peer that is down, as ``gossipbook
-        continue`` does. Restart this peer first, then the others with ``network=...``.
+        """Create a successor network from a stopped peer's store, as ``gossipbook continue`` does.
+        Restart this peer first, then the others with ``network=...``.
         """
         self.log_call(f"network = cluster.continue_network({index}, terms, words, {accept_loss=})")
         peer = self._stopped_peer(index)
@@ -509,8 +514,8 @@ class Cluster:
         self._checks.append(check)
 
     def on_message(self, hook: Callable[[SentMessage], object]) -> None:
-        """Call ``hook(message)`` for every message sent from now on, including lost ones, for
-        example to draw or count them. The hook may read the cluster, but must not change it.
+        """Call ``hook(message)`` for every message sent from now on, including lost ones. Use this
+        to visualize or count messages. The hook may read the cluster, but must not change it.
         """
         if not callable(hook):
             raise UsageError(f"on_message({hook!r}): give a function that takes a message")
@@ -617,9 +622,9 @@ class Cluster:
         )
 
     def settled_roots(self) -> dict[int, bytes]:
-        """Return the Merkle root of each running peer's books at the latest log prefix (cut) that
-        most peers share, about two seconds ago. Current roots are not comparable under load, when
-        no two peers hold the same entries.
+        """Return the Merkle root of each running peer's books as of about two seconds ago. The
+        roots are taken at the latest log prefix (cut) that most peers share. Current roots cannot
+        be compared under load, because no two peers then hold the same entries.
         """
         peers = [peer for peer in self.peers if peer.alive]
         cuts = {
@@ -945,8 +950,8 @@ class Cluster:
             del self._pending[key]
 
     def _first_contacts(self, index: int) -> list[int]:
-        """Return the peers that a peer dials first: enough for a full mesh in a small cluster, and
-        a random few in a large one.
+        """Return the bootstrap peers of a peer. A small cluster gets a full mesh; in a large
+        cluster, a few peers are chosen at random.
         """
         if self.usually_dialable is not None:
             return self._public_contacts(index)
@@ -957,8 +962,8 @@ class Cluster:
         return [other + (other >= index) for other in others]
 
     def _public_contacts(self, index: int) -> list[int]:
-        """Return the peers that a peer dials first in a cluster with NAT. They are chosen from the
-        ``dialable`` peers, whether or not those are up.
+        """Return the bootstrap peers of a peer in a cluster with NAT. They are chosen from all
+        ``dialable`` peers, including those that are down.
         """
         others = [other for other in self.usually_dialable or () if other != index]
         if len(others) < FULL_MESH_PEERS:
@@ -986,8 +991,8 @@ def _format_submit(method: str, index: int, command: object, client_id: int | No
 
 
 def _format_link(link: Links) -> str:
-    """Format a link for the transcript. A function appears by name, and must be defined before the
-    transcript is run.
+    """Format a link for the transcript. If the link is a function, only its name appears, so the
+    function must be defined before the transcript is run.
     """
     name = getattr(link, "__name__", None)
     return repr(link) if name is None else name if name.isidentifier() else "link"

@@ -25,8 +25,8 @@ class Connection:
     models: tuple[LinkModel, LinkModel]  # models[i] carries what ends[i] sends
     open: bool = True
     beyond: int | None = None
-    """If this connection leads to a relay (``ends[1]``) as half of a tunnel, the index of the
-    witness at the far end of the tunnel.
+    """The index of the witness at the far end of the tunnel, if this connection is one half of a
+    tunnel. ``ends[1]`` is then the relay.
     """
 
     def linked_to(self, peer: int) -> int:

@@ -14,9 +14,9 @@ def corrupt(engine: MatchingEngine, what: str, random: SeededRandom) -> str:
     """Corrupt one quantity in a matching engine. Return a description of the change, or "" if there
     is nothing to change.
 
-    "book" changes the remaining quantity of a resting order, which goes undetected until its price
-    level is modified or checked in the background. "trades" changes the quantity of a past trade,
-    and the trade totals with it.
+    "book" changes the remaining quantity of a resting order. The change goes undetected until the
+    order's price level is modified or checked in the background. "trades" changes the quantity of a
+    past trade, and adjusts the sums over all trades to match.
     """
     assert what in ("book", "trades"), f'corrupt "book" or "trades", not {what!r}'
     return _corrupt_book(engine, random) if what == "book" else _corrupt_trades(engine, random)

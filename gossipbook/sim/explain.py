@@ -16,7 +16,9 @@ MAX_LINES = 40
 def explain_differences(
     peers: Sequence[SimulatedPeer], markets: Sequence[Market], partition: Partition, *, now_s: float
 ) -> str:
-    """Describe how the given peers differ and what blocks them, one finding per line."""
+    """Describe how the given peers differ and what keeps them from converging, one finding per
+    line.
+    """
     lines = [f"  time {now_s:.3f} s, {len(peers)} correct peers are up"]
     if partition.members:
         groups = [str(sorted(group)) for group in partition.groups]

@@ -1,7 +1,8 @@
 """Fault definitions for property tests, the `simulate` command and the demo.
 
-A fault is a value. It begins and ends in a ``Cluster``, or in any object with the methods that it
-calls; ``testing/player.py`` injects the same values into real peers. `words` describes it to users.
+A fault is a plain value. Its ``begin`` and ``end`` methods act on a ``Cluster``, or on any object
+with the same methods. ``testing/player.py`` injects the same faults into real peers. The `words`
+attribute describes a fault to users.
 """
 
 from __future__ import annotations
@@ -152,10 +153,11 @@ class Leave(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Absence(Fault):
-    """The peer leaves, and returns after the others have pruned the entries that it missed.
+    """The peer leaves, and returns only after the other peers have pruned the entries that it
+    missed.
 
-    Before it returns, another peer submits enough no-op cancels to trigger several checkpoints.
-    Nothing is pruned while finality is stalled.
+    Before the peer returns, another peer submits enough no-op cancels to trigger several
+    checkpoints. Nothing is pruned while finality is stalled.
     """
 
     words = ("{who} leaves for a long time", "{who} returns after a long absence")
@@ -177,8 +179,8 @@ class Absence(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Admission(Fault):
-    """A new peer joins and is admitted, as a witness if ``witness``. It is removed when the fault
-    ends.
+    """A new peer joins and is admitted, as a witness if ``witness``. The peer is removed when the
+    fault ends.
 
     ``peer`` must be the index that the new peer gets, which is the current number of peers.
     """
@@ -309,7 +311,7 @@ class Adversary(Fault):
 @dataclass(frozen=True, slots=True)
 class Corrupt(Fault):
     """Memory corruption in the "book" or the "trades" of one market. The peer detects and repairs
-    it.
+    the corruption.
     """
 
     words = ("the memory of {who} is corrupted", "")

@@ -7,11 +7,12 @@ from gossipbook.identity import PeerId
 
 ROUNDS = 3
 """The number of checkpoint intervals to fill. Peers retain history since the second-latest
-checkpoint, and some may not have the latest one's certificate yet.
+checkpoint, and some peers may not have the latest checkpoint's certificate yet.
 """
 
 ROUND_S = 1.5
-"""The time allowed for sealing an interval and certifying its checkpoint."""
+"""The time allowed for sealing one checkpoint interval of commands and certifying the checkpoint.
+"""
 
 
 def never_placed(genesis: Genesis, author: PeerId) -> OrderId:

@@ -36,8 +36,8 @@ QUEUE_LIMIT_US = 2_000_000
 dropped, if it is marked as droppable.
 """
 SLOW_DIAL_US = 20_000_000
-"""How long a dial continues in the background after its timeout. As at a real peer, only one dial
-per address does so.
+"""How long a dial continues in the background after its timeout. As at a real peer, at most one
+dial per address continues.
 """
 CLOSE_BYTES = 40
 """The size of the packet that closes a connection."""
@@ -77,7 +77,7 @@ class Network:
         self._listeners[address_of(peer.index)] = peer
 
     def peer_at(self, address: Address) -> SimulatedPeer | None:
-        """Return the peer with this address, or None for one that an adversary has made up."""
+        """Return the peer with this address, or None if an adversary invented the address."""
         return self._listeners.get(address)
 
     def set_links(self, links: Links) -> None:

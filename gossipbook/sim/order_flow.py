@@ -1,8 +1,8 @@
 """Workload generator: seeded random orders from many authors around a drifting price.
 
 Most commands are limit orders near the mid price, some of which trade at once. The rest are market
-orders, and cancels and replaces of the author's own orders, a few of which are already closed. The
-same seed and the same calls produce the same commands.
+orders, cancels and replaces. A cancel or replace refers to one of the author's own orders, which
+may already be closed. The same seed and the same calls produce the same commands.
 
     flow = OrderFlow(genesis, seed=7)
     command = flow.next(author)              # a LimitOrder, MarketOrder, CancelOrder, ReplaceOrder

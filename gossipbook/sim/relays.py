@@ -1,8 +1,8 @@
 """Simulated NAT traversal: the counterpart of the transport's tunnels and ``peer/junction.py``.
 
-A tunnel consists of two connections, its legs, each with its own latency, loss and bandwidth. The
-relay copies frames between them without passing them to its protocol, so a tunnel is affected by
-every fault of either leg or of the relay::
+A tunnel links two witnesses through a relay peer. It consists of two connections (legs), each with
+its own latency, loss and bandwidth. The relay copies frames between the legs, bypassing its own
+protocol. A tunnel is thus affected by every fault of either leg or of the relay::
 
     OpenTunnel --dial--> the leg waits, the relay calls --other leg--> handshake --> LinkUp, twice
 """
@@ -93,8 +93,8 @@ class Relays:
         return link in self._junctions[relay.index].by_link
 
     def stop(self, relay: SimulatedPeer, *, orderly: bool) -> None:
-        """Close the tunnels through a relay that is stopping. If it crashed, the witnesses that use
-        them are not notified.
+        """Close the tunnels through a relay that is stopping. If the relay crashed, the witnesses
+        are not notified.
         """
         for leg in list(self._junctions[relay.index].legs.values()) if orderly else ():
             self._end(relay, leg)

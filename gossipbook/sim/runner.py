@@ -39,8 +39,8 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import Link
 
 NEVER_MS = 86_400_000
-"""How far in the future an entry may be dated for the runner to wait for it: one day. Only
-adversaries write later ones.
+"""The runner does not wait for entries that are dated more than this far ahead (one day). Only
+adversaries write such entries.
 """
 
 MAX_WAIT_MS = 5_000
@@ -196,8 +196,8 @@ class ScheduleRun(StepPlayer):
 
     def _restart_corrupted(self) -> bool:
         """Restart corrupted peers if finality has stalled, and return whether there were any.
-        Without new seals, a peer cannot detect corruption in its most recent history, and only a
-        restart repairs it.
+        Without new seals, a peer cannot detect corruption in its most recent history, so only a
+        restart repairs the peer.
         """
         corrupted_peers = [
             peer
@@ -213,8 +213,8 @@ class ScheduleRun(StepPlayer):
     def _set_clocks_forward(self) -> bool:
         """If entries are dated far ahead, advance all clocks together instead of waiting.
 
-        An author whose clock was wrong has applied its own entries, while the others hold them
-        back. Returns whether the clocks were changed.
+        An author with a wrong clock has already applied such entries, while the other peers wait
+        until the entries are due. Returns whether the clocks were changed.
         """
         cluster = self.cluster
         running = [peer for peer in cluster.peers if peer.alive]
@@ -229,7 +229,9 @@ class ScheduleRun(StepPlayer):
         return is_far_ahead
 
     def _wait_for_held_entries(self) -> None:
-        """Wait up to a minute until the peers have applied the entries that they hold back."""
+        """Wait up to a minute until the peers have applied the entries that are dated in the
+        future.
+        """
         cluster = self.cluster
         for _ in range(120):
             never_ms = (cluster.epoch_us + cluster.now_us) // 1000 + NEVER_MS
@@ -249,8 +251,8 @@ class ScheduleRun(StepPlayer):
         return max([wait_ms for wait_ms in waits_ms if wait_ms < NEVER_MS], default=0)
 
     def _wait_for_repair(self) -> None:
-        """Wait until the peers have repaired corrupted memory, which they detect by comparing
-        Merkle roots of their state as of 2 s earlier.
+        """Wait until the peers have repaired corrupted memory. Peers detect corruption by comparing
+        the Merkle roots of their state from 2 s earlier.
 
         Byzantine peers are included: they signed false data, but their memory is intact.
         """
@@ -271,7 +273,7 @@ class ScheduleRun(StepPlayer):
 def run_schedule(schedule: Schedule, genesis: Genesis, seed: int = 0) -> Cluster:
     """Play a schedule, end its faults, and wait until all correct peers have converged.
 
-    ``genesis`` must be the network for whose markets the schedule was drawn. Returns the converged
+    ``genesis`` must have the markets for which the schedule was drawn. Returns the converged
     cluster. Raises NotConverged, with the differences and the cluster's transcript.
     """
     return ScheduleRun(schedule, genesis, seed).play()

@@ -38,15 +38,15 @@ from gossipbook.transport.link_model import Link
 
 @dataclass(frozen=True, slots=True)
 class CancelNth:
-    """Cancel the n-th order that this peer has placed, modulo the number of its orders."""
+    """Cancel the n-th order that this peer has placed. The index wraps around."""
 
     nth: int
 
 
 @dataclass(frozen=True, slots=True)
 class ReplaceNth:
-    """Replace the n-th order that this peer has placed, modulo the number of its orders. The price
-    is in ticks, and quantities are in lots.
+    """Replace the n-th order that this peer has placed. The index wraps around. The price is in
+    ticks, and quantities are in lots.
     """
 
     nth: int
@@ -63,7 +63,8 @@ Intent: TypeAlias = LimitOrder | MarketOrder | CancelNth | ReplaceNth
 def resolve(
     intent: Intent, *, author: PeerId, placed: Sequence[OrderId], genesis: Genesis
 ) -> Command:
-    """Convert an intent to a command, looking up the order that it refers to in ``placed``.
+    """Convert an ``Intent`` to a command. For a cancel or replace, look up the order's id in
+    ``placed``.
 
     If the author has placed no order, the command refers to an order id that was never issued.
     """
@@ -145,10 +146,10 @@ class Schedule:
 
     - ``witnesses``: the number of peers, from index 0, that are witnesses; 0 uses the genesis's
       witnesses.
-    - ``spare_programs``: whether a peer that runs a program keeps its store and key under faults
-      that would destroy them.
-    - ``dialable``: the peers that can be dialled; by default all. The others, and those that join,
-      are behind NAT throughout.
+    - ``spare_programs``: whether peers that run a user's program are protected from losing their
+      stores and keys.
+    - ``dialable``: the peers that can be dialled; by default all. All other peers, including those
+      that join later, are behind NAT throughout.
     """
 
     peers: int
@@ -201,7 +202,7 @@ class Schedule:
 
 
 Downtime: TypeAlias = Crash | Leave | Absence | KeyLoss
-"""The fault types that take their peer down until they end."""
+"""The fault types that keep a peer down for as long as the fault is active."""
 
 
 @dataclass(slots=True)

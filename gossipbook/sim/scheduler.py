@@ -72,8 +72,9 @@ class Scheduler:
         return event
 
     def run_until(self, until_us: int, step: Callable[[], object]) -> None:
-        """Call ``step``, which must pop an event, while one is due by ``until_us``. Then advance
-        the clock to that time."""
+        """Call ``step`` until no event is due by ``until_us``, then advance the clock to that time.
+        Each call of ``step`` must pop an event.
+        """
         heap = self._heap
         while heap and heap[0][0] <= until_us:
             step()

@@ -1,8 +1,8 @@
 """A peer in the simulator: a protocol object, a store that can lose data, and a clock.
 
-Users read it like a real peer, through ``PeerView`` (``book``, ``trades``, ``commands``,
-``order``). The other attributes, such as the store, the incarnation and the clock offset, belong to
-the simulator.
+Users read a simulated peer like a real one, through ``PeerView`` (``book``, ``trades``,
+``commands``, ``order``). The other attributes, such as the store, the incarnation and the clock
+offset, belong to the simulator.
 """
 
 from __future__ import annotations
@@ -175,9 +175,7 @@ class SimulatedPeer(PeerView):
         self.next_link = 1
         self.timer_us = -1
         self.events: list[Event] = []
-        """The events, other than ``Update``, that the peer has emitted, including those from before
-        a restart.
-        """
+        """All events that the peer has emitted, even before a restart, except ``Update`` events."""
         self.updates: list[Update] = []
         """The ``Update`` events (changes to books and trades) that the peer has emitted, if the
         cluster was created with ``watched=True``.
@@ -185,7 +183,7 @@ class SimulatedPeer(PeerView):
         self.outgoing: Callable[[bytes], bool] | None = None
         """For adversaries: a filter that returns whether an outgoing frame may be sent."""
         self.rolled_back = False
-        """Whether the store was ever lost or rolled back, so that the peer may have forked its log.
+        """Whether the store was ever lost or rolled back. If so, the peer may have forked its log.
         """
         self.corrupted = False
         """Whether the peer's memory was ever corrupted."""

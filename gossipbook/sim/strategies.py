@@ -6,8 +6,8 @@ faults.
 converged. ``ClusterMachine`` is a state machine to subclass with your own invariants.
 
 A schedule is a plain value, drawn one step at a time: a failure shrinks to the fewest and simplest
-steps, and its repr can be pasted into a test. Its faults overlap: none ends before ``min_faults``
-of them have begun. In this package, only this module needs Hypothesis (extra ``testing``).
+steps, and its repr can be pasted into a test. Faults overlap: no fault ends before ``min_faults``
+faults have begun. In this package, only this module needs Hypothesis (extra ``testing``).
 """
 
 import sys
@@ -145,10 +145,11 @@ def orders(
     lots: tuple[int, int] = LOTS,
     lives: st.SearchStrategy[timedelta | None] = NO_EXPIRY,
 ) -> LimitOrder | MarketOrder:
-    """Draw limit and market orders in any of the markets, priced closely enough to trade often.
+    """Draw limit and market orders in any of the markets. Their prices are close, so they trade
+    often.
 
     ``ticks`` and ``lots`` are the inclusive ranges of price and quantity, in those units. ``lives``
-    draws the time after which a limit order expires, or None for no expiry.
+    is a strategy for the lifetime of a limit order; a lifetime of None means no expiry.
     """
     market, side = draw(st.sampled_from(genesis.markets)), draw(st.sampled_from(SIDES))
     price = market.ticks_to_price(draw(st.integers(*ticks)))
@@ -209,10 +210,11 @@ def flows(
     ticks: tuple[int, int] = TICKS,
     lots: tuple[int, int] = LOTS,
 ) -> st.SearchStrategy[list[tuple[int, Intent]]]:
-    """Draw lists of (peer, intent): orders, and cancels and replaces of that peer's earlier orders.
+    """Draw lists of (peer, intent). An intent is a new order, or a cancel or replace of one of that
+    peer's earlier orders.
 
-    ``ticks`` and ``lots`` are as for ``orders``. ``resolve`` converts the references to commands
-    once the orders have ids.
+    ``ticks`` and ``lots`` are as for ``orders``. ``resolve`` converts the intents to commands once
+    the orders have ids.
     """
     steps = st.tuples(st.integers(0, peers - 1), intents(genesis, ticks, lots))
     return st.lists(steps, min_size=min_size, max_size=max_size)
@@ -267,13 +269,14 @@ def fault_schedules(
 ) -> Schedule:
     """Draw schedules with at least ``min_orders`` orders and ``min_faults`` simultaneous faults.
 
-    ``genesis``: the network of the orders, by default ``make_genesis(markets)``. ``ticks`` and
-    ``lots`` are as for ``orders``. ``dialable``: the only peers that can be dialled throughout. The
-    first of them is never Byzantine, since it may be the only route between the others.
+    ``genesis``: the network in which the orders are placed, by default ``make_genesis(markets)``.
+    ``ticks`` and ``lots`` are as for ``orders``. ``dialable``: the peers that can be dialled; all
+    others stay behind NAT. The first dialable peer is never Byzantine, since it may be the only
+    route between the other peers.
 
     The faults are: loss of up to 50 %, duplication, reordering, low bandwidth, round trips of up to
-    2.2 s, undialable peers, one-way and two-way partitions, joins, leaves, crashes with submits in
-    flight, lost and stale stores, clock offsets of minutes, slow and full disks, slow signature
+    2.2 s, undialable peers, one-way and two-way partitions, joins, leaves, crashes with submissions
+    in flight, lost and stale stores, clock offsets of minutes, slow and full disks, slow signature
     checks, memory corruption, and Byzantine behaviour of up to all but one peer.
     """
     genesis = genesis or make_genesis(markets)
@@ -423,8 +426,8 @@ class ClusterMachine(RuleBasedStateMachine):
     lots: ClassVar[tuple[int, int]] = LOTS
     """The minimum and maximum quantity of the orders, in lots."""
     bot_peers: ClassVar[Collection[int]] = ()
-    """The indices of the peers reserved for your program. Only your program submits there, and they
-    never crash. Message loss and partitions affect them like all other peers.
+    """The indices of the peers reserved for your program. Only your program submits at these peers,
+    and they never crash. Message loss and partitions affect them like all other peers.
     """
     seed: ClassVar[int] = 0
     witnesses: ClassVar[int] = 0

@@ -74,18 +74,18 @@ async def open_cluster(
             peer = await cluster.restart(0)
 
     - ``genesis``, ``witnesses``, ``link`` and ``seed``: as for ``open_peers``. The peers replace
-      the genesis's members, so their keys are not needed. The default latency is 5 to 50 ms.
+      the genesis's members, so the members' keys are not needed. The default latency is 5 to 50 ms.
     - ``programs``: by peer index, an async function that is called with the peer after each start.
       If it raises, the exception propagates out of the ``async with`` block.
-    - ``dialable``: the indices of the peers that can be dialled; by default all. The others, and
-      those that join later, are behind NAT and bootstrap from the dialable peers.
+    - ``dialable``: the indices of the peers that can be dialled; by default all. All other peers,
+      including those that join later, are behind NAT and bootstrap from the dialable peers.
     - ``store``: "memory", "sqlite" (in a temporary directory), or a function that returns a new,
       empty store.
     - ``store_delay``: the minimum and maximum duration of a write or a ledger read, in seconds.
     - ``timeline``: the timeline to write to; by default a new one.
     - ``options``: ``config`` and ``settings``, as for ``open_peer``.
 
-    Log records of a peer and its program begin with "peer N: ". Use trio's MockClock, or the
+    Log records of a peer and its program begin with "peer N: ". Use trio's MockClock; otherwise the
     protocol's timeouts take real time. Raises UsageError, and NotConverged as ``open_peers`` does.
     """
     check_peer_counts(genesis, peers, witnesses, function="open_cluster")
@@ -182,10 +182,10 @@ class LiveCluster:
         await host.wait_until_exited()
 
     async def restart(self, index: int, store: str = "kept") -> Peer:
-        """Restart a peer that is down, and its program. Returns the new ``Peer``.
+        """Restart a stopped peer and its program. Returns the new ``Peer``.
 
-        Its store is "kept", "lost", or "stale": restored from a backup with the first half of its
-        writes.
+        ``store`` is "kept", "lost" or "stale". A stale store is restored from a backup that has
+        only the first half of the writes.
         """
         host = self._stopped_host(index)
         if store == "lost":
@@ -200,8 +200,9 @@ class LiveCluster:
         return host.peer
 
     async def restart_with_new_key(self, index: int) -> Peer:
-        """Start a peer that is down with a new key and an empty store, and ``propose`` to replace
-        its old key. Returns the new ``Peer``."""
+        """Give a stopped peer a new key and an empty store, and restart it. Also ask the witnesses
+        to replace the old key, as ``propose`` does. Returns the new ``Peer``.
+        """
         host = self._stopped_host(index)
         old, new = host.keypair, self._keypair(index, host.start_count)
         self.propose(Replace(old.peer_id, new.peer_id))
@@ -214,7 +215,7 @@ class LiveCluster:
 
     async def join(self, *, witness: bool = False) -> int:
         """Start a peer with a new key, and return its index. If the network has witnesses, ask them
-        to admit the peer: as another witness if ``witness`` is true.
+        to admit the peer. With ``witness``, the peer is admitted as a witness.
         """
         host = self._add_host(None)
         await self._start(host, self._hosts, alone=True)
@@ -224,16 +225,17 @@ class LiveCluster:
         return host.index
 
     def remove(self, index: int) -> None:
-        """Have the witnesses remove a peer. It is no longer one of the ``members``, but keeps
-        running, since the removal may need its votes.
+        """Have the witnesses remove a peer. The peer is dropped from ``members`` but keeps running,
+        since the removal may need its votes.
         """
         host = self._host(index)
         self.propose(Remove(host.keypair.peer_id))
         self._removed.append(host)
 
     def propose(self, change: MemberChange | ListMarket) -> None:
-        """Have every witness approve a change as soon as it can, after those proposed earlier.
-        Raises NoFinality in a network without witnesses."""
+        """Have every witness approve a change as soon as possible. Changes are approved in the
+        order in which they were proposed. Raises NoFinality in a network without witnesses.
+        """
         self._approvals.propose(change, self.genesis, [host.keypair for host in self._hosts])
         self.timeline.add(f"the witnesses are asked to {change}")
         if len(self._approvals.pending) == 1:
@@ -314,8 +316,8 @@ class LiveCluster:
         await self._wait_until(self._has_recovered, "recovered", deadline)
 
     async def wait_until_converged(self, deadline: float = 120.0) -> None:
-        """Wait until the ``members`` have recovered and hold equal books, in which all orders are
-        final if there are witnesses.
+        """Wait until the ``members`` have recovered and hold equal books. If the network has
+        witnesses, also wait until all orders are final.
 
         ``deadline``: seconds from now. Raises NotConverged, with the state of each peer.
         """
@@ -424,7 +426,9 @@ class LiveCluster:
 
 
 class _PoweredNetwork(MemoryNetwork):
-    """A network on which a host without power is silent: it sends neither a close nor a reset."""
+    """An in-memory network that simulates power failures: a host without power sends nothing, not
+    even a close or a reset.
+    """
 
     def __init__(self, *, seed: int, link: Links) -> None:
         super().__init__(seed=seed, link=link)
@@ -436,8 +440,8 @@ class _PoweredNetwork(MemoryNetwork):
 
 
 def _is_caught_up(peer: Peer) -> bool:
-    """Return whether a peer has caught up. A peer whose key can never sign again counts as caught
-    up: its ``caught_up`` stays false, but its books converge.
+    """Return whether a peer has caught up. A peer whose key can never sign again also counts: its
+    books converge, although its ``caught_up`` property stays false.
     """
     never_signs = peer.running.own.guard.refusal() is not None
     return peer.caught_up or never_signs
@@ -480,11 +484,11 @@ def _check_programs(programs: Mapping[int, Program], peers: int) -> None:
         raise UsageError(f"programs={programs!r}; give them by peer index, such as {{0: buyer}}")
     for index, program in programs.items():
         if type(index) is not int or not 0 <= index < peers:
-            raise UsageError(f"a program for peer {index!r}; peers are 0 to {peers - 1}")
+            raise UsageError(f"cannot run a program for peer {index!r}; peers are 0 to {peers - 1}")
         if not callable(program):
             raise UsageError(
-                f"the program for peer {index} is {program!r}; give an async function that takes "
-                "the peer, without calling it"
+                f"the program for peer {index} is {program!r}, which is not callable; give an "
+                "async function that takes the peer, not the result of calling that function"
             )
 
 

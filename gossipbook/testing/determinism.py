@@ -28,7 +28,9 @@ def run_deterministically(
 
 
 async def _break_shields(main_task: trio.lowlevel.Task, limit_s: float) -> None:
-    """After the time limit, keep removing all cancel shields, so that a deadlock fails the test."""
+    """After the time limit, repeatedly remove all of trio's cancellation shields, so that a
+    deadlock fails the test.
+    """
     await trio.sleep_until(limit_s)
     while True:
         for task in _with_descendants(main_task):

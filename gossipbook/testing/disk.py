@@ -22,8 +22,9 @@ _Commit: TypeAlias = Callable[[Any], Awaitable[None]]
 
 
 class Disk:
-    """A ``Store`` that injects disk faults into the store that ``new_store`` returns, and into its
-    ledger. Each write, and each read of a ledger block, takes ``delay_s()`` seconds.
+    """A ``Store`` wrapper that injects disk faults. ``new_store`` creates the wrapped store, whose
+    ledger is affected too. Each write, and each read of a ledger block, takes ``delay_s()``
+    seconds.
     """
 
     def __init__(self, new_store: Callable[[], Store], delay_s: Callable[[], float]) -> None:
@@ -52,7 +53,7 @@ class Disk:
         self._store, self._commits = self._new_store(), []
 
     async def restore_backup(self, genesis: Genesis, peer_id: PeerId) -> None:
-        """Replace the closed store with a stale backup that has the first half of its writes."""
+        """Replace the closed store with a backup that has only the first half of the writes."""
         commits = self._commits[: len(self._commits) // 2]
         self.wipe()
         if commits:

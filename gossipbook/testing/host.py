@@ -1,7 +1,7 @@
 """One machine of a test cluster: a key, a disk, a clock, and the peer process that runs on it.
 
-A process is a nursery with the peer, its program and any other tasks started there. A crash cuts
-the power before it cancels the nursery, so cleanup code has no external effect.
+A process is modelled as a trio nursery that runs the peer, its program and any other tasks. A crash
+cuts the power first and then cancels the nursery, so cleanup code has no external effect.
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ class Host:
                         self._log(str(event))
 
     def _trace_submits(self, peer: Peer) -> None:
-        """Log the outcome of each ``Peer.submit``, on which all other trading methods are built."""
+        """Log the outcome of each ``Peer.submit`` call. All trading methods use ``submit``."""
         submit = peer.submit
 
         async def traced(command: Any, *, client_id: int | None = None) -> Any:

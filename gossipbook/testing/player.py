@@ -75,8 +75,9 @@ class Player:
                     await self._end(self._faults.end(number))
                 case _:
                     raise UsageError(
-                        f"cannot play {step!r}; give a Begin, RunFor, Submit or SubmitNowait, or "
-                        f"End one of the active faults: {list(self._faults.open_faults)}"
+                        f"cannot play {step!r}; a step must be Begin, RunFor, Submit, "
+                        "SubmitNowait, or the End of an active fault. The active faults are "
+                        f"{list(self._faults.open_faults)}"
                     )
         for number in list(self._faults.open_faults):
             await self._end(self._faults.end(number))
@@ -84,8 +85,8 @@ class Player:
     # ---------------------------------------------------------------- faults
 
     def _spared(self, fault: Fault) -> Fault:
-        """Return the fault to inject. With ``spare_programs``, a fault that would destroy the store
-        or key of a peer that runs a program is replaced by a plain crash.
+        """Return the fault to inject. With ``spare_programs``, a peer that runs a program never
+        loses its store or key: such a fault is replaced by a plain crash.
         """
         if isinstance(fault, Crash | KeyLoss) and self._schedule.spare_programs:
             return Crash(fault.peer) if self._cluster.runs_program(fault.peer) else fault

@@ -25,7 +25,7 @@ from gossipbook.testing.timeline import Timeline
 
 ABSENCE_CHECKPOINT_EVERY = 256
 """The maximum number of commands between checkpoints in a schedule with an ``Absence`` fault. One
-entry can hold that many.
+entry can hold that many commands.
 """
 
 SPARE_TIME_S = 600.0
@@ -56,12 +56,12 @@ def run_programs(
 ) -> str:
     """Run programs on real peers under the faults of a schedule, in virtual time.
 
-    - ``programs``: by peer index, an async function that takes the ``Peer``. It is cancelled when
-      its peer stops, and called again at each restart. It may return or run forever. The schedule's
-      orders for these peers are skipped.
-    - ``check``: called, and awaited if it is async, with the list of peers by index, after all
-      faults have ended, the programs were cancelled, and the peers have converged. It fails the
-      test by raising, or by returning False.
+    - ``programs``: by peer index, an async function that takes the ``Peer``. A program is cancelled
+      when its peer stops, and called again at each restart. A program may return or run forever.
+      The schedule's orders for these peers are skipped.
+    - ``check``: a function, plain or async, that takes the list of peers. It is called after the
+      faults have ended, the programs have been cancelled, and the peers have converged. The test
+      fails if ``check`` raises or returns False.
     - ``seed``: determines keys, message delays, gossip, the order of trio's tasks and ``random``.
     - ``grace``: the seconds for which programs keep running once the peers have recovered.
     - ``deadline``: the virtual seconds allowed for the peers to recover, and again to converge.
@@ -70,8 +70,8 @@ def run_programs(
       256 commands.
 
     Returns the timeline. Raises the exception of a program or of the check, or NotConverged; the
-    exception's notes hold the timeline and the schedule as Python source. Call it from a
-    synchronous test.
+    exception's notes hold the timeline and the schedule as Python source. Call ``run_programs``
+    from a synchronous test.
     """
     _check_arguments(schedule, grace, deadline, options)
     if trio.lowlevel.in_trio_task():
@@ -147,8 +147,8 @@ async def _run_check(check: Callable[[list[Peer]], object], peers: list[Peer]) -
 
 
 def _adapt_genesis(genesis: Genesis, schedule: Schedule) -> Genesis:
-    """Return the genesis, with more frequent checkpoints if the schedule has an ``Absence`` fault,
-    which needs history to be pruned.
+    """Return the genesis to use. If the schedule has an ``Absence`` fault, checkpoints are made
+    more frequent, because that fault requires pruned history.
     """
     has_absence = any(isinstance(fault, Absence) for fault in schedule.faults)
     if has_absence and genesis.checkpoint_every > ABSENCE_CHECKPOINT_EVERY:

@@ -1,18 +1,18 @@
 """The Hypothesis strategy that draws fault schedules for ``run_programs``.
 
-A schedule is a sequence of episodes. Each has an outer fault, and inner faults that begin and end
-while it is active, because programs tend to fail where faults overlap, such as a restart while
-finality is stalled::
+A schedule is a sequence of episodes. An episode has one outer fault, and inner faults that begin
+and end while the outer fault is active. Programs tend to fail where faults overlap, for example on
+a restart while finality is stalled::
 
     pause  Begin(outer)  pause  [ Begin(inner)  pause  End(inner)  pause ]...  End(outer)
 
-Some episodes also have a network condition, such as NAT or slow links, which holds from their first
-pause to their end. Conditions matter while links are being established, so they are combined with
-the other faults.
+Some episodes also have a network condition, such as NAT or slow links. The condition holds from the
+episode's first pause to its end. Conditions matter while links are being established, so they
+are combined with the other faults.
 
 The pause after each fault gives programs time to react. Faults are drawn independently, so
-Hypothesis can delete any of them when shrinking; ``_Builder`` then drops those that are impossible
-or outside the fault model.
+Hypothesis can delete any of them when shrinking. ``_Builder`` then drops the faults that are
+impossible or outside the fault model.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -115,10 +115,11 @@ _NARROW_LINKS = (
 _STORE_DELAYS_S = ((0.0005, 0.002), (0.0005, 0.002), (0.02, 0.2))
 _NEW_SYMBOLS = ("LISTED-1", "LISTED-2")
 _DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
-"""The divisors of the tick size and the lot size in a market revision."""
+"""The possible pairs of factors by which a market revision divides the tick size and the lot size.
+"""
 _MAX_REVISIONS = 3
-"""The maximum number of revisions of one market in a schedule. Each makes its units finer, so many
-more could overflow the prices or quantities of resting orders.
+"""The maximum number of revisions of one market in a schedule. Each revision reduces the tick or
+lot size, so many more revisions could overflow the prices or quantities of resting orders.
 """
 
 
@@ -146,8 +147,9 @@ def schedules(
       which other faults begin and end.
     - ``orders``: whether the peers without a program place, cancel and replace orders, with prices
       in the range ``ticks`` and quantities in the range ``lots``.
-    - ``dialable``: the only peers that can be dialled throughout; by default all. The first of them
-      never loses its key, since the witnesses may need it as their relay to replace a key.
+    - ``dialable``: the peers that can be dialled, by default all. The other peers stay behind NAT.
+      The first dialable peer never loses its key, since the witnesses may need that peer as their
+      relay while they replace a key.
 
     Every fault ends, and no more witnesses lose their stores than consensus tolerates. Raises
     UsageError.
@@ -208,7 +210,8 @@ def _check_range(name: str, bounds: tuple[int, int]) -> None:
         case (int(least), int(greatest)) if 1 <= least <= greatest:
             return
     raise UsageError(
-        f"{name}={bounds!r}; give the least and the greatest whole number of {name}, from 1"
+        f"{name}={bounds!r}; give the least and the greatest value. Each must be a whole "
+        f"number of {name}, 1 or more"
     )
 
 
@@ -220,7 +223,9 @@ class _Pause(NamedTuple):
 
 
 class _Listing(NamedTuple):
-    """A drawn market listing: adds a symbol, or makes an existing one's tick and lot size finer."""
+    """A drawn market listing: adds a market, or reduces the tick and lot size of an existing
+    market.
+    """
 
     symbol: str
     divisors: tuple[int, int]
@@ -351,9 +356,7 @@ class _Builder:
             self.steps.append(RunFor(pause.milliseconds))
 
     def _begin(self, faults: Iterable[_Drawn]) -> list[int]:
-        """Begin the faults that are allowed now, and return the numbers by which ``End`` refers to
-        them.
-        """
+        """Begin the faults that are allowed now. Return their numbers, for ``End`` steps."""
         numbers = []
         for drawn in faults:
             fault = self._list(drawn) if isinstance(drawn, _Listing) else drawn

@@ -1,5 +1,5 @@
-"""Upgrade activation: when witnesses finalize the upgrade seal, and how peers obtain the trade
-totals (positions) whose hash that seal contains.
+"""Upgrade activation: when witnesses finalize the upgrade seal, which enables the new protocol.
+That seal contains a hash of all positions, so the tests also cover how peers obtain the positions.
 
 A peer simulates release 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
 """
@@ -36,8 +36,8 @@ OUTDATED = 4
 
 
 class LateCluster(Cluster):
-    """A cluster that is not upgraded yet: four witnesses, and peer ``OUTDATED``, which simulates
-    release 0.3 and so prevents automatic activation.
+    """A cluster of four witnesses and one other peer, before the protocol upgrade. That peer
+    (``OUTDATED``) simulates release 0.3, and so prevents an automatic upgrade.
 
     Peer 0 has sold 5 lots to peer 1, and that trade is pruned.
     """
@@ -193,7 +193,7 @@ def test_approvals_of_an_offline_witness_survive_state_sync() -> None:
 
 
 @pytest.mark.long
-def test_approval_dropped_by_checkpoint_before_upgrade_is_resubmitted_once_afterwards() -> None:
+def test_approval_dropped_before_the_upgrade_is_resubmitted_once() -> None:
     cluster = LateCluster()
     witness = cluster.peers[3]
     cluster.approve(3, gb.ListMarket(FINER))
@@ -216,7 +216,7 @@ def test_approval_dropped_by_checkpoint_before_upgrade_is_resubmitted_once_after
 
 
 @pytest.mark.long
-def test_witness_falsely_claiming_upgrade_readiness_delays_only_a_few_seals() -> None:
+def test_false_claim_of_upgrade_readiness_delays_only_a_few_seals() -> None:
     """The false claim makes a quorum appear ready, but the witness rejects every upgrade seal."""
     cluster = LateCluster()
     usual_s = seconds_for_trades(cluster, 10)
@@ -230,7 +230,7 @@ def test_witness_falsely_claiming_upgrade_readiness_delays_only_a_few_seals() ->
 
 
 @pytest.mark.parametrize("adversary", repeated(range(4)))
-def test_upgrade_seal_with_false_digest_is_rejected_and_honest_leader_completes_upgrade(
+def test_upgrade_completes_despite_a_proposal_with_a_false_digest(
     adversary: int,
 ) -> None:
     cluster = LateCluster()
@@ -274,7 +274,7 @@ def test_first_seal_does_not_wait_for_witnesses_to_agree_on_positions() -> None:
 
 
 @pytest.mark.parametrize("index", repeated([3, 5]))
-def test_peer_with_wrong_positions_adopts_those_of_the_upgrade_seal(index: int) -> None:
+def test_upgrade_seal_corrects_a_peers_wrong_positions(index: int) -> None:
     cluster = LateCluster()
     cluster.join()
     cluster.run_for(2)
@@ -289,7 +289,7 @@ def test_peer_with_wrong_positions_adopts_those_of_the_upgrade_seal(index: int) 
     cluster.check_settlement()
 
 
-def test_peer_joining_between_upgrade_seal_and_next_checkpoint_downloads_positions() -> None:
+def test_peer_joining_right_after_the_upgrade_downloads_positions() -> None:
     cluster = LateCluster()
     cluster.request_upgrade(range(3))
     cluster.run_until_active()
@@ -305,7 +305,7 @@ def test_peer_joining_between_upgrade_seal_and_next_checkpoint_downloads_positio
 
 
 @pytest.mark.long
-def test_peer_that_cannot_download_positions_installs_post_upgrade_checkpoint() -> None:
+def test_peer_installs_a_checkpoint_if_downloading_positions_fails() -> None:
     cluster = LateCluster()
     cluster.lost_kinds = {"SumVotes", "SumsPart"}
     cluster.join()
@@ -317,7 +317,7 @@ def test_peer_that_cannot_download_positions_installs_post_upgrade_checkpoint() 
 
 
 @pytest.mark.long
-def test_peer_resending_one_chunk_cannot_stall_download_of_trade_totals(
+def test_repeated_chunk_cannot_stall_the_download_of_positions(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(trade_totals, "PART_BYTES", 200)
@@ -369,7 +369,7 @@ def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
 
 
 @pytest.mark.long
-def test_activation_with_ten_thousand_author_market_pairs() -> None:
+def test_upgrade_succeeds_with_ten_thousand_positions() -> None:
     """The positions take 1.3 MB, ten times the largest seal. Authors 2n and 2n + 1 trade n + 1 lots
     in each market."""
     symbols = [f"M{number:02}" for number in range(100)]

@@ -11,7 +11,7 @@ from gossipbook.protocol.messages import KINDS, News, YourHead, encode_message
 YOUR_HEAD_KIND = KINDS.index(YourHead)
 
 
-def test_restarted_idle_witness_asks_again_for_lost_log_head_confirmation_and_votes() -> None:
+def test_restarted_witness_votes_although_head_check_replies_were_lost() -> None:
     cluster = cluster_of(4, witnesses=4)
     trade(cluster, 4, at=[0, 3])
     cluster.run_for(1)
@@ -41,7 +41,7 @@ def test_witnesses_form_full_mesh_even_if_it_exceeds_target_link_count(seed: int
     assert [len(peer.peers()) for peer in cluster.peers] == [9] * 10
 
 
-def test_entry_with_nonexistent_dependency_is_held_back_without_repeated_fetches() -> None:
+def test_nonexistent_dependency_of_an_entry_is_not_fetched_repeatedly() -> None:
     cluster = cluster_of(5, witnesses=4, seed=1)
     trade(cluster, 20, at=[0, 1, 2, 3, 4])
     adversary = cluster.peers[4]

@@ -9,8 +9,8 @@ from gossipbook.sim import Cluster
 
 TEA = gb.Genesis("ends", [gb.Market("TEA"), gb.Market("RUM")])
 MAX_BACKDATING_S = 2.0
-"""The most that a command may be backdated. This long after an order expires, no command can trade
-with it.
+"""The maximum time by which a command may be backdated. Once an order has been expired for this
+long, no command can trade with the order.
 """
 
 

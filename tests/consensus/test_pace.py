@@ -69,7 +69,7 @@ def test_order_on_a_slow_disk_is_not_overtaken_by_a_later_one(seed):
         assert latest.maker == earlier.receipts[0].order_id
 
 
-def test_leader_waits_full_minimum_entry_age_while_some_author_is_not_linked():
+def test_leader_waits_longest_for_entries_if_an_author_is_not_linked():
     cluster = gb.sim.Cluster(GENESIS, peers=24, witnesses=1, link=INSTANT, store_delay=(0, 0))
     cluster.run_for(4)
     assert len(cluster.peers[0].peers()) < 23

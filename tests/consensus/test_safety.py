@@ -1,18 +1,18 @@
 """A model checker for consensus on one seal in a small network, run on the real ``VotingState``
 class.
 
-A state consists of each witness's view and the votes that it has cast. Messages are not modelled:
-no rule depends on the absence of a vote, so a delayed, duplicated or lost message is a step taken
-later or never. At any moment a witness may have received any subset of the votes, may time out, and
-may crash and restart. ``VotingState.next_vote`` supplies its next step.
+A state consists of each witness's view and the votes that it has cast. Messages are not modelled,
+because no rule depends on the absence of a vote. A delayed, duplicated or lost message only means
+that a step is taken later or never. At any moment a witness may have received any subset of the
+votes, may time out, and may crash and restart. ``VotingState.next_vote`` supplies its next step.
 
 ``search`` explores every reachable state, and checks for three violations:
 
 - *conflicting finals*: two seals each have a quorum of "final" votes;
 - *deadlock* (``checks_liveness``): no seal becomes final, although from now on the correct
   witnesses exchange all votes and the faulty one is silent;
-- *missed final seal* (``last_words``): among this many witnesses, the highest-ranked last word does
-  not identify the final seal.
+- *missed final seal* (``last_words``): that many witnesses sign their final vote states (last
+  words), and the highest-ranked state does not identify the final seal.
 
 A *Byzantine* witness casts every possible vote and sends each to any subset of the others. A
 *crash-stop* witness is correct until it halts; its last votes reach only some of the others.
@@ -55,7 +55,7 @@ State = tuple[WitnessState, ...]
 
 
 class VoteGroup(NamedTuple):
-    """Votes that may arrive together. ``by_faulty`` has those among them that come from the faulty
+    """Votes that may arrive together. ``by_faulty`` is the subset that comes from the faulty
     witness.
     """
 
@@ -281,7 +281,7 @@ def misses_final_seal(network: Network, state: State) -> bool:
 def is_deadlocked(network: Network, state: State) -> bool:
     """Return whether no seal becomes final although the remaining witnesses exchange all votes.
 
-    They reject the earlier proposals as outdated, except those that a quorum accepted.
+    The witnesses reject the earlier proposals as outdated, except those that a quorum accepted.
     """
     remaining = [witness for witness in range(network.count) if witness != network.faulty]
     all_votes: list[Vote] = []

@@ -63,7 +63,7 @@ async def test_witnesses_without_a_relay_are_reported_as_unreachable_not_offline
 
 @pytest.mark.long
 @virtual_time
-async def test_stalled_witness_reports_others_online_while_they_keep_finalizing():
+async def test_stalled_witness_reports_finalizing_witnesses_as_online():
     names = ["server", "ann", "home1", "home2"]
     async with group_of(names) as group:
         await group.start("server", alone=True, config=NO_RELAY)
@@ -105,7 +105,7 @@ async def test_stall_diagnosis_reports_slow_links_with_round_trip_time():
 
 
 @virtual_time
-async def test_sole_witness_without_links_reports_missing_link_as_stall_cause():
+async def test_sole_witness_without_links_reports_that_as_the_stall_cause():
     async with group_of(["ann", "ben"], ["ann"]) as group:
         ann = await group.start("ann", "ben")
         await trio.sleep(11)
@@ -174,7 +174,7 @@ OFFLINE = gb.WitnessStatus(D, "away", absence="offline")
         (gb.WitnessStatus(C, "unknown"), {"outdated": [C]}, "outdated"),
     ],
 )
-def test_diagnose_picks_cause_that_prevents_quorum(third, more, cause):
+def test_diagnosis_picks_the_problem_that_prevents_a_quorum(third, more, cause):
     witnesses = gb.WitnessStatus(A), gb.WitnessStatus(B), third, OFFLINE
     stall = diagnose(Evidence(witnesses, needed=3, present=3, **more))
     assert stall.cause == cause
@@ -182,7 +182,7 @@ def test_diagnose_picks_cause_that_prevents_quorum(third, more, cause):
 
 
 @pytest.mark.parametrize("seeking", [[], [A, B]])
-def test_member_without_witness_links_diagnoses_silent_witnesses_as_offline(seeking):
+def test_non_witness_diagnoses_silent_witnesses_as_offline(seeking):
     witnesses = [
         gb.WitnessStatus(key, "away", absence="indirect" if key in seeking else "unknown")
         for key in (A, B, C, D)
@@ -201,7 +201,7 @@ def test_flapping_causes_are_reported_once_each():
     assert reported == [(0, "offline"), (4, "slow")]
 
 
-def test_member_reports_witness_offline_after_link_loss_and_failed_redial():
+def test_witness_is_reported_offline_after_a_failed_redial():
     cluster = cluster_of(3, witnesses=1, settled_s=3)
     cluster.partition([0])
     cluster.run_for(15)

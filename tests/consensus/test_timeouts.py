@@ -1,4 +1,4 @@
-"""Consensus timeouts follow the round trips of the nearest quorum."""
+"""Consensus timeouts adapt to the round-trip times of the fastest witnesses that form a quorum."""
 
 import pytest
 from support.homes import group_of
@@ -52,7 +52,7 @@ async def test_witnesses_with_high_latency_finalize_seals_through_a_tunnel():
 
 
 @pytest.mark.long
-def test_nearby_witness_withholding_votes_cannot_make_distant_witness_time_out_forever():
+def test_distant_witness_completes_quorum_if_a_near_one_withholds_votes():
     cluster = cluster_of(4, witnesses=4)
     near, far = gb.Link(latency=(0.01, 0.01)), gb.Link(latency=(1.5, 1.5))
     cluster.set_link(lambda sender, receiver: far if 3 in (sender, receiver) else near)

@@ -17,7 +17,7 @@ def seal_of_size(size_bytes: int, *, time_ms: int) -> Seal:
 
 
 @pytest.mark.parametrize(("excess_bytes", "seal_count"), [(0, 2), (1, 1)])
-def test_resent_votes_carry_seals_up_to_max_seal_bytes_in_total(
+def test_seals_attached_to_resent_votes_are_limited_in_total_size(
     excess_bytes: int, seal_count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = cluster_of(4, witnesses=4)

@@ -1,4 +1,6 @@
-"""The voting rules of consensus, one at a time: each test supplies votes and checks those cast."""
+"""The voting rules of consensus, one at a time: each test supplies votes and checks which votes the
+witness casts.
+"""
 
 from dataclasses import dataclass, field
 
@@ -69,7 +71,7 @@ def skip(view: int = 0) -> tuple[int, int, SealId]:
     return view, SKIP, NO_SEAL
 
 
-def test_leader_proposes_its_draft_and_followers_accept_only_leaders_proposal() -> None:
+def test_followers_accept_only_the_leaders_proposal() -> None:
     assert Witness(B).votes() == [accept(X)]
     assert Witness(B, drafts=None).votes() == []
     other = Witness(A)
@@ -114,7 +116,7 @@ def test_witness_never_votes_both_final_and_skip_in_one_view() -> None:
 
 def test_value_is_allowed_only_if_earlier_views_accepted_it_or_were_skipped() -> None:
     """In view 2, a value is allowed if it has an "accept" certificate in an earlier view and all
-    views since have a "skip" certificate, or if all earlier views have one.
+    later views were skipped. Any value is allowed if all earlier views were skipped.
     """
 
     def is_allowed(value: Seal, *certificates: tuple[int, int, Seal | None]) -> bool:
@@ -150,7 +152,7 @@ def test_proposal_is_validated_unless_a_quorum_accepted_it_in_an_earlier_view() 
     assert witness.votes(VIEW_TIMEOUT_US) == [accept(X, view=1)]
 
 
-def test_view_advances_on_skip_certificate_or_on_timeout_with_accept_certificate() -> None:
+def test_view_ends_when_skipped_or_when_it_times_out_after_acceptance() -> None:
     witness = Witness(A)
     witness.votes()
     witness.votes(VIEW_TIMEOUT_US)
@@ -167,7 +169,7 @@ def test_view_advances_on_skip_certificate_or_on_timeout_with_accept_certificate
     assert witness.voting.view == 1
 
 
-def test_view_advances_with_accept_certificate_once_f_plus_1_vote_in_higher_view() -> None:
+def test_accepted_view_ends_once_f_plus_1_witnesses_are_in_a_later_view() -> None:
     witness = Witness(A)
     witness.receive(ACCEPT, X, B, C, D)
     witness.receive(ACCEPT, X, C, view=1)
@@ -177,7 +179,7 @@ def test_view_advances_with_accept_certificate_once_f_plus_1_vote_in_higher_view
     assert witness.votes() == [accept(X, view=1)]
 
 
-def test_view_timer_starts_when_entries_are_pending_and_timeout_at_most_quadruples() -> None:
+def test_view_timeout_doubles_twice_and_then_stays_constant() -> None:
     witness = Witness(A, drafts=None)
     assert witness.votes(5_000) == [] and witness.voting.view_deadline_us() is None
     witness.history.drafted = X
@@ -198,7 +200,7 @@ def test_view_timer_starts_when_entries_are_pending_and_timeout_at_most_quadrupl
     assert [*waits, late_us - now_us] == [600, 1_200, 2_400, 2_400]
 
 
-def test_view_timeout_stays_short_for_25_minutes_and_bounds_views_per_day() -> None:
+def test_view_timeout_grows_large_only_during_a_long_stall() -> None:
     voting = VotingState(A, History(X), view_timeout_us=600_000)
     voting.begin(1, WITNESSES, 3)
     voting.since_us = 0
@@ -213,8 +215,8 @@ def test_view_timeout_stays_short_for_25_minutes_and_bounds_views_per_day() -> N
 
 
 def test_sole_witness_waits_full_timeout_after_skipping_view() -> None:
-    """A witness's votes count only once they are persisted, so if it timed out each view at once,
-    it would never decide a seal.
+    """A witness's votes count only once they are persisted. If every view timed out at once, a sole
+    witness would never decide a seal.
     """
     voting = VotingState(A, History(X), VIEW_TIMEOUT_US)
     voting.begin(1, [A], 1)
@@ -226,7 +228,7 @@ def test_sole_witness_waits_full_timeout_after_skipping_view() -> None:
     assert voting.next_vote(0)[1:4] == final(X, view=1)
 
 
-def test_view_of_absent_leader_times_out_immediately_until_leader_votes_again() -> None:
+def test_absent_leader_is_skipped_at_once_until_it_votes_again() -> None:
     witness = Witness(A)
     witness.votes()
     witness.votes(VIEW_TIMEOUT_US)
@@ -269,7 +271,7 @@ def test_certificate_counts_even_from_far_higher_view() -> None:
     assert value == X.id
 
 
-def test_votes_from_non_witnesses_or_for_out_of_range_views_or_seals_are_ignored() -> None:
+def test_out_of_range_votes_and_votes_of_non_witnesses_are_ignored() -> None:
     witness = Witness(A)
     assert witness.receive(ACCEPT, X, PeerId(b"s" * 32)) == 0
     assert witness.receive(ACCEPT, X, B, view=MAX_VIEWS_AHEAD) == 1

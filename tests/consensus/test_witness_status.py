@@ -28,7 +28,7 @@ def lose_stores(cluster: gb.sim.Cluster, *lost: int) -> None:
         cluster.restart(index, store="lost")
 
 
-def test_stall_is_reported_as_unrecoverable_when_two_of_five_witnesses_lose_stores() -> None:
+def test_losing_two_of_five_witness_stores_is_reported_as_unrecoverable() -> None:
     cluster = cluster_of(6, witnesses=5, settled_s=3)  # peer 5 is not a witness
     trade(cluster, 10, at=[0, 1, 2, 3, 4, 5])
     cluster.run_for(1)
@@ -45,7 +45,7 @@ def test_stall_is_reported_as_unrecoverable_when_two_of_five_witnesses_lose_stor
         assert (stalled.present, stalled.needed) == (5, 4)
 
 
-def test_finality_recovers_automatically_when_one_of_five_witnesses_loses_its_store() -> None:
+def test_finality_recovers_after_one_of_five_witnesses_loses_its_store() -> None:
     cluster = cluster_of(5, witnesses=5, settled_s=3)
     trade(cluster, 10, at=[0, 1, 2, 3, 4])
     cluster.run_for(1)

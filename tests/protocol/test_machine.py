@@ -82,7 +82,7 @@ def test_inbound_peer_cannot_claim_the_address_of_another_peer() -> None:
     assert book.address_of(key(4).peer_id) == b"four"
 
 
-def test_dialling_own_address_backs_off() -> None:
+def test_peer_backs_off_after_dialling_its_own_address() -> None:
     peer = Peer(b"me")
     assert [dial.address for dial in outputs_of(peer.outputs, Dial)] == [b"me"]
     refused = peer.handle(LinkUp(1, key(1).peer_id, b"me", dialled=True))
@@ -110,7 +110,7 @@ def test_peer_still_dials_outbound_links_when_inbound_links_are_full() -> None:
     assert not outputs_of(outputs, DropLink)
 
 
-def test_peer_at_link_limit_occasionally_drops_a_link_to_make_room_for_refused_peers() -> None:
+def test_peer_at_its_link_limit_occasionally_makes_room_for_a_new_peer() -> None:
     peer = Peer(config=GossipConfig(crowd_limit=16))
     for number in range(2, 18):
         peer.handle(LinkUp(number, key(number).peer_id, None, dialled=False))
@@ -179,7 +179,7 @@ def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
     assert len(pushed) == 2  # immediately, although a push round has just been sent
 
 
-def test_seen_by_count_is_safe_while_another_thread_adds_a_link() -> None:
+def test_seen_by_is_thread_safe_while_a_link_is_added() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
 
@@ -194,7 +194,7 @@ def test_seen_by_count_is_safe_while_another_thread_adds_a_link() -> None:
     assert len(peer.protocol.links) == 2
 
 
-def test_relayed_entries_are_batched_by_minimum_frame_gap() -> None:
+def test_relayed_entries_are_batched_to_keep_a_minimum_gap_between_frames() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
@@ -254,7 +254,7 @@ def test_entry_is_refetched_after_forged_copy_fails_verification() -> None:
     assert sent_messages(outputs, GetEntries, link=2) == [GetEntries(((real.author, 0, 1),))]
 
 
-def test_entry_is_requested_from_another_peer_at_once_if_first_replies_it_lacks_it() -> None:
+def test_empty_reply_redirects_the_request_to_another_peer_at_once() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
@@ -339,7 +339,7 @@ def test_valid_fork_proof_is_applied_even_if_invalid_one_follows() -> None:
     assert not outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)
 
 
-def test_own_log_head_stays_unconfirmed_while_any_peer_claims_a_longer_log() -> None:
+def test_our_log_stays_unconfirmed_while_a_peer_claims_it_is_longer() -> None:
     peer = Peer(b"two", b"three", alone=False)
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
@@ -358,7 +358,7 @@ def test_own_log_head_stays_unconfirmed_while_any_peer_claims_a_longer_log() -> 
     assert written and written[-1].write.entries[-1].seq == 30
 
 
-def test_author_stops_counting_towards_unknown_authors_limit_once_its_log_is_fetched() -> None:
+def test_fetched_authors_do_not_count_towards_the_unknown_author_limit() -> None:
     peer = Peer(config=GossipConfig(unknown_authors_limit=4))
     peer.link(1, 2, b"two", dialled=True)
     entries = [TestAuthor(20 + number).write(hlc=at(10)) for number in range(16)]
@@ -451,7 +451,7 @@ def test_unsolicited_pongs_do_not_adjust_clock() -> None:
     assert peer.protocol.clock.correction_us == before
 
 
-def test_peer_that_advertises_entries_but_replies_without_them_is_not_asked_again_at_once() -> None:
+def test_peer_that_withholds_advertised_entries_is_retried_after_a_delay() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     claim = Head(key(77).peer_id, 1_000, EntryId(b"q" * 32))
@@ -492,7 +492,7 @@ def test_byzantine_link_cannot_monopolize_fork_search() -> None:
     assert not any(again)  # the Byzantine link gets no second search
 
 
-def test_log_heads_are_occasionally_exchanged_if_only_the_latest_entries_differ() -> None:
+def test_peers_differing_only_in_recent_entries_sometimes_exchange_heads() -> None:
     peer = Peer(config=GossipConfig(small_frontier_limit=0))
     peer.link(1, 2, b"two", dialled=True)
     deliver(peer, 1, News((encode_run([TestAuthor(9).write(hlc=at(10))]),)))
@@ -513,7 +513,7 @@ def link_up(peer: Peer, link: LinkId, number: int, process: bytes) -> list[Outpu
     return peer.handle(LinkUp(link, key(number).peer_id, None, dialled=False, process=process))
 
 
-def test_second_process_with_same_key_is_told_key_is_in_use_once_first_answers_ping() -> None:
+def test_duplicate_process_is_refused_once_the_original_proves_alive() -> None:
     peer = Peer()
     (ping,) = sent_messages(link_up(peer, 1, 2, b"first"), Ping)
     outputs = link_up(peer, 2, 2, b"second")
@@ -552,7 +552,7 @@ def test_reconnecting_process_replaces_its_own_link() -> None:
 
 
 @pytest.mark.parametrize("confirming", [0, 1, 2])
-def test_signing_requires_more_peers_confirming_our_log_than_reporting_our_key_in_use(
+def test_signing_needs_more_confirmations_than_duplicate_key_reports(
     confirming: int,
 ) -> None:
     peer = Peer(alone=False)
@@ -568,7 +568,7 @@ def test_signing_requires_more_peers_confirming_our_log_than_reporting_our_key_i
     assert ("another process uses this key" in str(obstacle)) == (confirming < 2)
 
 
-def test_key_in_use_report_stops_signing_only_if_nothing_was_signed_yet() -> None:
+def test_duplicate_key_report_blocks_only_a_peer_that_has_not_signed() -> None:
     peer = Peer(alone=False)
     peer.link(1, 2, b"", dialled=False)
     peer.receive(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))

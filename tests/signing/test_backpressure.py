@@ -43,7 +43,7 @@ def test_cancel_bypasses_backpressure():
     assert cancel.receipts and not waiting.done
 
 
-def test_cancel_with_client_id_takes_waiting_orders_with_lower_ids_past_backpressure():
+def test_cancel_releases_waiting_orders_that_have_lower_client_ids():
     cluster, receipt, waiting = with_waiting_order(client_id=1)
     without_id = cluster.submit_nowait(WITNESS, limit(price=98))
     cancel = cluster.submit_nowait(WITNESS, gb.CancelOrder(receipt.order_id), 2)
@@ -60,7 +60,7 @@ def test_approval_bypasses_backpressure():
     assert not waiting.done
 
 
-def test_simulator_submit_advances_no_time_under_backpressure():
+def test_simulated_submit_returns_at_once_despite_backpressure():
     cluster, _, _ = with_waiting_order()
     before = cluster.now
     assert cluster.submit(WITNESS, limit()).order_id
@@ -145,7 +145,7 @@ def test_backpressure_window_grows_until_steady_load_is_not_throttled(delay_s):
 
 
 @pytest.mark.trio
-async def test_real_peer_withdraws_a_waiting_order_on_timeout_and_stays_healthy(autojump_clock):
+async def test_real_peer_withdraws_a_blocked_order_when_its_call_is_cancelled(autojump_clock):
     keys = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
     genesis = gb.Genesis("backpressure", GENESIS.markets, [key.peer_id for key in keys])
     async with gb.open_peers(genesis, 4, keypairs=keys, link=FAR, config=TIGHT) as (peer, *_):

@@ -83,7 +83,7 @@ def test_batch_holds_at_most_256_commands_and_never_splits_a_submission() -> Non
     assert sizes == [[0, 1], [2], [3]]
 
 
-def test_rolled_back_write_fails_its_submissions_and_its_sequence_number_is_reused() -> None:
+def test_sequence_number_is_reused_after_a_rolled_back_write() -> None:
     harness = Harness()
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.take()
@@ -121,7 +121,9 @@ def test_submission_can_be_withdrawn_until_its_batch_is_signed() -> None:
 
 
 def test_clock_far_ahead_of_network_median_fails_submit_with_clock_error() -> None:
-    """Clock correction is capped at a minute, so five minutes ahead would postdate the entry."""
+    """Clock correction is capped at a minute, so a clock that is five minutes ahead would date the
+    entry in the future.
+    """
     harness = Harness()
     harness.clock.update([-300_000_000, -300_000_000])
     harness.own.submit(Submit(1, (buy(1),)), 0)
@@ -163,7 +165,7 @@ def test_clock_error_before_network_start_gives_start_time() -> None:
     assert "begins at 2026-01-01 00:00:00 UTC, and it is 2025-12-31 23:00:00 UTC" in str(error)
 
 
-def test_submission_waits_for_lagging_clock_only_if_it_can_catch_up_before_timeout() -> None:
+def test_submission_waits_for_a_slow_clock_only_within_its_timeout() -> None:
     timeout_ms = GossipConfig().confirm_timeout_us // 1_000
     for too_early_ms, outcome in ((0, "signed"), (1, "waits"), (7_200_000, "refused")):
         harness = Harness()
@@ -199,7 +201,7 @@ def test_entry_is_dated_after_all_applied_entries() -> None:
     assert harness.take().entry.hlc == at(5_100, 8)
 
 
-def test_receiving_unknown_entries_of_own_log_blocks_signing_only_if_we_have_signed() -> None:
+def test_unknown_entries_in_our_log_block_signing_once_we_have_signed() -> None:
     harness = Harness()
     harness.own.guard.on_own_entries()
     assert not harness.own.guard.is_forked and harness.own.guard.obstacle([]) is None

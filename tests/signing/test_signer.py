@@ -144,7 +144,7 @@ WITH_KNOWN_PEERS = StoredState(own_log(5), own_length=5, peers=dict([OTHER_PEER]
         (SUSPECT, True, [b"x:1"], None),
     ],
 )
-def test_stored_state_and_options_decide_whether_signing_needs_head_check(
+def test_need_for_head_check_depends_on_stored_state_and_options(
     stored: StoredState, alone: bool | None, bootstrap: list[bytes], seq: int | None
 ) -> None:
     """``seq`` is the sequence number of the first entry signed, or None if the submission waits and
@@ -169,7 +169,7 @@ def test_stored_state_and_options_decide_whether_signing_needs_head_check(
         (WITH_KNOWN_PEERS, "no answer yet from somebody:7000"),
     ],
 )
-def test_unconfirmed_head_error_gives_remedy_for_stored_state(
+def test_remedy_in_unconfirmed_head_error_depends_on_stored_state(
     stored: StoredState, remedy: str
 ) -> None:
     peer = Peer(stored)
@@ -205,7 +205,7 @@ def test_failed_write_reuses_sequence_number_but_unknown_outcome_blocks_signing(
     assert signed(peer.submit(4)) == [5]
 
 
-def test_write_with_unknown_outcome_is_applied_once_it_succeeds_and_signing_resumes() -> None:
+def test_signing_resumes_once_a_write_with_unknown_outcome_succeeds() -> None:
     peer = Peer(COMPLETE)
     (persist,) = [output for output in peer.submit(1) if isinstance(output, Persist)]
     peer.handle(PersistUndecided(persist.token, "no answer"))
@@ -229,8 +229,8 @@ def signed_elsewhere(length: int, more: int) -> list[Entry]:
 
 
 def peer_with_conflicting_write() -> tuple[Peer, Persist]:
-    """Return a peer that received entries 5 and 6 of its own log while it was writing a different
-    entry 5, and that pending write.
+    """Return a peer and its pending write of entry 5. During that write, the peer has received a
+    conflicting entry 5 and an entry 6 of its own log.
     """
     peer = Peer(COMPLETE)
     peer.handle(LinkUp(1, OTHER_PEER[0], None, False))
@@ -241,7 +241,7 @@ def peer_with_conflicting_write() -> tuple[Peer, Persist]:
     return peer, persist
 
 
-def test_conflict_with_own_entry_being_written_persists_fork_proof_but_not_other_branch() -> None:
+def test_fork_during_our_write_persists_the_proof_but_not_both_branches() -> None:
     peer, persist = peer_with_conflicting_write()
     outputs = peer.handle(Persisted(persist.token))
     assert refused(outputs) == [IdentityForked]
@@ -253,7 +253,7 @@ def test_conflict_with_own_entry_being_written_persists_fork_proof_but_not_other
     assert (proof.author, proof.seq) == (OWN.author, 5), "the proof must survive a restart"
 
 
-def test_received_entries_of_own_log_are_persisted_if_conflicting_write_fails() -> None:
+def test_other_branch_of_our_log_is_persisted_if_our_write_fails() -> None:
     peer, persist = peer_with_conflicting_write()
     outputs = peer.handle(PersistFailed(persist.token, "disk full"))
     assert refused(outputs) == [WriteRolledBack]

@@ -47,7 +47,7 @@ class Observer:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_first_arrivals_match_log_appends_and_later_deliveries_count_as_duplicates(
+def test_only_the_delivery_that_is_appended_counts_as_first_arrival(
     seed: int,
 ) -> None:
     link = gb.Link(loss=0.2, duplication=0.1, reordering=0.2)

@@ -146,7 +146,9 @@ def test_link_function_sets_the_latency_of_each_direction() -> None:
     cluster.run_for(3)
 
     def trips_s(author: int) -> dict[int, float]:
-        """Return the time until each peer has an order of this author, rounded up to 0.05 s."""
+        """Return the time that an order of this author takes to reach each peer, rounded up to 0.05
+        s.
+        """
         receipt, waited = cluster.submit(author, limit()), {author: 0.0}
         for step in range(1, 12):
             cluster.run_for(0.05)

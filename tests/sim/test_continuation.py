@@ -1,4 +1,6 @@
-"""Continuation in the simulator: a network that lost its quorum restarts from last words."""
+"""Continuation in the simulator: a network that lost its quorum restarts from the witnesses' signed
+final vote states (last words).
+"""
 
 from __future__ import annotations
 
@@ -65,7 +67,7 @@ def test_last_word_and_continuation_require_a_stopped_peer() -> None:
         cluster.continue_network(0)
 
 
-def test_witness_never_votes_after_its_last_word_even_after_a_witness_set_change() -> None:
+def test_witness_never_votes_again_after_signing_its_last_word() -> None:
     """A change of witnesses lets a witness vote again if it had lost its votes, but not if it has
     signed its last word.
     """
@@ -82,7 +84,7 @@ def test_witness_never_votes_after_its_last_word_even_after_a_witness_set_change
     assert cluster.peers[1].store.votes_from == LAST_WORD_SIGNED
 
 
-def test_witness_that_lost_its_store_votes_again_if_quorum_requires_all_witnesses() -> None:
+def test_witness_votes_after_store_loss_if_the_quorum_is_all_witnesses() -> None:
     cluster = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=3, witnesses=3, seed=1)
     cluster.run_for(1)
     cluster.peers[0].place(limit("sell", 5, market="TEA"))

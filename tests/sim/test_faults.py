@@ -63,7 +63,7 @@ def test_stopped_adversary_still_counts_as_byzantine(kind):
     assert not cluster.peers[2].correct
 
 
-def test_join_equivocate_and_corrupt_take_effect_when_they_begin():
+def test_join_equivocation_and_corruption_faults_take_effect_at_once():
     cluster = cluster_of(3, seed=1)
     trade(cluster, 20, at=[0, 1, 2])
     for fault in (Join(), Equivocate(2), Corrupt(0, "ONE")):

@@ -54,7 +54,7 @@ def test_peers_behind_nat_link_only_to_public_ones():
     assert [routes(cluster, index) for index in (0, 1, 3)] == [{2: None}] * 3
 
 
-def test_witnesses_behind_nat_finalize_through_a_relay_that_counts_the_bytes():
+def test_witnesses_behind_nat_finalize_seals_through_a_relay():
     cluster = nat_cluster()
     cluster.peers[0].place(limit("buy", 1))
     assert routes(cluster, 0) == {1: 2, 2: None}

@@ -65,7 +65,7 @@ async def test_crash_loses_received_entries_that_were_not_synced():
 @pytest.mark.parametrize(
     ("stop", "reason", "noticed_at_once"), [("crash", "silent", False), ("leave", "left", True)]
 )
-async def test_leave_notifies_other_peers_and_crash_does_not(stop, reason, noticed_at_once):
+async def test_only_a_graceful_shutdown_notifies_other_peers(stop, reason, noticed_at_once):
     async with testing.open_cluster(GENESIS, 2) as cluster, cluster.peers[1].events() as events:
         await getattr(cluster, stop)(0)
         await trio.sleep(1.5)
@@ -118,7 +118,7 @@ async def test_clock_offset_is_measured_by_other_peers():
         assert link.clock_offset_s == pytest.approx(30, abs=0.1)
 
 
-async def test_open_cluster_makes_its_peers_the_members_and_sets_clocks_to_network_start():
+async def test_open_cluster_adapts_members_and_clocks_to_the_genesis():
     genesis = CLUB.changed(start=datetime(2031, 5, 1, tzinfo=UTC))
     async with testing.open_cluster(genesis, 3) as cluster:
         assert set(cluster.genesis.members) == {peer.peer_id for peer in cluster.peers}

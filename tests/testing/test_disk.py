@@ -63,7 +63,7 @@ async def test_ledger_write_during_a_power_cut_is_never_acknowledged(disk, cut_a
     assert await kept_blocks(disk) == kept
 
 
-async def test_restored_backup_has_only_older_ledger_blocks_and_wiped_disk_is_empty(disk):
+async def test_restoring_a_backup_or_wiping_the_disk_loses_ledger_blocks(disk):
     async with disk.open(GENESIS, OWNER) as opened:
         for block in BLOCKS:
             await opened.ledger.put([block])

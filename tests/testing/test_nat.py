@@ -29,9 +29,7 @@ def in_the_simulator(schedule):
 
 
 @pytest.mark.trio
-async def test_witnesses_behind_nat_finalize_and_new_peer_links_only_to_dialable_peer(
-    autojump_clock,
-):
+async def test_cluster_works_with_only_one_dialable_peer(autojump_clock):
     async with testing.open_cluster(GENESIS, 3, witnesses=2, dialable=[2]) as cluster:
         await cluster.peers[0].place(limit("buy", 1))
         newcomer = await cluster.join()
@@ -45,7 +43,7 @@ def test_undialable_witnesses_need_a_relay_after_a_restart(play):
     assert play(schedule_of(*closed, Begin(Crash(0)), End(2), RunFor(15_000))) == [0, 0, 1]
 
 
-def test_peer_returns_to_its_configured_nat_setting_when_undialable_fault_ends():
+def test_configured_nat_setting_is_restored_after_an_undialable_fault():
     schedule = schedule_of(Begin(Undialable(0)), Begin(Undialable(2)), Begin(Join()), dialable=(2,))
     cluster = run_schedule(schedule, GENESIS)
     assert [peer.dialable for peer in cluster.peers] == [False, False, True, False]

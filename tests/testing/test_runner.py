@@ -38,7 +38,7 @@ def converged_peers(schedule, programs=None, **options):
     return checked
 
 
-def test_program_runs_at_each_peer_start_and_is_cancelled_before_check_callback():
+def test_program_restarts_with_its_peer_and_ends_before_the_final_check():
     log = []
 
     async def program(peer):
@@ -78,7 +78,7 @@ def test_scheduled_orders_are_skipped_at_peers_that_run_a_program():
 
 @pytest.mark.parametrize("fault", [Crash(1, "lost"), KeyLoss(1)], ids=repr)
 @pytest.mark.parametrize(("spare_programs", "entries_at_restart"), [(True, 1), (False, 0)])
-def test_spare_programs_option_protects_store_and_key_of_peer_with_program(
+def test_spare_programs_option_prevents_loss_of_store_and_key(
     fault, spare_programs, entries_at_restart
 ):
     entry_counts = []
@@ -127,7 +127,7 @@ def test_newly_listed_market_reaches_all_peers():
     assert {peer.genesis.markets[-1].symbol for peer in peers} == {"THREE"}
 
 
-def test_failure_notes_hold_the_timeline_and_a_reproducing_schedule():
+def test_failure_report_includes_the_timeline_and_the_schedule():
     async def program(peer):
         if peer.entry_count:
             raise KeyError("restarted")

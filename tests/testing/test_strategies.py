@@ -53,7 +53,7 @@ def wipes(fault):
         ("latency", {"LinkQuality"}),
     ],
 )
-def test_schedules_draws_only_the_selected_fault_kind(kind, types):
+def test_only_the_selected_fault_kind_is_drawn(kind, types):
     schedules = drawn(15, witnesses=4, faults=[kind], orders=False)
     faults = [fault for schedule in schedules for fault in schedule.faults]
     assert {type(fault).__name__ for fault in faults} == types
@@ -74,7 +74,7 @@ def test_no_more_witnesses_lose_their_stores_than_consensus_tolerates(witnesses,
     assert max(counts) == tolerated
 
 
-def test_default_schedules_end_every_fault_and_set_spare_programs():
+def test_default_schedules_end_every_fault_and_protect_program_peers():
     for schedule in drawn(50, witnesses=4):
         state = FaultState(schedule.peers)
         for step in schedule.steps:
@@ -99,7 +99,7 @@ def test_drawn_listings_add_a_market_or_make_its_tick_and_lot_size_finer():
     assert revision_counts["ONE"] and revision_counts["LISTED-1"]
 
 
-def test_drawn_listings_never_make_tick_or_lot_size_smaller_than_the_minimum():
+def test_drawn_listings_respect_the_minimum_tick_and_lot_size():
     genesis = GENESIS.changed(markets=[gb.Market("DUST", FINEST, FINEST)])
     schedules = drawn(15, genesis, witnesses=4, faults=["listing"], orders=False)
     symbols = {fault.market.symbol for schedule in schedules for fault in schedule.faults}
@@ -156,7 +156,7 @@ def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
         ({"lots": (0.5, 2)}, "whole number of lots"),
     ],
 )
-def test_schedules_rejects_invalid_arguments(options, message):
+def test_schedules_strategy_rejects_invalid_arguments(options, message):
     with pytest.raises(gb.UsageError, match=message):
         testing.schedules(GENESIS, **options)
 
@@ -188,8 +188,8 @@ async def seller(peer):
 
 
 async def buyer(peer, bug):
-    """Buy BUDGET lots. With the bug "restart", ignore tentative orders from before a restart; with
-    "timeout", also treat a timeout as a refusal.
+    """Buy BUDGET lots. With the bug "restart", ignore tentative orders from before a restart. With
+    the bug "timeout", also treat a timeout as a refusal.
     """
     await peer.wait_until_caught_up()
     timeout_s = 3 if bug == "timeout" else float("inf")
