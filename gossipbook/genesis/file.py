@@ -76,9 +76,9 @@ def parse(lines: list[str]) -> tuple[bytes, dict[str, bytes], bytes]:
     """Return (network id, members by name, encoded genesis). Raises ValueError if corrupt."""
     *body, end = lines
     if not end.startswith("end "):
-        raise ValueError("its end line is missing")
+        raise ValueError("the end line is missing")
     if end != f"end {checksum(body)}":
-        raise ValueError("its checksum does not match")
+        raise ValueError("the checksum does not match")
     network_id = b""
     members: dict[str, bytes] = {}
     genesis_at = body.index("genesis")

@@ -99,8 +99,8 @@ def load_error(path: Path, data: str | bytes) -> str:
 
 def test_corrupt_file_error_gives_path_and_remedy(path: Path, text: str) -> None:
     for data, message in [
-        (text.rpartition("end")[0], "is corrupt: its end line is missing; ask for it again"),
-        (text.replace("alice", "alicf"), "is corrupt: its checksum does not match; ask for it"),
+        (text.rpartition("end")[0], "is corrupt: the end line is missing; ask for it again"),
+        (text.replace("alice", "alicf"), "is corrupt: the checksum does not match; ask for it"),
         (text.replace("network 1", "network 4"), "use the version of gossipbook that wrote it"),
     ]:
         assert message in load_error(path, data)
