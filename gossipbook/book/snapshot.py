@@ -3,7 +3,9 @@
 An engine restored from a snapshot behaves like the original, except that closed orders are not
 included and are therefore unknown to it.
 
-    [sums, next ticket, bids, asks]     best price first, in queue order, 99 bytes per order
+    [totals, next ticket, bids, asks]     best price first, in queue order, 99 bytes per order
+
+A ticket is the sequence number that gives an order its time priority.
 
 In a market with funds, a fifth field has the ``holdings`` once there are any.
 """

@@ -1,8 +1,8 @@
 """Market listings under the rules of release 0.3, for networks and stores not yet upgraded.
 
-The seal that completes a quorum of approvals ends the network, and a continuation takes its place
-(``continuation/migration.py``). Approvals expire at the next checkpoint. This release never signs
-such an approval.
+Once a quorum of witnesses has approved a new market, the seal that covers the last approval ends
+the network, and a continuation replaces it (``continuation/migration.py``). Approvals expire at the
+next checkpoint. Current peers count approvals of this kind, but never sign one.
 """
 
 from collections.abc import Collection, Iterable

@@ -60,8 +60,10 @@ class PrunedOrders:
         }
 
     def could_come_from(self, call: Call, commands: Sequence[Instruction]) -> bool:
-        """Return whether the pruned ``submit`` call could have consisted of ``commands``. The
-        commands are compared with the author's retained orders.
+        """Return whether ``commands`` may be a retry of ``call``, whose entry has been pruned.
+
+        The original commands are gone, so the retry is compared with the author's retained orders.
+
         """
         has_later_entries = call.seq + 1 < self._log_head.length
         replaced = {

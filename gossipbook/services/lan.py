@@ -102,7 +102,7 @@ def _check_interfaces(interfaces: Sequence[str] | None) -> None:
 
 class _Discovery(ServiceListener):
     """The mDNS announcer and browser, which use zeroconf's threads. The constructor and ``close``
-    block.
+    are blocking calls.
     """
 
     def __init__(

@@ -259,7 +259,7 @@ class SigningGuard:
     def _shared_error(self) -> OwnHeadUnconfirmed:
         return OwnHeadUnconfirmed(
             f"{IN_USE}, and has signed with it since this peer started; stop one of the two. If "
-            "you stop the other one, start this peer again"
+            "you keep this peer, restart it"
         )
 
     def _in_use_error(self, linked: Sequence[str]) -> OwnHeadUnconfirmed:

@@ -52,7 +52,7 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
     Raises UsageError.
     """
     if not isinstance(text, str):
-        raise UsageError(f"invalid address {text!r}; give text, such as '203.0.113.5:7000'")
+        raise UsageError(f"invalid address {text!r}; pass a string, such as '203.0.113.5:7000'")
     host, colon, port_text = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
@@ -144,7 +144,10 @@ def parse_ip(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether the host is a loopback address. Every legacy IPv4 notation counts as one."""
+    """Return whether the host is a loopback address, or may be one.
+
+    Hosts in a legacy IPv4 notation, such as ``127.1``, are not parsed and all count as loopback.
+    """
     host = host.rstrip(".")
     address = parse_ip(host.partition("%")[0])
     if address is None:

@@ -209,7 +209,9 @@ def test_handover_replaces_corrupt_lookup_tables(name: str) -> None:
 
 
 @pytest.mark.parametrize("is_handed_over", [False, True])
-def test_book_snapshot_keeps_its_merkle_root_after_engine_retires(is_handed_over: bool) -> None:
+def test_book_snapshot_keeps_its_merkle_root_after_its_engine_is_replaced(
+    is_handed_over: bool,
+) -> None:
     engine = with_asks()
     book = engine.book()
     if is_handed_over:

@@ -38,7 +38,9 @@ def test_unpickled_values_have_the_same_attributes(folder: Path, group: str) -> 
 
 
 @pytest.mark.parametrize("group", ["definitions", "results", "events"])
-def test_values_can_be_printed_compared_and_pickled_again(folder: Path, group: str) -> None:
+def test_objects_from_old_pickles_support_repr_equality_and_pickling(
+    folder: Path, group: str
+) -> None:
     values, _ = load(folder, group)
     for name, value in values.items():
         assert str(value) and repr(value), name

@@ -104,7 +104,7 @@ def test_partition_replaces_the_previous_one_and_heal_is_idempotent() -> None:
     assert not cluster.is_cut(1, 2)
 
 
-def test_one_way_partition_drops_only_messages_from_the_group() -> None:
+def test_one_way_partition_drops_messages_in_one_direction_only() -> None:
     cluster = cluster_of(3)
     cluster.partition({0}, one_way=True)
     assert cluster.is_cut(0, 1) and not cluster.is_cut(1, 0)

@@ -67,7 +67,7 @@ def test_truncated_tape_raises_store_error(length: int) -> None:
 
 @settings(max_examples=500)
 @given(bit=st.integers(8 * len(MAGIC), 8 * len(TAPE) - 1))
-def test_flipped_bit_raises_or_changes_signature_or_root(bit: int) -> None:
+def test_every_flipped_bit_in_a_tape_is_detectable(bit: int) -> None:
     data = bytearray(TAPE)
     data[bit // 8] ^= 1 << bit % 8
     try:

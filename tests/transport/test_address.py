@@ -52,7 +52,7 @@ def test_malformed_address_error_shows_expected_form(text: str) -> None:
 
 @pytest.mark.parametrize("value", [7000, None, b"host:7000", ("host", 7000)])
 def test_parse_rejects_non_string(value: object) -> None:
-    with pytest.raises(gb.UsageError, match="give text"):
+    with pytest.raises(gb.UsageError, match="pass a string"):
         parse(value)
 
 

@@ -87,7 +87,7 @@ def target_of(endpoint: TlsEndpoint, number: int = 1) -> Target:
         ("127.0.0.1:7000", "0.0.0.0:7000", "cannot be dialled"),
         ("127.0.0.1:7000", "example.org:0", "1 to 65535"),
         (None, "example.org:7000", "without listen="),
-        (7000, None, "give text"),
+        (7000, None, "pass a string"),
     ],
 )
 async def test_invalid_listen_or_advertise_address_is_rejected(

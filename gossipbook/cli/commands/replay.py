@@ -57,7 +57,7 @@ def replay(
         if len(files) > 1:
             raise click.UsageError("replay a tape on its own; name one file")
         if peers is not None:
-            raise click.UsageError("--peers is for test cases; a tape already records its authors")
+            raise click.UsageError("--peers does not apply to a tape, which records its authors")
         passed = replay_tape(
             files[0],
             check_signatures=not trust,
