@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Iterator
+from functools import partial
 from time import process_time
 from typing import Any
 
@@ -52,7 +53,13 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         assert len(entries) == sum(map(len, decoded))
         applied = engine.position
         timed("add", lambda: replica.add(entries, local_ms=local_ms))  # noqa: B023
-        timed("settle", lambda: replica.apply_pending(now_us=1_000 * local_ms, local_ms=local_ms))  # noqa: B023
+        # Without ``at_once``, a rollback in the last chunk would be postponed and never measured.
+        timed(
+            "settle",
+            partial(
+                replica.apply_pending, now_us=1_000 * local_ms, local_ms=local_ms, at_once=True
+            ),
+        )
         positions = range(applied, engine.position)
         timed("events", lambda: sum(len(engine.events(at)) for at in positions))  # noqa: B023
         timed("roots", lambda: (replica.book_root(), replica.frontier.root()))
