@@ -203,7 +203,7 @@ def test_index_of_a_departed_peer_is_not_reused() -> None:
         (lambda cluster: cluster.set_link(None), "link=None; give a gb.Link"),
         (
             lambda cluster: cluster.set_link(lambda sender, receiver: 0.1),
-            "from . to . is 0.1; return",
+            "returned 0.1 for . to .; return",
         ),
         (lambda cluster: gb.sim.Cluster(GENESIS, store_delay=(2.0, 1.0)), "store_delay"),
     ],
