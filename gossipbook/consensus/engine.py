@@ -179,7 +179,7 @@ class ConsensusEngine:
         """
         has_rotated = self.voting.view >= len(self.witnesses)
         needed = len(self.witnesses) if has_rotated else self.quorum - 1
-        round_trips_us = [link.round_trip_us for link in self._witness_links()]
+        round_trips_us = [link.round_trip_us for link in self._peering.witness_links()]
         self.timeouts = seal_timeouts(self._config, round_trips_us, needed)
         self.voting.view_timeout_us = self.timeouts.view_us
 
@@ -317,7 +317,7 @@ class ConsensusEngine:
         """
         self._resent_us = self._outbox.now_us
         self._adapt_timeouts()
-        links = self._witness_links()
+        links = self._peering.witness_links()
         if is_first:
             inside = [link for link in links if self._peering.is_in_mesh(link)]
             outside = [link for link in links if not self._peering.is_in_mesh(link)]
@@ -333,7 +333,7 @@ class ConsensusEngine:
             return
         for seal in self.voting.pending_proposals():
             holders = self.voting.voters(ACCEPT, seal.id)
-            links = [link for link in self._witness_links() if link.peer_id in holders]
+            links = [link for link in self._peering.witness_links() if link.peer_id in holders]
             for author, length, _ in seal.logs:
                 is_other = author != self._own_id and self._replica.may_write(author)
                 if is_other and links and self._fetching.length(author) < length:
@@ -427,12 +427,8 @@ class ConsensusEngine:
         proposes = vote.kind == ACCEPT and self.voting.leader(vote.view) == self._own_id
         seals = (seal.encode(),) if proposes and seal is not None else ()
         if vote.number == self.voting.number:
-            for link in self._witness_links():
+            for link in self._peering.witness_links():
                 self._outbox.send(link.id, Votes((vote,), seals if _can_read(link, seal) else ()))
-
-    def _witness_links(self) -> list[Link]:
-        by_peer = self._peering.by_peer
-        return [by_peer[witness] for witness in self.witnesses if witness in by_peer]
 
     # ---------------------------------------------------------------- committing seals
 
@@ -502,7 +498,7 @@ class ConsensusEngine:
         now_us = self._outbox.now_us
         links = [
             link for link in self._peering.links.values() if link.seal_number >= seal.number
-        ] or self._witness_links()
+        ] or self._peering.witness_links()
         if now_us < self._fetched_us + self.timeouts.fetch_us or not links:
             return
         self._fetched_us = now_us
@@ -735,11 +731,13 @@ class ConsensusEngine:
             if links and all(0 <= link.seal_number <= ours for link in links):
                 self._vote_from(ours + 1)
             return
-        reporting = [link for link in self._witness_links() if 0 <= link.seal_number <= ours]
+        reporting = [
+            link for link in self._peering.witness_links() if 0 <= link.seal_number <= ours
+        ]
         needed = min(self.quorum, len(self.witnesses) - 1) if has_seals else self.quorum - 1
         if len(reporting) >= needed:
             self._vote_from(ours + 3 if has_seals else 1)  # 1: the network is new
-            for link in self._witness_links() if has_seals else ():
+            for link in self._peering.witness_links() if has_seals else ():
                 self._outbox.send(link.id, GetSeals(ours, has_lost_votes=True))
 
     # ---------------------------------------------------------------- status

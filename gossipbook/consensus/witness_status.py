@@ -179,7 +179,7 @@ class WitnessMonitor:
             return "offline"
         if is_online:
             return "indirect"
-        is_sought = any(link.has(Capability.NO_QUORUM) for link in self._witness_links())
+        is_sought = any(link.has(Capability.NO_QUORUM) for link in self._peering.witness_links())
         is_gone = witness in self._lost_ms and self._peering.address_book.has_failed(witness)
         return "offline" if is_sought or is_gone else "unknown"
 
@@ -220,29 +220,28 @@ class WitnessMonitor:
         return self._outbox.now_us >= self._linked_us + LINKING_US and not self._has_links()
 
     def _has_links(self) -> bool:
-        return self._own_id not in self._witnesses or 1 + len(self._witness_links()) >= self._quorum
+        return (
+            self._own_id not in self._witnesses
+            or 1 + len(self._peering.witness_links()) >= self._quorum
+        )
 
     def _has_quorum(self) -> bool:
         if self._own_id not in self._witnesses:
             return True
-        problems = [self._own_problem(), *map(self._problem_of, self._witness_links())]
+        problems = [self._own_problem(), *map(self._problem_of, self._peering.witness_links())]
         return problems.count(None) >= self._quorum
 
     def _check_quorum(self) -> None:
         now_us = self._checked_us = self._outbox.now_us
-        if self._has_links() and self._witness_links():
+        if self._has_links() and self._peering.witness_links():
             self._linked_us = now_us
         if self._has_quorum():
             self._quorum_us = now_us
         self._peering.announce(Capability.NO_QUORUM, self._lacks_links, at_once=False)
 
-    def _witness_links(self) -> list[Link]:
-        by_peer = self._peering.by_peer
-        return [by_peer[witness] for witness in self._witnesses if witness in by_peer]
-
     def diagnose(self) -> FinalityStalled:
         """Return the most likely reason why nothing becomes final."""
-        links, witness_links = self._peering.links.values(), self._witness_links()
+        links, witness_links = self._peering.links.values(), self._peering.witness_links()
         is_witness, is_upgraded = self._own_id in self._witnesses, self._replica.is_upgraded
         unlinked = [key for key in self._witnesses if key not in self._peering.by_peer]
         outdated = [link.peer_id for link in witness_links if link.is_outdated and is_upgraded]

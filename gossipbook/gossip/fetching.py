@@ -138,7 +138,6 @@ class Fetching:
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._random = random
         self._peering = peering
         self._trusts_own_claims = False
         self._paused_until_us = 0

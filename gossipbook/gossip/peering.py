@@ -569,6 +569,11 @@ class Peering:
             self._asked_us = now_us  # rate-limited, because each response triggers another `dial`
             self._outbox.send(self._random.choice(links).id, Peers(()))
 
+    def witness_links(self) -> list[Link]:
+        """Return the links to the current witnesses, in the order of the witnesses."""
+        witnesses = self._replica.sealed.membership.witnesses
+        return [self.by_peer[witness] for witness in witnesses if witness in self.by_peer]
+
     def missing_witnesses(self) -> list[PeerId]:
         """Return the other witnesses to which we have no link. The list is empty if this peer is
         not a witness.

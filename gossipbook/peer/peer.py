@@ -57,7 +57,8 @@ from gossipbook.peer_view import (
     have_equal_books,
     make_receipts,
 )
-from gossipbook.protocol.machine import GossipProtocol, TransportTraits
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.replica.final_position import is_position

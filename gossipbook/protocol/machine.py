@@ -31,8 +31,7 @@ from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.protocol.messages import KINDS, decode_message, encode_message
-from gossipbook.protocol.wiring import Components
-from gossipbook.protocol.wiring import TransportTraits as TransportTraits
+from gossipbook.protocol.wiring import Components, TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.replica.market import ReplicaSettings

@@ -33,7 +33,8 @@ from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer_view import Receipt, checked_client_id, have_equal_books, make_receipts
-from gossipbook.protocol.machine import GossipProtocol, TransportTraits
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.market import ReplicaSettings, Update
