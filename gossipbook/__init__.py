@@ -97,7 +97,7 @@ from gossipbook.storage.memory import MemoryStore
 from gossipbook.transport.link_model import Link
 from gossipbook.transport.memory import MemoryNetwork, MemoryTransport
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 """The library's version. The wire and file formats of a released version never change, so a format
 change requires a new version. `tests/test_formats.py` lists the formats by version.
 """

@@ -8,7 +8,7 @@ import gossipbook as gb
 from gossipbook import genesis, identity
 from gossipbook.gossip.interface import LINK_VERSIONS
 from gossipbook.storage import tape
-from gossipbook.storage.sqlite import schema
+from gossipbook.storage.sqlite import ledger_file, schema
 
 
 class Formats(NamedTuple):
@@ -20,17 +20,19 @@ class Formats(NamedTuple):
     tape: str
     network_file: str
     key_file: str
+    ledger_file: int | None = None
 
 
 RELEASED = {
     "0.1.0": Formats(3, 1, 4, "2", "1", "1"),
     "0.2.0": Formats(3, 3, 6, "2", "2", "1"),
     "0.3.0": Formats(3, 4, 6, "2", "2", "1"),
+    "0.4.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
 }
 """The formats of each released version. These entries never change."""
 
 UNRELEASED = {
-    "0.4.0": Formats(3, 4, 7, "3", "3", "1"),
+    "0.5.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
 }
 """The formats of the version under development. Keep the entry in step with the code, and move it
 to ``RELEASED`` at the release.
@@ -50,6 +52,7 @@ def test_code_writes_the_formats_listed_for_its_version() -> None:
         tape.MAGIC.decode().split()[-1],
         genesis.file.FILE_HEADS[-1].split()[-1],
         identity._KEY_FILE_HEAD.split()[-1],
+        ledger_file.LEDGER_VERSION,
     ) == FORMATS.get(gb.__version__)
 
 
