@@ -375,6 +375,10 @@ def test_view_with_faulty_witness_causes_no_deadlock(name: str) -> None:
     "network",
     [
         pytest.param(Network(byzantine=0), id="Byzantine witness leads no view"),
+        pytest.param(
+            Network(byzantine=0, restarted=restart_correctly),
+            id="Byzantine witness leads no view, and the others restart",
+        ),
         pytest.param(Network(byzantine=1), id="Byzantine witness leads the first view"),
         pytest.param(Network(byzantine=2), id="Byzantine witness leads the second view"),
         pytest.param(replace(THREE, last_words=2), id="2 of 3 decide, and all restart"),
