@@ -7,7 +7,7 @@ that store (``test_stored_data.py``).
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import datetime
 from decimal import Decimal
@@ -69,6 +69,31 @@ def holdings(peer: Any) -> dict[str, Any]:
     return {"markets": markets, "own_open_orders": plain(peer.orders())}
 
 
+async def terms_and_ledgers(peer: Any) -> dict[str, Any]:
+    """Return what a peer reports since release 0.4, and the positions that its ledgers imply."""
+    members = sorted(peer.membership.members or [peer.peer_id])
+    markets = {
+        market.symbol: {
+            "market": plain(market),
+            "available": [plain(peer.available(market.symbol, key)) for key in members],
+            "positions": [plain(peer.position(market.symbol, key)) for key in members],
+            "ledger": await _ledger(peer, market.symbol),
+        }
+        for market in peer.genesis.markets
+    }
+    is_active = peer.upgrade and peer.upgrade.is_active
+    return {"markets": markets, "is_active": is_active, "listings": plain(peer.listings)}
+
+
+async def _ledger(peer: Any, symbol: str) -> dict[str, Any]:
+    try:
+        page = await peer.ledger(symbol)
+    except (gb.NoFinality, gb.HistoryForgotten) as error:
+        return {"error": type(error).__name__}
+    limits = {name: plain(getattr(page, name)) for name in ("first", "next", "begins")}
+    return limits | {"trades": plain(page)}
+
+
 async def placed(peer: gb.Peer, client_ids: Iterable[int]) -> dict[str, list[str]]:
     """Return the order ids that the peer has recorded for each client id."""
     placed: dict[str, list[str]] = {}
@@ -97,6 +122,8 @@ def plain(value: Any) -> Any:
             return value.hex()
         case tuple() if hasattr(value, "_asdict"):
             return {name: plain(item) for name, item in value._asdict().items()}
+        case Mapping():
+            return [[plain(key), plain(item)] for key, item in value.items()]
         case list() | tuple():
             return [plain(item) for item in value]
     if is_dataclass(value):

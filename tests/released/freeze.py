@@ -24,6 +24,7 @@ from released.printed import printed
 from released.surface import one_line_each, surface
 from released.write import write_key, write_networks, write_stores
 from released.write_continued import write_continued_stores
+from released.write_ledgers import write_ledger_stores
 from released.write_pickles import write_pickles
 
 import gossipbook as gb
@@ -37,7 +38,7 @@ def freeze(folder: Path) -> None:
             "gossipbook was imported from this checkout: put the release on PYTHONPATH"
         )
     folder.mkdir()
-    for writer in (write_stores, write_continued_stores, write_pickles):
+    for writer in (write_stores, write_continued_stores, write_ledger_stores, write_pickles):
         with TemporaryDirectory() as scratch:
             writer(folder, Path(scratch))
     write_networks(folder)  # also describes the network files of the continued stores

@@ -15,7 +15,7 @@ import httpx
 import trio
 from released.metrics import is_measured
 from released.printed import keys
-from released.write import IDS, KEYS, MARKETS, OPEN, limit
+from released.write import IDS, KEYS, LONG, MARKETS, OPEN, limit
 from support.trio_peers import until
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import Request, TextMessage
@@ -23,8 +23,9 @@ from wsproto.events import Request, TextMessage
 import gossipbook as gb
 from gossipbook.services import metrics, web
 
+FUNDED = gb.Market("LOTS", funds={None: gb.Funds(5, 500), IDS["bob"]: gb.Funds(1)}, closes=LONG)
 MEMBERS = {name: IDS[name] for name in ("alice", "bob")}
-GENESIS = gb.Genesis("http", MARKETS, MEMBERS, witnesses=list(MEMBERS.values()))
+GENESIS = gb.Genesis("http", [*MARKETS, FUNDED], MEMBERS, witnesses=list(MEMBERS.values()))
 ORDER = {"market": "BTC-USD", "side": "sell", "price": "100", "quantity": "5"}
 STREAM = "/api/stream?market=BTC-USD&candles=1s"
 TOKEN = "secret"
@@ -107,6 +108,10 @@ async def _two_witnesses(described: Described) -> None:
     ):
         await _orders(client)
         await _market_data(client)
+        await _settlement(client)
+        await _terms(client)
+        await _batch(client)
+        await _request_fields(client)
         await _errors(client)
         await _health(alice, "healthy", described)
         await _websocket(client)
@@ -136,6 +141,7 @@ async def _busted_trade(described: Described) -> None:
         await _until_received(messages, "change", "trades")
         network.heal()
         await _until_received(messages, "change", "busted")
+        await client.send("GET /api/ledger?market=BTC-USD", "no witnesses")
 
 
 async def _orders(client: Client) -> None:
@@ -168,6 +174,48 @@ async def _market_data(client: Client) -> None:
     await client.send("GET /api/book?market=BTC-USD&levels=5")
     await client.send("GET /api/trades?market=BTC-USD&last=5&final=true")
     await client.send("GET /api/candles?market=BTC-USD&interval=1m&last=5")
+
+
+async def _settlement(client: Client) -> None:
+    await client.send("GET /api/orders?closed=true&market=BTC-USD&last=5")
+    await client.send("GET /api/position")
+    await client.send("GET /api/position?market=BTC-USD&author=alice&final=true")
+    await client.send("GET /api/fills?market=BTC-USD&since=0&limit=5")
+    await client.send("GET /api/ledger?market=BTC-USD&last=5&author=alice")
+    await client.send("GET /api/ledger?market=BTC-USD&after=2000-01-01T00:00:00Z")
+
+
+async def _terms(client: Client) -> None:
+    await client.send("GET /api/market?market=LOTS")
+    await client.send("GET /api/available?market=LOTS&author=bob&final=true")
+    await client.send("GET /api/available?market=BTC-USD")
+    uncovered = ORDER | {"market": "LOTS", "quantity": "6"}
+    await client.send("POST /api/orders", "insufficient funds", json=uncovered)
+
+
+async def _batch(client: Client) -> None:
+    order_id = (await client.http.post("/api/orders", json=ORDER)).json()["id"]
+    commands = [
+        {"action": "replace", "id": order_id, "price": "102"},
+        {"action": "cancel", "id": order_id},
+        {"action": "place", **ORDER, "price": "103"},
+    ]
+    await client.send("POST /api/batch", json={"commands": commands, "client_id": "20"})
+
+
+async def _request_fields(client: Client) -> None:
+    """Describe the query parameters and body fields that the OpenAPI document offers."""
+    response = await client.http.get("/api/openapi.json")
+    client.described["GET /api/openapi.json"] = {"status": response.status_code, "keys": {}}
+    document = response.json()
+    schemas = document["components"]["schemas"]
+    for path, operations in document["paths"].items():
+        for method, operation in operations.items():
+            fields = {parameter["name"]: "parameter" for parameter in operation["parameters"]}
+            if body := operation.get("requestBody"):
+                name = body["content"]["application/json"]["schema"]["$ref"].rpartition("/")[2]
+                fields |= dict.fromkeys(schemas[name]["properties"], "field")
+            client.described[f"request: {method.upper()} {path}"] = {"keys": fields}
 
 
 async def _errors(client: Client) -> None:

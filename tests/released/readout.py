@@ -30,7 +30,10 @@ def readout(value: Any) -> Any:
         case timedelta():
             return value.total_seconds()
         case Mapping():
-            return sorted([readout(key), readout(item)] for key, item in value.items())
+            pairs = [[readout(key), readout(item)] for key, item in value.items()]
+            return sorted(pairs, key=lambda pair: (pair[0] is not None, pair))
+        case gb.LedgerPage():
+            return [readout(part) for part in ([*value], value.first, value.next, value.begins)]
         case list() | tuple() | range() if not hasattr(value, "_fields"):
             return [readout(item) for item in value]
     attributes = {name: getattr(value, name) for name in dir(value) if not name.startswith("_")}

@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from click.testing import CliRunner
-from released.users_store import PickledStore
-from released.write import READ_AT_S, clock_from
+from released.write import READ_AT_S, companions, open_store
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -31,22 +30,18 @@ class Released(NamedTuple):
 
     def opening(self, at_s: float = READ_AT_S, **options: Any) -> Any:
         """Return a context manager that opens the store's peer, by default without a transport."""
-        options["store"] = self.store
-        if self.store.stem in ("archive", "continued"):
-            options["keep"] = "all"
-        elif self.store.stem == "users-store":
-            options["store"] = PickledStore(self.store)
-        clock = clock_from(at_s)
-        return gb.open_peer(self.genesis, self.keypair, alone=True, clock=clock, **options)
+        return open_store(self.store, self.genesis, self.keypair, at_s, **options)
 
 
 def load_store(packed: Path, folder: Path) -> Released:
     """Unpack a store into ``folder``, and read the files that belong to it."""
     base = packed.with_suffix("")
-    recorded = json.loads(base.with_suffix(".json").read_text())
+    recorded = read_json(base.with_suffix(".json"))
     keypair = gb.Keypair.from_seed(bytes.fromhex(recorded["seed"]))
     network_file = recorded.get("network_file", f"{recorded['peer']['network']}.network")
     genesis = gb.Genesis.load(packed.parent / network_file)
+    for companion in companions(base, ".gz"):
+        unpack(companion, folder)
     return Released(unpack(packed, folder), base.with_suffix(".tape"), recorded, genesis, keypair)
 
 
@@ -55,6 +50,13 @@ def unpack(packed: Path, folder: Path) -> Path:
     path = folder / packed.stem
     path.write_bytes(gzip.decompress(packed.read_bytes()))
     return path
+
+
+def read_json(path: Path) -> Any:
+    """Read a JSON file, or else its compressed form."""
+    if path.exists():
+        return json.loads(path.read_text())
+    return json.loads(gzip.decompress(Path(f"{path}.gz").read_bytes()))
 
 
 def named(path: Path) -> str:

@@ -15,7 +15,8 @@ import pytest
 from released.contents import contents, differences, holdings
 from released.stores import CONTINUED_STORES, HERE, command, load_store, named, unpack
 from released.write import KEYS, READ_AT_S, clock_from, limit
-from released.write_continued import NEW_MARKET, WITNESSES, until_listed
+from released.write_continued import NEW_MARKET, WITNESSES
+from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -84,7 +85,7 @@ def record_and_replay(store: Path) -> tuple[dict[str, Any], list[str]]:
 
 
 # ------------------------------------------------------------------ stores that end at a listing
-# These tests leave open whether a listing changes the network id.
+# In release 0.3, a listing ended the network. These tests leave open whether it still does.
 
 
 @virtual_time
@@ -129,6 +130,10 @@ async def test_witnesses_resume_trading_after_the_interrupted_listing(
         held = holdings(bob)
     async with open_witness(folder, "bob", stores["bob"]) as bob:
         assert holdings(bob) == held
+
+
+async def until_listed(*peers: gb.Peer) -> None:
+    await until(lambda: all(NEW_MARKET in peer.genesis.markets for peer in peers), "the listing")
 
 
 def open_witness(folder: Path, owner: str, store: Path, **options: Any) -> Any:

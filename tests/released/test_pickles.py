@@ -18,11 +18,19 @@ from released.contents import differences
 from released.readout import readout, resume
 from released.stores import HERE, named
 from released.write import IDS, KEYS
+from released.write_pickles import SCHEDULED
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 
-pytestmark = pytest.mark.parametrize("folder", sorted(HERE.glob("*/pickles")), ids=named)
+FOLDERS = sorted(HERE.glob("*/pickles"))
+WITH_SCHEDULE = [folder for folder in FOLDERS if (folder / "testing.json").exists()]
+
+
+@pytest.fixture(params=FOLDERS, ids=named)
+def folder(request: pytest.FixtureRequest) -> Path:
+    return request.param
 
 
 def load(folder: Path, group: str) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -82,3 +90,17 @@ async def test_peer_runs_with_the_pickled_genesis_and_commands(folder: Path) -> 
         assert peer.depth("BTC-USD")[1] == [gb.PriceLevel(Decimal(64001), Decimal("0.3"), 1)]
         await peer.submit(values["cancellation"])
         assert peer.order(values["order id"]).state == "cancelled"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("folder", WITH_SCHEDULE, ids=named)
+def test_pickled_schedule_runs_on_real_peers(folder: Path) -> None:
+    values, expected = load(folder, "testing")
+    assert differences(expected["schedule"], readout(values["schedule"])) == []
+
+    async def check(peers: list[gb.Peer]) -> None:
+        for peer in peers:
+            assert [(trade.price, trade.quantity) for trade in await peer.ledger("TEA")] == [(7, 1)]
+            assert not peer.book("TEA").orders and peer.available("JAM") == gb.Funds(2, 20)
+
+    testing.run_programs(values["schedule"], SCHEDULED, {}, check=check, grace=0)

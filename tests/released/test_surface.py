@@ -87,6 +87,13 @@ def test_json_snapshot_covers_every_prompt_command() -> None:
     assert commands - current_printed().keys() == {"> quit"}
 
 
+def test_http_snapshot_covers_every_route() -> None:
+    """The responses of a route that ``http_api.py`` omits would be unprotected."""
+    names = current_http_api()
+    routes = {name.removeprefix("request: ") for name in names if name.startswith("request: ")}
+    assert routes and routes - {name.partition("?")[0] for name in names} == set()
+
+
 def test_services_are_importable_from_their_original_paths() -> None:
     from gossipbook import lan
     from gossipbook import metrics as first_metrics

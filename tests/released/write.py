@@ -27,7 +27,8 @@ from pathlib import Path
 from typing import Any
 
 import trio
-from released.contents import contents, described, placed
+from released.contents import contents, described, placed, terms_and_ledgers
+from released.surface import one_line_each
 from released.users_store import PickledStore
 from trio.testing import MockClock
 
@@ -71,6 +72,10 @@ symbol = "BTC-USD"
 tick_size = "0.01"
 lot_size = "0.0001"
 self_trade = "cancel-both"
+funds = {{ quantity = 5, cash = 500 }}
+member_funds.bob = {{ cash = 800 }}
+opens = 2030-01-31T09:00:00+01:00
+closes = 2030-01-31T09:45:00+01:00
 
 [[markets]]
 symbol = "ETH-USD"
@@ -78,6 +83,9 @@ symbol = "ETH-USD"
 
 READ_AT_S = datetime(2026, 1, 1, 0, 30, tzinfo=UTC).timestamp()
 """The time at which the stores are reopened: before the one-hour order expires."""
+
+ARCHIVES = "archive", "continued", "synced"
+"""The stores that keep all entries."""
 
 LONG = datetime(2100, 1, 1, tzinfo=UTC)
 
@@ -109,7 +117,7 @@ class Desk:
 
     async def submit(self, peer: gb.Peer, *commands: gb.Command) -> gb.Receipt:
         """Submit commands as one entry with a new client id, and return the last receipt."""
-        self.client_ids.append(1_000 + len(self.client_ids))
+        self.client_ids.append(max(self.client_ids, default=999) + 1)
         receipts = await peer.submit(commands, client_id=self.client_ids[-1])
         placed = [
             str(receipt.order_id) for receipt in receipts if receipt.order_id == receipt.command_id
@@ -227,26 +235,6 @@ async def open_to_all(folder: Path) -> Desk:
         return desk
 
 
-STORES: dict[str, tuple[gb.Genesis, str]] = {
-    "witness": (CLUB, "alice"),
-    "archive": (CLUB, "bob"),
-    "users-store": (CLUB, "dave"),
-    "unsealed": (BOARD, "alice"),
-    "no-witnesses": (OPEN, "alice"),
-}
-
-
-async def read_again(path: Path, genesis: gb.Genesis, owner: str, desk: Desk) -> dict[str, Any]:
-    """Open a copy of a store without other peers, and return the state that the release reads."""
-    copy = shutil.copy(path, f"{path}.copy")
-    store = PickledStore(Path(copy)) if path.stem == "users-store" else copy
-    clock = clock_from(READ_AT_S)
-    async with gb.open_peer(genesis, KEYS[owner], store=store, alone=True, clock=clock) as peer:
-        recorded = contents(peer, desk.order_ids)
-        calls = await placed(peer, desk.client_ids)
-    return {"seed": KEYS[owner].seed.hex(), "peer": recorded, "calls": calls}
-
-
 def clock_from(start_s: float) -> Callable[[], float]:
     """Return a wall clock that starts at ``start_s`` and advances with trio's clock."""
     begin_s = trio.current_time()
@@ -264,21 +252,61 @@ def run(scenario: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
 
 
 def write_stores(folder: Path, scratch: Path) -> None:
-    for scenario, names in (
-        (club, ["witness", "archive", "users-store"]),
-        (board, ["unsealed"]),
-        (open_to_all, ["no-witnesses"]),
+    for scenario, owners in (
+        (club, {"witness": "alice", "archive": "bob", "users-store": "dave"}),
+        (board, {"unsealed": "alice"}),
+        (open_to_all, {"no-witnesses": "alice"}),
     ):
         desk = run(scenario, scratch)
-        for name in names:
-            store = scratch / f"{name}.db"
-            if name != "users-store":
-                merge_wal(store)
-            recorded = run(read_again, store, *STORES[name], desk)
-            if name != "users-store":
-                recorded |= read_by_tools(store, folder / f"{name}.tape", scratch / "trades.csv")
-            write_json(folder / f"{name}.json", recorded)
-            write_packed(folder / f"{name}.db.gz", store.read_bytes())
+        for name, owner in owners.items():
+            write_store(folder, scratch / f"{name}.db", desk, owner)
+
+
+def write_store(folder: Path, store: Path, desk: Desk, owner: str, **network_files: str) -> None:
+    """Write a store with the files that belong to it, its tape and its JSON."""
+    is_sqlite = store.stem != "users-store"
+    if is_sqlite:
+        merge_wal(store)
+    recorded = network_files | run(read_again, store, desk, owner)
+    if is_sqlite:
+        tape, trades = folder / f"{store.stem}.tape", store.with_name("trades.csv")
+        recorded |= read_by_tools(store, tape, trades)
+    if is_sqlite and desk.genesis.witnesses:
+        recorded["export"] = command("trades", store).splitlines()
+        recorded["net export"] = command("trades", store, "--net").splitlines()
+    write_packed(folder / f"{store.stem}.json.gz", json.dumps(recorded).encode())
+    for file in (store, *companions(store)):
+        write_packed(folder / f"{file.name}.gz", file.read_bytes())
+
+
+def companions(store: Path, suffix: str = "") -> list[Path]:
+    """Return a store's ledger, its members' names, and the first checkpoint of its archive."""
+    patterns = [f"{store.name}.{ending}{suffix}" for ending in ("ledger", "members", "base-*")]
+    return [file for pattern in patterns for file in store.parent.glob(pattern)]
+
+
+async def read_again(store: Path, desk: Desk, owner: str) -> dict[str, Any]:
+    """Open a copy of a store without other peers, and return the state that the release reads."""
+    copies = store.with_name(f"copy of {store.name}")
+    copies.mkdir()
+    for file in (store, *companions(store)):
+        shutil.copy(file, copies)
+    async with open_store(copies / store.name, desk.genesis, KEYS[owner]) as peer:
+        return {
+            "seed": KEYS[owner].seed.hex(),
+            "peer": contents(peer, desk.order_ids),
+            "calls": await placed(peer, desk.client_ids),
+            "terms_and_ledgers": await terms_and_ledgers(peer),
+        }
+
+
+def open_store(
+    store: Path, genesis: gb.Genesis, keypair: gb.Keypair, at_s: float = READ_AT_S, **options: Any
+) -> Any:
+    """Return a context manager that opens the store's peer, by default without a transport."""
+    options["store"] = PickledStore(store) if store.stem == "users-store" else store
+    options["keep"] = "all" if store.stem in ARCHIVES else "recent"
+    return gb.open_peer(genesis, keypair, alone=True, clock=clock_from(at_s), **options)
 
 
 def write_key(folder: Path) -> None:
@@ -312,7 +340,7 @@ def write_networks(folder: Path) -> None:
 
 
 def write_json(path: Path, value: Any) -> None:
-    path.write_text(json.dumps(value, indent=1) + "\n")
+    path.write_text(one_line_each(value))
 
 
 def write_packed(path: Path, data: bytes) -> None:

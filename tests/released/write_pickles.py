@@ -3,6 +3,7 @@
     definitions   networks, markets, commands and membership changes
     results       every type that a peer returns
     events        book events, updates and peer events
+    testing       a schedule with every step and fault of ``gossipbook.testing``
     aggregates    each class in the middle of a stream, and the rest of that stream
 
 Each pickle is a dict of values by name. ``freeze.py`` runs this module with the release's code.
@@ -22,10 +23,12 @@ from released.examples import peer_events
 from released.readout import readout, resume
 from released.surface import one_line_each
 from released.users_aggregates import Turnover, Volume
-from released.write import CLUB, IDS, LONG, MARKETS, OPEN, Desk, limit, run, write_packed
+from released.write import CLUB, IDS, KEYS, LONG, MARKETS, OPEN, Desk, limit, run, write_packed
+from released.write_ledgers import AUCTION, LOTS, PENDING_MARKET, REVISIONS
 from support.trio_peers import drain_events
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.market_data import Aggregate, Candles, Depth, Positions, Windows
 
 MARKET = "BTC-USD"
@@ -35,6 +38,12 @@ GENESIS = gb.Genesis(
     MARKETS,
     {name: IDS[name] for name in ("alice", "bob", "mallory")},
     witnesses=[IDS["alice"], IDS["bob"]],
+    checkpoint_every=12,
+)
+SCHEDULED = gb.Genesis(
+    "scheduled",
+    [gb.Market("TEA")],
+    [testing.peer_key(index) for index in range(4)],
     checkpoint_every=12,
 )
 
@@ -55,7 +64,8 @@ def write_pickles(folder: Path, scratch: Path) -> None:
     continued = gb.continue_network(scratch / "alice.db", scratch / "next.network", terms)
     groups = {
         "definitions": definitions() | {"continued genesis": continued},
-        "results": recording.results,
+        "results": recording.results | run(results_with_terms),
+        "testing": {"schedule": schedule()},
         "events": events(recording),
     }
     for name, values in groups.items():
@@ -93,7 +103,49 @@ def definitions() -> dict[str, Any]:
         "remove": gb.Remove(IDS["carol"]),
         "replace key": gb.Replace(IDS["bob"], IDS["erin"]),
         "list market": gb.ListMarket(gb.Market("SOL-USD", tick_size="0.01")),
+        "genesis with terms": AUCTION,
+        "revised genesis": AUCTION.with_revisions([PENDING_MARKET]),
+        "market with terms": LOTS,
+        "funds": gb.Funds(quantity="0.5", cash=20),
+        "revisions": REVISIONS,
+        "upgrade": gb.Upgrade(),
     }
+
+
+def schedule() -> testing.Schedule:
+    """Return a schedule for four witnesses of ``SCHEDULED``, in which each fault ends before the
+    next begins. Peer 0 sells 3 at 7, reduces that to 2, and cancels what peer 1 leaves of it.
+    """
+    sell, buy = (
+        gb.LimitOrder("TEA", side, price=7, quantity=quantity)
+        for side, quantity in (("sell", 3), ("buy", 1))
+    )
+    steps: list[Any] = [
+        testing.Submit(0, (sell,)),
+        testing.Submit(0, (testing.ReplaceNth(0, reduce_by=1),)),
+        testing.RunFor(1_000),
+        testing.SubmitNowait(1, (buy,)),
+        testing.RunFor(1_000),
+        testing.Submit(0, (testing.CancelNth(0),)),
+    ]
+    faults = (
+        testing.LinkQuality(gb.Link(latency=(0.01, 0.02), loss=0.1)),
+        testing.Partition((3,), one_way=True),
+        testing.Undialable(3),
+        testing.Crash(3),
+        testing.Leave(3),
+        testing.ClockOffset(3, 1),
+        testing.DiskFull(3),
+        testing.MarketListing(PENDING_MARKET),
+        testing.Absence(3),
+        testing.Join(),
+        testing.Admission(5),
+        testing.KeyLoss(3),
+    )
+    for number, fault in enumerate(faults):
+        steps += [testing.Begin(fault), testing.RunFor(300)]
+        steps += [testing.End(number)] if fault.lasts else []
+    return testing.Schedule(4, gb.Link(), (0.001, 0.002), (0, 0), tuple(steps), witnesses=4)
 
 
 async def record(scratch: Path) -> Recording:
@@ -153,6 +205,28 @@ async def results_of(peer: gb.Peer) -> dict[str, Any]:
         "statistics": peer.statistics(),
     }
     assert all(results.values()) and placed.fills and peer.membership.proposals, results
+    return results
+
+
+async def results_with_terms() -> dict[str, Any]:
+    """Return the results that concern the ledger, funds and hours, and the diagnosis of a stall."""
+    genesis = gb.Genesis("terms", [LOTS], {name: IDS[name] for name in ("alice", "bob")})
+    async with gb.open_peers(genesis, 2, keypairs=[KEYS["alice"], KEYS["bob"]]) as (alice, bob):
+        for peer, side in ((alice, "sell"), (bob, "buy")):
+            await peer.place(gb.LimitOrder("LOTS", side, price=90, quantity=2))
+        results = {
+            "rejection": await bob.place(gb.LimitOrder("LOTS", "sell", price=90, quantity=3)),
+            "available": bob.available("LOTS"),
+            "book with terms": bob.book("LOTS"),
+            "ledger": await bob.ledger("LOTS"),
+            "upgrade": bob.upgrade,
+            "reachability": alice.reachability,
+            "sync_progress": gb.SyncProgress(12, received_bytes=1_000, total_bytes=4_000),
+        }
+    async with gb.open_peer(genesis, KEYS["alice"], alone=True) as alice:
+        await trio.sleep(15)
+        results["stall"] = alice.stall
+    assert all(results.values()), results
     return results
 
 
