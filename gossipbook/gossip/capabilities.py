@@ -52,6 +52,11 @@ class Capability(IntFlag):
     seconds.
     """
 
+    LOST_VOTES = 256
+    """The sender has no complete record of its votes. It may once have had later seals than it
+    reports, so a recovering witness must not count its report.
+    """
+
 
 def ping_token(capabilities: Capability, counter: int, *, mesh: int = NO_MESH) -> int:
     """Return the ``token`` field of a ``Ping``, which packs the capability flags, the digest of the

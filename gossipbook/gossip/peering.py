@@ -166,6 +166,7 @@ class Peering:
         self._has_changed = False
         self._remembered: dict[PeerId, Address] = {}  # as persisted in the store
         self._is_catching_up = True
+        self._accepts_unknown_keys = False
         self.outgoing_witnesses: tuple[PeerId, ...] = ()
         """Removed witnesses whose signatures may still be needed."""
         self._reported_skew_us: int | None = None
@@ -220,14 +221,24 @@ class Peering:
         """Return whether a link to this peer is permitted. While we are catching up, we also accept
         a non-member that we dialled, because a seal that we lack may have made it a member.
         """
-        return (
-            self._replica.may_write(peer_id)
-            or peer_id in self.outgoing_witnesses
-            or (dialled and self._is_catching_up and self._replica.members_may_change)
-        )
+        may_be_member = self._is_catching_up and self._replica.members_may_change
+        return self.may_read(peer_id) or (may_be_member and (dialled or self._accepts_unknown_keys))
+
+    def accept_unknown_keys(self) -> None:
+        """Also accept inbound links from non-members, until this peer has caught up once. After a
+        lost store, the only peers that can reach us may be members of whom we have no record.
+        """
+        self._accepts_unknown_keys = True
+
+    def member_links(self) -> list[Link]:
+        """Return the links to the keys that the seals show to be members. Any other link may
+        deliver signed data, but its word confirms nothing.
+        """
+        return [link for link in self.links.values() if self.may_read(link.peer_id)]
 
     def drop_non_members(self) -> None:
         """Close the links that are no longer permitted, as after a membership change."""
+        self._has_changed = True  # a linked peer may also have become a member
         for link in list(self.links.values()):
             if not self.may_link(link.peer_id, dialled=link.dialled):
                 reason = f"{short(link.peer_id)} is not a member"
@@ -238,6 +249,7 @@ class Peering:
         """Record whether this peer has caught up. Until then, its member list may be outdated."""
         if self._is_catching_up == has_caught_up:
             self._is_catching_up = not has_caught_up
+            self._accepts_unknown_keys = False
             self.drop_non_members()
 
     def retain_witnesses(self, witnesses: Iterable[PeerId]) -> None:
@@ -295,7 +307,7 @@ class Peering:
                     self.address_book.record_failure(up.address, now_us, problem)
             self._outbox.after("dial", 0)
             return None
-        if up.address is not None:
+        if up.address is not None and (up.dialled or self.may_read(up.peer_id)):
             if up.dialled:
                 self.address_book.record_success(up.peer_id, up.address)
             else:  # an inbound peer's address is only its own claim
@@ -596,6 +608,8 @@ class Peering:
         return max(room, self._config.links_dialled - dialled)
 
     def on_peers(self, link: Link, peers: Peers) -> None:
+        if not (link.dialled or self.may_read(link.peer_id)):
+            return
         if not peers.peers:
             self._send_peers(link.id, link.peer_id, link.scope)
         for peer_id, address in peers.peers:
@@ -739,7 +753,7 @@ class Peering:
         if self._outbox.clock.is_jump_unconfirmed:
             return  # if this machine was suspended, all peers appear to be hours ahead
         # A relay could shift the clocks of all its tunnels by delaying one direction.
-        offsets = [link.clock.offset_us for link in self.links.values() if link.via is None]
+        offsets = [link.clock.offset_us for link in self.member_links() if link.via is None]
         self._outbox.clock.update([offset for offset in offsets if offset is not None])
         self._apply_scheduler.schedule_release()  # its deadline depends on the correction
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable
 from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.events import FellBehind
-from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import (
@@ -56,7 +55,6 @@ class Signer:
         peering: Peering,
         own: OwnLog,
         head_check: HeadCheck,
-        fetching: Fetching,
         forks: Forks,
         relay: Relay,
         on_entry: Callable[[Entry], None],
@@ -71,13 +69,11 @@ class Signer:
         self._peering = peering
         self.own = own
         self._head_check = head_check
-        self._fetching = fetching
         self._forks = forks
         self._relay = relay
         self._on_entry = on_entry
         self._backpressure = backpressure
         self._has_reported_key_in_use = False
-        self._fetching.trust_own_claims(not self.own.guard.is_confirmed)
         outbox.add_timer("confirm", self.check_may_sign)
 
     # ---------------------------------------------------------------- the head check
@@ -95,9 +91,9 @@ class Signer:
             self._has_reported_key_in_use = True
             self._outbox.emit(FellBehind(f"{IN_USE}; stop one of the two"))
 
-    def on_own_entries(self, link: Link | None, length_before: int) -> None:
+    def on_own_entries(self, link: Link | None) -> None:
         """Handle entries of our own log that a peer has sent and that we did not hold."""
-        self._head_check.on_own_entries(link, length_before)
+        self._head_check.on_own_entries(link)
         self.check_may_sign()
 
     def after_step(self) -> None:
@@ -106,7 +102,6 @@ class Signer:
             self.check_may_sign()
         if self.own.has_work and self.own.in_flight is None:
             self._next_batch()  # we may have been admitted, or the clock has caught up
-        self._fetching.trust_own_claims(not self.own.guard.is_confirmed)
 
     def resume(self) -> None:
         """Sign waiting submissions if a newly committed seal has lifted the backpressure."""

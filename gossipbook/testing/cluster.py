@@ -185,7 +185,8 @@ class LiveCluster:
         """Restart a stopped peer and its program. Returns the new ``Peer``.
 
         ``store`` is "kept", "lost" or "stale". A stale store is restored from a backup that has
-        only the first half of the writes.
+        only the first half of the writes. A peer with a lost store starts with ``rejoin=True`` if
+        another running peer has a seal.
         """
         host = self._stopped_host(index)
         if store == "lost":
@@ -195,7 +196,9 @@ class LiveCluster:
         elif store != "kept":
             raise UsageError(f"store={store!r}; it can be 'kept', 'lost' or 'stale'")
         self.timeline.add("restarts" + (f", with its store {store}" * (store != "kept")), index)
-        await self._start(host, self._hosts)
+        await self._start(
+            host, self._hosts, rejoin=store == "lost" and self._has_seal_besides(host)
+        )
         host.start_program()
         return host.peer
 
@@ -384,7 +387,13 @@ class LiveCluster:
         secret = self._random.child(f"key {index} at start {start_count}").bits(256)
         return Keypair.from_seed(secret.to_bytes(32))
 
-    async def _start(self, host: Host, contacts: list[Host], *, alone: bool | None = None) -> None:
+    def _has_seal_besides(self, host: Host) -> bool:
+        others = [other.peer.finality for other in self._running_hosts if other is not host]
+        return any(finality is not None and finality.seal > 0 for finality in others)
+
+    async def _start(
+        self, host: Host, contacts: list[Host], *, alone: bool | None = None, rejoin: bool = False
+    ) -> None:
         if self._dialable is not None:
             contacts = [self._hosts[index] for index in self._dialable]
             # The only dialable peer has no addresses after losing its store, but it is not alone:
@@ -397,6 +406,7 @@ class LiveCluster:
             bootstrap=[contact.address for contact in contacts if contact is not host],
             store=host.disk,
             alone=alone,
+            rejoin=rejoin,
             clock=lambda: self._clock() + self._lead_s + host.clock_offset_s,
             seed=self._random.child(f"peer {host.index} start {host.start_count}").bits(62),
             **self._options,

@@ -66,7 +66,7 @@ async def start_with_empty_store(club: Club, machine: Machine) -> None:
 
     Its network file lacks the markets that were listed after the genesis.
     """
-    await club.start(machine)
+    await club.start(machine, "--rejoin")
 
     async def read() -> str:
         links = (await machine.ask("status"))["links"]
@@ -89,7 +89,7 @@ async def killed(club: Club, random: Random) -> None:
 
 
 async def disk_lost(club: Club, random: Random) -> None:
-    """Erase a disk, and restart its peer with the same command."""
+    """Erase a disk, and restart its peer with ``--rejoin``."""
     machine = random.choice(club.machines)
     await prepare_for_loss(club, machine)
     await machine.kill()

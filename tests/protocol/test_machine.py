@@ -8,7 +8,6 @@ from gossipbook.book.payload import encode_payload
 from gossipbook.encoding import encode
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.events import PeerUp
-from gossipbook.gossip.fetching import MAX_OBJECTIONS
 from gossipbook.gossip.interface import (
     Dial,
     DropLink,
@@ -464,18 +463,6 @@ def test_peer_that_withholds_advertised_entries_is_retried_after_a_delay() -> No
         if wants:
             peer.receive(1, News((), (claim,), reply=True))
     assert 0 < asked <= 1_000_000 // CONFIG.pull_us
-
-
-def test_link_that_claims_our_entries_but_never_sends_them_is_dropped() -> None:
-    peer = Peer(alone=False)
-    peer.link(1, 2, b"two", dialled=True)
-    peer.receive(1, YourHead(Head(key(1).peer_id, 5, EntryId(b"x" * 32))))
-    drops: list[Output] = []
-    for second in range(30):
-        assert not drops or second > MAX_OBJECTIONS  # ignoring a true claim could fork our log
-        drops += outputs_of(peer.wait(1_000_000), DropLink)
-        peer.receive(1, Ping(second, START_MS * 1_000))
-    assert [drop.violation for drop in drops if isinstance(drop, DropLink)] == [True]
 
 
 def test_byzantine_link_cannot_monopolize_fork_search() -> None:

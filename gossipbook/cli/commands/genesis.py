@@ -50,7 +50,8 @@ def genesis(
             f"  gossipbook keygen me.key          (once, unless there is a key already)\n"
             f"  gossipbook peer --network {path} --key me.key --store me.db "
             "--listen 0.0.0.0:7000 --join HOST:7000\n"
-            "The first peer has nobody to join: use --alone instead, on its first start only.",
+            "The first peer has nobody to join: use --alone instead, on its first start only.\n"
+            "After a lost store, start with --rejoin.",
             err=True,
         )
 

@@ -1,0 +1,105 @@
+"""Vote recovery: finds the first seal on which a witness without a record of its votes may vote.
+
+A witness that lost its store must not vote on a seal number that it may have voted on before. It
+bounds those numbers by what other peers report. With m as its own latest seal::
+
+    case               reports needed                                         votes from
+    several witnesses  a quorum of others, with complete votes, have <= m     m + 3
+    unanimous quorum   all others have <= m                                   m + 3
+    sole witness       a member has <= m, and no link delivers a later seal   m + 1
+    new network        q - 1 others have no seal, and no link delivers one    1
+
+A first start looks exactly like a lost store, so the last row is a guess, which ``rejoin`` forbids.
+``docs/design/consensus.md`` has the proof and its assumptions.
+"""
+
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.claims import CLAIM_TIMEOUT_US, ClaimTimer
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.stored import NEVER
+from gossipbook.signing.guard import SigningGuard
+from gossipbook.sync.state_sync import StateSync
+
+ABSTAINED_SEALS = 2
+"""The number of seals that a recovering witness leaves to the others. A vote on seal s needed seal
+s - 1, and a correct witness that finalized s - 1 had s - 2. So one report is at least s - 2.
+"""
+
+
+class VoteRecovery:
+    """Collects the latest seal numbers that other peers report, and derives a safe first vote."""
+
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        peering: Peering,
+        guard: SigningGuard,
+        state_sync: StateSync,
+        rejoin: bool,
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._peering = peering
+        self._guard = guard
+        self._state_sync = state_sync
+        self._rejoin = rejoin
+        self._claim_timer = ClaimTimer()
+        self._reported = PerLink(lambda _: NEVER)
+        """The lowest seal number that the linked peer has reported while its votes were complete.
+        Our lost votes precede every report, so a later, higher one does not replace it.
+        """
+
+    @property
+    def may_be_new(self) -> bool:
+        """Whether the network may have no seal yet, as far as this peer knows."""
+        return not self._rejoin and self._replica.sealed.number <= self._replica.genesis.first_seal
+
+    def on_report(self, link: Link, number: int) -> None:
+        """Record that a linked peer's latest seal is ``number``. The report of a peer that has lost
+        its own votes is ignored: that peer may have had later seals before.
+        """
+        if link.flags is not None and not link.has(Capability.LOST_VOTES):
+            self._reported[link] = min(number, self._reported[link])
+
+    def first_safe_seal(self) -> int | None:
+        """Return the first seal number that is safe to vote on, or None if it is not known yet."""
+        if not self._replica.has_begun:
+            return None
+        ours, membership = self._replica.sealed.number, self._replica.sealed.membership
+        witness_links = self._peering.witness_links()
+        if len(membership.witnesses) == 1:
+            if any(map(self._is_not_ahead, self._peering.member_links())):
+                return None if self._awaits_later_seal(CLAIM_TIMEOUT_US) else ours + 1
+        elif self.may_be_new:
+            if sum(map(self._is_not_ahead, witness_links)) >= membership.quorum - 1:
+                return None if self._awaits_later_seal(self._config.patience_us) else 1
+        elif membership.quorum == len(membership.witnesses):
+            if sum(map(self._is_not_ahead, witness_links)) == membership.quorum - 1:
+                return ours + ABSTAINED_SEALS + 1
+        elif sum(self._reported[link] <= ours for link in witness_links) >= membership.quorum:
+            return ours + ABSTAINED_SEALS + 1
+        return None
+
+    def _is_not_ahead(self, link: Link) -> bool:
+        return 0 <= link.seal_number <= self._replica.sealed.number
+
+    def _awaits_later_seal(self, timeout_us: int) -> bool:
+        """Return whether some peer may still prove a later seal than ours. A link that claims one,
+        or reports nothing, has ``timeout_us`` to deliver it.
+        """
+        is_syncing = self._state_sync.trusted is not None or self._state_sync.is_behind
+        if is_syncing or not self._guard.may_vote:  # the head check gives other links time to open
+            self._claim_timer.reset()
+            return True
+        if all(map(self._is_not_ahead, self._peering.links.values())):
+            return False
+        now_us, ours = self._outbox.now_us, self._replica.sealed.number
+        return self._claim_timer.wait(now_us, progress=ours) < timeout_us

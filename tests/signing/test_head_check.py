@@ -1,0 +1,126 @@
+"""What a member can achieve by lying about another peer's own log."""
+
+import pytest
+from support.lies import ORDER, Club
+
+import gossipbook as gb
+from gossipbook.gossip.fetching import News
+from gossipbook.gossip.peering import KeyInUse
+from gossipbook.log.entry import decode_run, encode_run
+from gossipbook.signing.head_check import YourHead
+
+LIAR, TRADER = 4, 5
+
+
+def overstated(message, recipient):
+    return YourHead(message.head._replace(length=message.head.length + 5, head_id=b"x" * 32))
+
+
+def running_club():
+    club = Club(6, witnesses=4)
+    club.run_for(2)
+    club.peers[TRADER].place(ORDER)
+    return club
+
+
+@pytest.mark.parametrize("lie", [overstated, lambda message, recipient: KeyInUse()])
+def test_lies_on_ever_new_links_do_not_stop_witnesses_that_only_vote(lie):
+    club = running_club()
+    club.lie(LIAR, YourHead, lie)
+    for _ in range(6):
+        club.reboot(LIAR)
+        club.run_for(0.3)
+        club.peers[TRADER].place(ORDER, deadline=0.6)
+
+
+def test_false_claim_delays_votes_of_restarted_witnesses_by_five_seconds():
+    club = running_club()
+    club.lie(LIAR, YourHead, overstated)
+    for witness in range(4):
+        club.reboot(witness)
+    club.peers[TRADER].place(ORDER, deadline=8)
+    assert not all(map(club.can_sign, range(4))), "the claim still blocks their entries"
+
+
+@pytest.mark.parametrize("afterwards", ["stays", "leaves", "relinks"])
+def test_false_claim_delays_first_signature_once_by_twenty_seconds(afterwards):
+    club = running_club()
+    club.lie(LIAR, YourHead, overstated)
+    club.reboot(TRADER)
+    club.run_for(1)
+    if afterwards == "leaves":
+        club.crash(LIAR)
+
+    def relink():
+        if afterwards == "relinks":
+            club.reboot(LIAR)
+
+    waited_s = club.seconds_until(lambda: club.can_sign(TRADER), at_most=25, every_second=relink)
+    assert waited_s is not None and waited_s >= 19
+    assert (
+        club.seconds_until(lambda: not club.can_sign(TRADER), at_most=3, every_second=relink)
+        is None
+    )
+    club.peers[TRADER].place(ORDER, deadline=2)
+
+
+def test_claim_of_the_only_link_never_expires():
+    club = Club(2, witnesses=0)
+    club.run_for(1)
+    club.lie(0, YourHead, overstated)
+    club.reboot(1)
+    club.run_for(40)
+    with pytest.raises(gb.OwnHeadUnconfirmed, match="holds 5 missing entries"):
+        club.submit(1, ORDER)
+
+
+def test_false_claim_expires_after_its_author_delivered_our_true_entries_and_left():
+    club = running_club()
+    club.lie(LIAR, YourHead, overstated)
+    club.partition({LIAR, TRADER})
+    club.lose_store(TRADER)
+    trader = club.peers[TRADER]
+    assert club.seconds_until(lambda: trader.replica.head(trader.peer_id).length == 1, at_most=10)
+    club.crash(LIAR)
+    club.heal()
+    assert club.seconds_until(lambda: club.can_sign(TRADER), at_most=30)
+
+
+def test_claim_that_is_proven_by_its_last_entry_never_expires():
+    author, holder, lagging = range(3)
+    club = Club(3, witnesses=0)
+    club.run_for(1)
+    club.partition({lagging})
+    for _ in range(40):
+        club.submit(author, ORDER)
+    club.run_for(1)
+
+    def only_single_entries(news, recipient):
+        runs = [decode_run(run, club.genesis.network_id) for run in news.runs]
+        return news._replace(runs=tuple(encode_run(run) for run in runs if len(run) == 1))
+
+    club.lie(holder, News, only_single_entries)
+    club.lose_store(author)
+    club.run_for(3)
+    club.crash(holder)
+    club.heal()
+    assert club.seconds_until(lambda: club.can_sign(author), at_most=60) is None
+    club.lie(holder, News, lambda news, recipient: news)
+    club.restart(holder)
+    assert club.seconds_until(lambda: club.can_sign(author), at_most=10)
+    club.submit(author, ORDER)
+    assert club.peers[author].replica.head(club.peers[author].peer_id).length == 41
+
+
+def test_plain_members_that_report_a_second_process_do_not_stop_votes():
+    club = Club(8, witnesses=4)
+    club.run_for(2)
+    for liar in range(4, 8):
+        club.lie(
+            liar, YourHead, lambda message, recipient: KeyInUse() if recipient == 0 else message
+        )
+    club.crash(3)
+    club.reboot(0)
+    club.peers[1].place(ORDER, deadline=10)
+    with pytest.raises(gb.OwnHeadUnconfirmed, match="another process"):
+        club.submit(0, ORDER)
