@@ -51,6 +51,8 @@ except (ImportError, AttributeError):
         "pip install '.[asyncio]'"
     ) from None
 
+__all__ = ["Peer", "Subscription", "open_peer"]
+
 P = ParamSpec("P")
 T = TypeVar("T")
 TrioMethod: TypeAlias = Callable[Concatenate[on_trio.Peer, P], T]

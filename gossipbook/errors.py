@@ -16,6 +16,38 @@ caller of `submit`. Other errors, such as a forked identity or a wrong clock, de
       ConnectionLost, Unreachable
 """
 
+__all__ = [
+    "BadSignature",
+    "ClientIdTooOld",
+    "ClockError",
+    "ConnectionLost",
+    "EncodingError",
+    "GossipbookError",
+    "HistoryForgotten",
+    "IdentityForked",
+    "InvalidCommand",
+    "InvalidEntry",
+    "InvalidGenesis",
+    "NoFinality",
+    "NotAMember",
+    "NotConverged",
+    "OrderVoided",
+    "OwnHeadUnconfirmed",
+    "PeerClosed",
+    "PositionUnknown",
+    "ProtocolViolation",
+    "RemoteError",
+    "StoreError",
+    "SubscriberLagged",
+    "UnknownMarket",
+    "Unreachable",
+    "UsageError",
+    "WriteRolledBack",
+    "WriteUndecided",
+    "WrongNetwork",
+    "but_what",
+]
+
 
 class GossipbookError(Exception):
     """The base class of all exceptions that this library raises intentionally."""

@@ -8,6 +8,8 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+__all__ = ["Distribution"]
+
 
 @dataclass(frozen=True, slots=True)
 class Distribution:

@@ -1,3 +1,5 @@
 """The former name of ``gossipbook.services.metrics``, for programs that import it."""
 
-from gossipbook.services.metrics import serve as serve
+from gossipbook.services.metrics import serve
+
+__all__ = ["serve"]

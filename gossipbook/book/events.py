@@ -19,6 +19,8 @@ from gossipbook.genesis import Side
 from gossipbook.genesis.notation import record_repr
 from gossipbook.merkle import hash_bytes
 
+__all__ = ["CancellationReason", "OrderState", "RejectionReason"]
+
 Identity: TypeAlias = tuple[CommandId, str, OrderId | None]
 
 RejectionReason: TypeAlias = Literal[

@@ -56,6 +56,8 @@ from gossipbook.gossip.events import UpgradeStatus as UpgradeStatus
 from gossipbook.gossip.events import WitnessProblem as WitnessProblem
 from gossipbook.gossip.events import WitnessStatus as WitnessStatus
 
+__all__ = ["Absence", "StallCause", "WitnessProblem"]
+
 LinkId = int
 """A connection's id, assigned by the driver and unique within one peer."""
 

@@ -12,6 +12,8 @@ from gossipbook.gossip.events import Divergence, Event
 from gossipbook.gossip.interface import Emit, LinkId, Output, Send, SetTimer
 from gossipbook.log.clock import Instant, NetworkClock
 
+__all__ = ["GossipStatistics"]
+
 _NEVER_US = 1 << 62
 
 

@@ -24,6 +24,8 @@ from gossipbook.genesis import MAX_START_MS
 from gossipbook.ledger.rows import MAX_ROWS_BYTES
 from gossipbook.merkle import hash_bytes
 
+__all__ = ["LedgerBlock"]
+
 MAX_RANK: Final = 63
 
 _REFERENCE = Struct(">32sBQQQQQ")

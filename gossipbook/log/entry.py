@@ -25,6 +25,8 @@ from gossipbook.errors import BadSignature, InvalidEntry
 from gossipbook.identity import Keypair, PeerId, short, verify
 from gossipbook.merkle import hash_bytes
 
+__all__ = ["Entry"]
+
 EntryId = NewType("EntryId", bytes)
 """The 32-byte hash that identifies an entry."""
 

@@ -47,6 +47,8 @@ from gossipbook.replica.membership import Membership, decode_change
 from gossipbook.replica.rescale import Units
 from gossipbook.replica.trade_sums import TradeSums
 
+__all__ = ["Checkpoint", "Vouched"]
+
 CHUNK_BYTES: Final = 32_768
 """The size of the chunks in which a checkpoint is transferred. On a 16 kB/s link, one chunk delays
 all other messages by 2 s.

@@ -23,6 +23,8 @@ from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import LEVEL
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
+__all__ = ["Listing"]
+
 MAX_LISTING_BYTES = MAX_PAYLOAD_BYTES
 
 UPGRADE_APPROVAL = encode([5, LEVEL])

@@ -18,6 +18,8 @@ from gossipbook.identity import PeerId, is_valid_peer_id, short
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import quorum_of
 
+__all__ = ["Proposal"]
+
 MAX_CHANGE_BYTES = 128
 MAX_APPROVALS = 64
 """The maximum number of pending approvals per witness. Beyond it, the oldest is dropped."""

@@ -14,6 +14,8 @@ from gossipbook.replica.checkpoint import Checkpoint, Vouched
 from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.replica import Replica
 
+__all__ = ["StoredState", "Write"]
+
 NEVER = 1 << 62
 """A value beyond every seal number and clock reading."""
 

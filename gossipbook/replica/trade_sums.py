@@ -23,6 +23,8 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.replica.rescale import Units
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
+__all__ = ["Forgotten"]
+
 SumsByAuthor: TypeAlias = Mapping[PeerId, Sums]
 
 NOTHING: Final[Sums] = (0, 0, 0, 0)

@@ -11,6 +11,8 @@ from gossipbook.gossip.peering import NO_ROOM
 from gossipbook.identity import short
 from gossipbook.peer_view import PeerView
 
+__all__ = ["problems", "warnings"]
+
 
 def problems(peer: PeerView) -> dict[str, str]:
     """Return a message for each problem of the peer, by area; empty if the peer is healthy.

@@ -45,6 +45,8 @@ except ImportError:
         "pip install '.[lan]'"
     ) from None
 
+__all__ = ["announce_and_find"]
+
 Interface = IPv4Interface | IPv6Interface
 
 SERVICE_TYPE = "_gossipbook._tcp.local."

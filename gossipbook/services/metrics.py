@@ -75,6 +75,8 @@ except ImportError:
         "pip install '.[metrics]'"
     ) from None
 
+__all__ = ["serve"]
+
 PEER_TIMEOUT_S = 2.0
 """How long a request waits for trio's thread. Prometheus's default scrape timeout is 10 s."""
 

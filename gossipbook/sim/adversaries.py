@@ -51,6 +51,26 @@ from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk, Handovers
 from gossipbook.sync.trade_totals import SumsPart, SumVote, SumVotes
 
+__all__ = [
+    "LATEST_HLC",
+    "LONGEST_LOG",
+    "Adversary",
+    "Backdater",
+    "Claimer",
+    "Equivocator",
+    "FalseBlocks",
+    "FalseStates",
+    "FalseUpgrades",
+    "FarFuture",
+    "Flooder",
+    "Forger",
+    "Garbage",
+    "HeadLiar",
+    "LyingWitness",
+    "RevisionGuesser",
+    "Withholder",
+]
+
 LATEST_HLC = (1 << 63) - 1
 """The largest hybrid logical clock timestamp that can be encoded, in the year 6429."""
 

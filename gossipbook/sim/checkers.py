@@ -39,6 +39,23 @@ if TYPE_CHECKING:
     from gossipbook.sim.cluster import Cluster
     from gossipbook.sim.simulated_peer import SimulatedPeer
 
+__all__ = [
+    "OwnWordsFirst",
+    "SealsAgree",
+    "check_all",
+    "check_books",
+    "check_bounds",
+    "check_equal",
+    "check_funds",
+    "check_ledger",
+    "check_no_false_forks",
+    "check_proofs",
+    "check_rebuilds",
+    "check_receipts",
+    "check_replay",
+    "replay",
+]
+
 
 def check_all(cluster: Cluster) -> None:
     """Check every property that holds once the correct peers have converged."""

@@ -26,6 +26,8 @@ from gossipbook.book.order_types import BY_NAME
 from gossipbook.genesis import Genesis, Market
 from gossipbook.randomness import SeededRandom
 
+__all__ = ["OrderFlow"]
+
 MID_TICKS = 10_000
 LEAST_MID_TICKS = 100
 LARGEST_LOTS = 20

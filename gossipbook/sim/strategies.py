@@ -69,8 +69,8 @@ from gossipbook.sim.schedule import (
     Step,
     Submit,
     SubmitNowait,
+    resolve,
 )
-from gossipbook.sim.schedule import resolve as resolve
 from gossipbook.transport.link_model import Link, link_between
 
 __all__ = [
@@ -108,6 +108,7 @@ __all__ = [
     "links",
     "make_genesis",
     "orders",
+    "resolve",
     "run_schedule",
 ]
 

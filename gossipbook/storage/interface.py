@@ -20,6 +20,8 @@ from gossipbook.ledger.tree import LedgerBlock
 from gossipbook.log.entry import Entry
 from gossipbook.replica.stored import StoredState, Write
 
+__all__ = ["LedgerStore", "OpenStore", "Store"]
+
 
 @runtime_checkable
 class LedgerStore(Protocol):

@@ -19,6 +19,16 @@ from gossipbook.genesis import Genesis
 from gossipbook.gossip.interface import Address
 from gossipbook.identity import Keypair, PeerId
 
+__all__ = [
+    "Admits",
+    "Connection",
+    "Endpoint",
+    "Leg",
+    "Transport",
+    "TunnelEndpoint",
+    "admits_members",
+]
+
 
 class Connection(Protocol):
     """An authenticated, bidirectional channel of frames to one peer. It may have two optional

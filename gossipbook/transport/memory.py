@@ -44,6 +44,8 @@ from gossipbook.transport.link_model import (
     trip_us,
 )
 
+__all__ = ["NetworkCounters"]
+
 UNREAD_LIMIT_BYTES = 4 * 1024 * 1024
 """The limit on unread bytes in one direction of a connection; beyond it the sender blocks."""
 

@@ -7,7 +7,7 @@ Run it once for each release, with the release's own code (``-P`` keeps this che
 
 The writers import some internal modules by their current paths, so ``tests/`` must have the same
 module layout as the release. To reproduce an older folder, run the writers from a checkout of the
-commit that added it: 7db127d for 0339918, and b371c46 for ec9ea32.
+commit that added it: 681879e for 9066402d, 7db127d for 0339918, and b371c46 for ec9ea32.
 
 A release's folder never changes. The tests in this directory discover it by its files.
 """

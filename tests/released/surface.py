@@ -10,7 +10,6 @@ It imports the current module layout; ``freeze.py`` explains how to describe an 
 
 from __future__ import annotations
 
-import ast
 import inspect
 import json
 import re
@@ -29,49 +28,41 @@ order, its exception ``bases``, its possible ``values`` and its ``abstract`` met
 
 MODULES = (
     "gossipbook",
+    "gossipbook.aio",
+    "gossipbook.book.events",
     "gossipbook.errors",
+    "gossipbook.gossip.interface",
+    "gossipbook.gossip.outbox",
+    "gossipbook.histogram",
+    "gossipbook.lan",
+    "gossipbook.ledger.tree",
+    "gossipbook.log.entry",
+    "gossipbook.log.seal",
     "gossipbook.market_data",
+    "gossipbook.metrics",
+    "gossipbook.replica.checkpoint",
+    "gossipbook.replica.listing",
+    "gossipbook.replica.membership",
+    "gossipbook.replica.stored",
+    "gossipbook.replica.trade_sums",
+    "gossipbook.services.health",
+    "gossipbook.services.lan",
+    "gossipbook.services.metrics",
     "gossipbook.services.web",
+    "gossipbook.services.web.server",
     "gossipbook.sim",
+    "gossipbook.sim.adversaries",
+    "gossipbook.sim.checkers",
+    "gossipbook.sim.order_flow",
     "gossipbook.sim.strategies",
     "gossipbook.storage.interface",
     "gossipbook.testing",
     "gossipbook.transport.interface",
+    "gossipbook.transport.memory",
 )
-OTHER_NAMES = (
-    "gossipbook.aio.open_peer",
-    "gossipbook.aio.Peer",
-    "gossipbook.aio.Subscription",
-    "gossipbook.services.health.problems",
-    "gossipbook.services.health.warnings",
-    "gossipbook.ledger.tree.LedgerBlock",
-    "gossipbook.services.web.server.serve",
-    "gossipbook.services.web.server.load_token",
-    "gossipbook.services.metrics.serve",
-    "gossipbook.services.lan.announce_and_find",
-    "gossipbook.replica.stored.Write",
-    "gossipbook.replica.stored.StoredState",
-    "gossipbook.log.entry.Entry",
-    "gossipbook.log.seal.Seal",
-    "gossipbook.log.seal.Vote",
-    "gossipbook.replica.checkpoint.Checkpoint",
-    "gossipbook.replica.checkpoint.Vouched",
-    "gossipbook.replica.listing.Listing",
-    "gossipbook.replica.membership.Proposal",
-    "gossipbook.replica.trade_sums.Forgotten",
-    "gossipbook.book.events.CancellationReason",
-    "gossipbook.book.events.OrderState",
-    "gossipbook.book.events.RejectionReason",
-    "gossipbook.gossip.interface.Absence",
-    "gossipbook.gossip.interface.StallCause",
-    "gossipbook.gossip.interface.WitnessProblem",
-    "gossipbook.gossip.outbox.GossipStatistics",
-    "gossipbook.histogram.Distribution",
-    "gossipbook.sim.order_flow.OrderFlow",
-    "gossipbook.sim.strategies.resolve",
-    "gossipbook.transport.memory.NetworkCounters",
-)
-"""Names outside ``MODULES`` that the public API returns, or that the reference lists."""
+"""The modules that the docs name, or that define a type which the public API returns. The public
+names are those in their ``__all__``.
+"""
 
 PRIVATE_CONSTRUCTORS = (
     "gossipbook.Book",
@@ -102,11 +93,9 @@ def surface() -> dict[str, Description]:
     """Describe every public name, subcommand and prompt command."""
     names = dict[str, Description]()
     for module in MODULES:
-        for name, value in _exported(import_module(module)):
-            names |= _described(f"{module}.{name}", value)
-    for path in OTHER_NAMES:
-        module, _, name = path.rpartition(".")
-        names |= _described(path, getattr(import_module(module), name))
+        imported = import_module(module)
+        for name in sorted(imported.__all__):
+            names |= _described(f"{module}.{name}", getattr(imported, name))
     from gossipbook.cli.app import gossipbook
     from gossipbook.cli.prompt.commands import prompt
 
@@ -116,27 +105,10 @@ def surface() -> dict[str, Description]:
     return names | {f"> {name}": _command(command) for name, command in prompt.commands.items()}
 
 
-def _exported(module: ModuleType) -> Iterator[tuple[str, Any]]:
-    """Return the names in a module's ``__all__``, or else its definitions without an underscore."""
-    names = getattr(module, "__all__", None)
-    if names is None:
-        names = []
-        for node in ast.parse(inspect.getsource(module)).body:
-            match node:
-                case ast.ClassDef(name) | ast.FunctionDef(name) | ast.AsyncFunctionDef(name):
-                    names.append(name)
-                case ast.Assign([ast.Name(name)]) | ast.AnnAssign(ast.Name(name)):
-                    names.append(name)
-    return ((name, getattr(module, name)) for name in sorted(names) if not name.startswith("_"))
-
-
 def _described(path: str, value: Any) -> dict[str, Description]:
-    """Describe a name and, for a module or class, its members."""
+    """Describe a name and, for a class, its members."""
     if isinstance(value, ModuleType):
-        inner = [_described(f"{path}.{name}", item) for name, item in _exported(value)]
-        return {path: {"is": "module"}} | {
-            name: description for names in inner for name, description in names.items()
-        }
+        return {path: {"is": "module"}}
     if isinstance(value, type):
         described = _class(value)
         if path in PRIVATE_CONSTRUCTORS:

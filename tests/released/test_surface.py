@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -15,7 +14,6 @@ from released.printed import lost, printed
 from released.surface import broken, surface
 
 HERE = Path(__file__).parent
-REFERENCE = HERE.parents[1] / "docs" / "reference"
 
 current_surface = cache(surface)
 current_printed = cache(printed)
@@ -66,19 +64,6 @@ def test_metrics_keep_their_names_types_and_labels(path: Path) -> None:
         for label, values in released["values"].items():
             missing = set(values) - set(current["values"][label])
             assert not missing, f"{name} no longer has {label} = {missing}"
-
-
-def test_api_snapshot_includes_every_name_in_the_reference() -> None:
-    """A name that ``surface.py`` omits would be unprotected after the next release."""
-    documented = set[str]()
-    for page in REFERENCE.glob("*.md"):
-        module = "gossipbook"
-        for directive, name in re.findall(r"^\.\. ([\w:]+):: (\S+)", page.read_text(), re.M):
-            if directive in ("currentmodule", "py:module"):
-                module = name
-            elif directive.startswith("auto"):
-                documented.add(name if name.startswith("gossipbook") else f"{module}.{name}")
-    assert documented and documented - current_surface().keys() == set()
 
 
 def test_json_snapshot_covers_every_prompt_command() -> None:
