@@ -118,14 +118,16 @@ class GossipConfig:
     reply_bytes: int = 32_768
     """The approximate frame size for fetched entries. One frame blocks a 16 kB/s link for 2 s."""
     fetch_timeout_us: int = 1_000_000
-    """The timeout of a request for entries; two round trips are added. A large response gets more
-    time, unless the answer to a later ping proves that the response was lost.
+    """The longest timeout of a request for entries; two round trips are added. A large response
+    gets more time, unless the answer to a later ping proves that the response was lost.
     """
     quick_fetch_entries: int = 16
+    """A late request of up to this many entries is repeated without proof of its loss, unless more
+    than 4 KiB are in flight on its link.
+    """
     quick_fetch_us: int = 100_000
-    """The retry delay for small requests, of up to ``quick_fetch_entries`` entries; four round
-    trips are added. The delay is shorter than the usual second, because a user may be waiting for a
-    lost entry.
+    """The first timeout of a request for entries; four round trips are added. It doubles while a
+    link keeps failing, up to ``fetch_timeout_us``.
     """
     fetches_per_author: int = 4
     fetches_per_link: int = 4

@@ -99,20 +99,22 @@ class ClockOffset:
 class RoundTrips:
     """A link's round-trip time as measured by pings, including queueing delay."""
 
-    __slots__ = ("_samples", "_unanswered", "answered_sent_us", "typical_us")
+    __slots__ = ("_samples", "_unanswered", "answered_sent_us", "sent_us", "typical_us")
 
     def __init__(self) -> None:
         self._unanswered: dict[int, int] = {}  # when each token was sent, oldest first
         self._samples: list[int] = []
         self.typical_us = 0
         """The median of the latest round trips; 0 before the first."""
+        self.sent_us = -1
+        """When the latest ping was sent."""
         self.answered_sent_us = -1
         """When the latest answered ping was sent. A link preserves order, so any earlier request
         that is still unanswered will never be answered.
         """
 
     def sent(self, token: int, now_us: int) -> None:
-        self._unanswered[token] = now_us
+        self._unanswered[token] = self.sent_us = now_us
         drop_oldest(self._unanswered, MAX_UNANSWERED_PINGS)
 
     def on_pong(self, token: int, now_us: int) -> int | None:

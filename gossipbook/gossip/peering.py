@@ -20,6 +20,7 @@ from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_peer_id, require
 from gossipbook.gossip.duplicate_key import DuplicateKeys
 from gossipbook.gossip.events import ClockSkew, DialRefused, PeerDown, PeerUp
+from gossipbook.gossip.flow_control import round_trip_us
 from gossipbook.gossip.interface import (
     LOOPBACK,
     MAX_ADDRESS_BYTES,
@@ -678,6 +679,15 @@ class Peering:
             self._send_ping(link)
             for callback in self.ping_callbacks:
                 callback(link)
+
+    def probe_for_loss(self, link: Link) -> None:
+        """Ping a link on which a response is late, unless a recent ping may still be answered. The
+        pong proves that the response was lost (``is_lost``), like a tail loss probe in TCP. On a
+        lossy link, the regular pings take several seconds to do so.
+        """
+        pause_us = max(self._config.quick_fetch_us, round_trip_us(link))
+        if self._outbox.now_us >= link.trips.sent_us + pause_us:
+            self._send_ping(link)
 
     def _current_mesh(self) -> int:
         if not self._witnesses:

@@ -3,9 +3,13 @@
 For each author, a few chunks are requested from different links. Each request has a deadline, and
 stays within the length that its link claims to hold. This module only plans; ``fetching`` sends the
 requests.
+
+A late request is simply repeated if all requests on its link are together *small*
+(``Requests.is_small``). Otherwise its response may be queued on a slow line, and the request is
+repeated only when it is proven lost.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
@@ -26,6 +30,14 @@ BUSY_US = 100_000
 busy if it has the maximum number of requests in flight.
 """
 
+PROBE_ENTRIES = 16
+"""The number of entries in the first request for an author's log, when the size of that author's
+entries is still unknown. Later requests estimate the size from this many recent entries.
+"""
+
+SMALL_BYTES = 4_096
+"""The maximum size of a small response, which takes a quarter of a second at 16 kB/s."""
+
 
 class Range(NamedTuple):
     """A request in flight: the entries [first, end) of one author, from one link."""
@@ -37,6 +49,15 @@ class Range(NamedTuple):
     mark: Mark = Mark(0, 0)
     entry_bytes: int = 0
     """The expected size of one entry."""
+    is_probe: bool = False
+    """Whether this is a request for ``PROBE_ENTRIES`` entries whose size is only a guess."""
+    received_end: int = 0
+    """The entries [first, received_end) have been received, and await verification."""
+
+    @property
+    def size_bytes(self) -> int:
+        """The expected size of the response."""
+        return (self.end - self.first) * self.entry_bytes
 
 
 class Offer(NamedTuple):
@@ -45,6 +66,8 @@ class Offer(NamedTuple):
     max_entries: int = WHOLE_LOG
     entry_bytes: int = 0
     mark: Mark = Mark(0, 0)
+    is_guess: bool = False
+    """Whether ``entry_bytes`` is a guess, because we hold no entry of the author."""
 
 
 @dataclass(eq=False, repr=False)
@@ -98,21 +121,38 @@ class Requests:
         """Return the expected number of bytes in flight on each link."""
         sizes: dict[LinkId, int] = {}
         for request in chain.from_iterable(self.in_flight.values()):
-            size_bytes = (request.end - request.first) * request.entry_bytes
-            sizes[request.link] = sizes.get(request.link, 0) + size_bytes
+            sizes[request.link] = sizes.get(request.link, 0) + request.size_bytes
         return sizes
+
+    def is_small(self, requests: Collection[Range]) -> bool:
+        """Return whether the responses to these requests are together so small that even a slow
+        line delivers them at once, and that receiving them twice costs little.
+        """
+        return sum(request.size_bytes for request in requests) <= SMALL_BYTES and all(
+            request.end - request.first <= self._config.quick_fetch_entries and not request.is_probe
+            for request in requests
+        )
+
+    def _queueing_links(self) -> set[LinkId]:
+        """Return the links on which responses may queue: their requests are not small together."""
+        by_link: dict[LinkId, list[Range]] = {}
+        for request in chain.from_iterable(self.in_flight.values()):
+            by_link.setdefault(request.link, []).append(request)
+        return {link for link, requests in by_link.items() if not self.is_small(requests)}
 
     def expired(
         self, now_us: int, may_arrive: Callable[[Range], bool] = lambda _: False
     ) -> list[tuple[PeerId, LinkId]]:
-        """Drop the requests that have timed out, and return (author, link) for each. If
-        ``may_arrive`` returns True for a request, that request gets more time instead.
+        """Drop the requests that have timed out, and return (author, link) for each. A request
+        whose response may be queued gets more time instead, if ``may_arrive`` returns True for it.
         """
         if now_us < self._expiry_us:
             return []
+        queueing = self._queueing_links()
         for ranges in self.in_flight.values():
             for at, request in enumerate(ranges):
-                if self._deadline_us(request) <= now_us and may_arrive(request):
+                is_late = self._deadline_us(request) <= now_us
+                if is_late and request.link in queueing and may_arrive(request):
                     ranges[at] = request._replace(deadline_us=now_us + BUSY_US)
         late = [
             (author, request.link)
@@ -126,15 +166,24 @@ class Requests:
         return late
 
     def _deadline_us(self, request: Range) -> int:
-        """Return a request's effective deadline. Requests on one link queue behind each other, so
-        each response on the link extends the deadline. There is no extension if few entries are in
-        flight on the link.
+        """Return a request's effective deadline. While its response awaits verification, perhaps
+        behind others, each response on the link extends the deadline.
         """
-        answered_us = self._answered_us.get(request.link)
-        is_short = self._link_load.get(request.link, 0) <= self._config.quick_fetch_entries
-        if answered_us is None or is_short:
+        if request.received_end <= request.first:
             return request.deadline_us
-        return max(request.deadline_us, answered_us + self._config.fetch_timeout_us)
+        extended_us = self._answered_us[request.link] + self._config.fetch_timeout_us
+        return max(request.deadline_us, extended_us)
+
+    def received(self, author: PeerId, link: LinkId, first: int, end: int, now_us: int) -> None:
+        """Record that the entries [first, end) were received on ``link``. Call ``arrived`` once
+        they are verified.
+        """
+        ranges = self.in_flight.get(author, [])
+        for at, request in enumerate(ranges):
+            expected = max(request.first, request.received_end)
+            if request.link == link and first <= expected < min(end, request.end):
+                ranges[at] = request._replace(received_end=end)
+                self._answered_us[link] = now_us
 
     def arrived(self, author: PeerId, link: LinkId, first: int, end: int, now_us: int) -> bool:
         """Record that the entries [first, end) arrived on ``link``. Return whether any of the
@@ -162,9 +211,11 @@ class Requests:
         return after != before
 
     def drop_overdue(self, author: PeerId, is_overdue: Callable[[Range], bool]) -> None:
-        """Drop the author's overdue requests before their deadline, so that they can be retried."""
+        """Drop the author's small, overdue requests before their deadline, to retry them."""
         if author in self.in_flight:
-            self._keep(author, lambda request: not is_overdue(request))
+            self._keep(
+                author, lambda request: not (self.is_small([request]) and is_overdue(request))
+            )
 
     def on_unavailable(self, author: PeerId, link: LinkId) -> None:
         """Drop the requests for an author's entries that the link turns out not to hold."""
@@ -190,7 +241,7 @@ class Requests:
         have: Callable[[PeerId], int],
         claims: Callable[[PeerId], list[tuple[LinkId, int]]],
         next_missing: Callable[[PeerId, int], int],
-        timeout_us: Callable[[LinkId, int], int],
+        timeout_us: Callable[[LinkId], int],
         offer: Callable[[LinkId, PeerId, int], Offer] = lambda *_: Offer(),
     ) -> dict[LinkId, list[tuple[PeerId, int, int]]]:
         """Return the requests to send now, as (author, first, count) by link.
@@ -199,7 +250,7 @@ class Requests:
         - ``claims``: the links that claim a longer log, with their lengths.
         - ``next_missing``: skips entries that arrived early and wait for their predecessors, which
           would otherwise be fetched again in a tight loop.
-        - ``timeout_us``: the timeout of a request to a link for a number of entries.
+        - ``timeout_us``: the timeout of a request to a link.
         - ``offer``: how many entries fit a link's window, given its bytes in flight.
         """
         planned: dict[LinkId, list[tuple[PeerId, int, int]]] = {}
@@ -221,14 +272,19 @@ class Requests:
                 ]
                 if not eligible:
                     break
-                link, end, (max_entries, entry_bytes, mark) = self._random.choice(eligible)
+                link, end, (max_entries, entry_bytes, mark, is_guess) = self._random.choice(
+                    eligible
+                )
                 count = min(end - first, room[link], _gap(ranges, first), max_entries)
                 requested_bytes[link] = requested_bytes.get(link, 0) + count * entry_bytes
                 room[link] -= count
                 self._link_load[link] = self._link_load.get(link, 0) + count
                 planned.setdefault(link, []).append((author, first, count))
-                deadline_us = now_us + timeout_us(link, count)
-                ranges.append(Range(link, first, first + count, deadline_us, mark, entry_bytes))
+                is_probe = is_guess and count == PROBE_ENTRIES
+                deadline_us = now_us + timeout_us(link)
+                ranges.append(
+                    Range(link, first, first + count, deadline_us, mark, entry_bytes, is_probe)
+                )
                 self.in_flight[author] = ranges
             if len(ranges) >= config.fetches_per_author or all(end <= first for _, end in claimed):
                 del self._due_us[author]  # rescheduled when a request completes or expires

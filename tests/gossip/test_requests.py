@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.requests import BUSY_US, Requests
+from gossipbook.gossip.requests import BUSY_US, Range, Requests
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 
@@ -79,6 +79,52 @@ def test_unanswered_request_expires_and_moves_to_another_link() -> None:
     assert list(harness.fetcher.expired(late_us)) == [(A, 1)]
     harness.claimed[A] = {2: 5}
     assert harness.plan(late_us) == [(2, A, 0, 5)]
+
+
+@pytest.mark.parametrize(
+    ("sizes", "is_small"),
+    [
+        ([(16, 256)], True),
+        ([(16, 257)], False),
+        ([(17, 10)], False),
+        ([(16, 128), (16, 128)], True),
+        ([(16, 128), (16, 129)], False),
+    ],
+)
+def test_small_requests_have_16_entries_each_and_4_kib_together(sizes, is_small) -> None:
+    requests = [Range(1, 0, count, 0, entry_bytes=entry_bytes) for count, entry_bytes in sizes]
+    assert Harness().fetcher.is_small(requests) == is_small
+
+
+def test_request_for_entries_of_unknown_size_is_not_small() -> None:
+    assert not Harness().fetcher.is_small([Range(1, 0, 16, 0, entry_bytes=1, is_probe=True)])
+
+
+@pytest.mark.parametrize(("count", "expired"), [(4, [(A, 1)]), (5, [])])
+def test_only_a_large_request_waits_for_a_response_that_may_arrive(count, expired) -> None:
+    harness = Harness()
+    harness.fetcher = Requests(GossipConfig(quick_fetch_entries=4), SeededRandom(1))
+    harness.claimed[A] = {1: count}
+    harness.fetcher.want(A, 0)
+    harness.plan(0)
+    assert harness.fetcher.expired(CONFIG.fetch_timeout_us, lambda _: True) == expired
+
+
+def test_responses_extend_only_the_deadlines_of_requests_that_await_verification() -> None:
+    harness = Harness()
+    for author in AUTHORS[:3]:
+        harness.claimed[author] = {1: 3}
+        harness.fetcher.want(author, 0)
+    harness.plan(0)
+    verified, received, lost = AUTHORS[:3]
+    harness.fetcher.received(verified, 1, 0, 3, 100_000)
+    harness.fetcher.received(received, 1, 0, 3, 100_000)
+    harness.fetcher.received(lost, 1, 1, 3, 100_000)  # its first entry is missing
+    harness.fetcher.arrived(verified, 1, 0, 3, 900_000)
+    assert harness.fetcher.expired(1_000_000) == [(lost, 1)]
+    harness.fetcher.received(received, 1, 0, 3, 1_500_000)  # a repetition earns no time
+    assert harness.fetcher.expired(1_899_999) == []
+    assert harness.fetcher.expired(1_900_000) == [(received, 1)]
 
 
 def test_request_is_moved_to_another_link_when_its_link_closes() -> None:

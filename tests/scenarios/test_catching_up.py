@@ -3,7 +3,6 @@ delay and false claims.
 """
 
 import pytest
-from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
@@ -29,7 +28,7 @@ def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: floa
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "loss"),
-    repeated([(seed, loss) for seed in range(4) for loss in (0, 0.1, 0.3)], first=3),
+    [(seed, loss) for seed in range(4) for loss in (0, 0.1)] + [(seed, 0.3) for seed in range(16)],
 )
 def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed: int, loss: float) -> None:
     cluster = cluster_of(3, seed=seed, link=gb.sim.Link(latency=(0.005, 0.05), loss=loss))
@@ -40,8 +39,7 @@ def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed: int, l
     held = cluster.peers[0].entry_count
     newcomer = cluster.join()
     assert not cluster.peers[newcomer].caught_up
-    # A large request is repeated only once a ping proves it lost, and here half of all pings fail.
-    trade_until_caught_up(cluster, newcomer, within_s=60 if loss > 0.1 else 20)
+    trade_until_caught_up(cluster, newcomer, within_s=20)
     assert cluster.peers[newcomer].entry_count >= held
     assert changes(cluster, newcomer) == ["CaughtUp"]
     if loss == 0:

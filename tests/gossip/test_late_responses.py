@@ -1,0 +1,62 @@
+"""Requests for entries whose responses are late: loss probes, retries and their back-off."""
+
+from itertools import pairwise
+
+import pytest
+from support.protocol_driver import Peer, key, sent_messages
+
+from gossipbook.log.entry import EntryId
+from gossipbook.log.frontier import Head
+from gossipbook.protocol.messages import AllHeads, GetEntries, Ping, Pong
+
+
+def linked_peer():
+    """Return a peer with one link, whose round trip is 10 ms. Its first timeout is 140 ms."""
+    peer = Peer()
+    (ping,) = sent_messages(peer.link(1, 2, b"two", dialled=True), Ping)
+    peer.now_us += 10_000
+    peer.receive(1, Pong(ping.token, peer.now().wall_us))
+    return peer
+
+
+def announce(peer, numbers, length):
+    """Announce a log of this length for each key."""
+    heads = [Head(key(number).peer_id, length, EntryId(b"h" * 32)) for number in numbers]
+    return peer.receive(1, AllHeads(tuple(sorted(heads))))
+
+
+def withhold(peer, numbers, length, duration_ms):
+    """Keep announcing logs and answering pings, but send no entries. Return the outputs of each
+    step of 10 ms.
+    """
+    steps, pings = [], []
+    for _ in range(duration_ms // 10):
+        outputs = announce(peer, numbers, length) + peer.wait(10_000)
+        for ping in pings:
+            outputs += peer.receive(1, Pong(ping.token, peer.now().wall_us))
+        pings = sent_messages(outputs, Ping)
+        steps.append(outputs)
+    return steps
+
+
+def test_late_large_request_is_probed_with_pings_and_repeated_once_proven_lost():
+    peer = linked_peer()
+    assert sent_messages(announce(peer, [9], 100) + peer.wait(1_000), GetEntries)
+    outputs = peer.wait(1_000_000)
+    assert not sent_messages(outputs, GetEntries), "the response may be queued"
+    pings = sent_messages(outputs, Ping)
+    assert 8 <= len(pings) <= 11
+    peer.receive(1, Pong(pings[-1].token, peer.now().wall_us))
+    assert sent_messages(peer.wait(100_000), GetEntries)
+
+
+def test_timeout_doubles_per_retry_however_many_requests_are_lost():
+    steps = withhold(linked_peer(), range(10, 18), 1, 2_500)
+    asked_ms = [
+        10 * at
+        for at, outputs in enumerate(steps)
+        for request in sent_messages(outputs, GetEntries)
+        if (key(17).peer_id, 0, 1) in request.ranges
+    ]
+    pauses_ms = [later - earlier for earlier, later in pairwise(asked_ms)]
+    assert pauses_ms == pytest.approx([140, 140, 140, 280, 560, 1_020], rel=0.25)
