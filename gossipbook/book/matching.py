@@ -27,11 +27,10 @@ dirty flags.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from heapq import heapify, heappop, heappush
-from itertools import islice
 from threading import get_ident
 from typing import Any, final
 
@@ -39,7 +38,6 @@ from gossipbook.book import outcomes
 from gossipbook.book.accounts import Sums
 from gossipbook.book.balances import Balances
 from gossipbook.book.digest import (
-    LONGEST_FLAT_QUEUE,
     BookHasher,
     MarketDigest,
     market_digest,
@@ -47,7 +45,7 @@ from gossipbook.book.digest import (
 )
 from gossipbook.book.events import Cancelled, OrderStatus
 from gossipbook.book.handover import EncodedLevels, Handover
-from gossipbook.book.level import Key, RestingOrder
+from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import Book, Dump, Half, OrderBook, PriceLevel
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
 from gossipbook.book.outcomes import History, Totals, pack_code
@@ -62,6 +60,7 @@ from gossipbook.book.payload import (
     with_expiry_capped,
 )
 from gossipbook.book.reports import Reports
+from gossipbook.book.scrubber import Scrubber
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.genesis import Funds, Market
 from gossipbook.identity import PeerId
@@ -128,7 +127,9 @@ class MatchingEngine(Reports):
         self._digested_ticket = 0
         self._also_touched: list[RestingOrder] = []
         self._stale_ranks: tuple[set[int], set[int]] = (set(), set())
-        self._scrubbed = (BUY, _ANY_RANK)
+        self._scrubber = Scrubber()
+        # Without repeats, because no digest is taken while finality stalls.
+        self._scrubbed_orders: dict[RestingOrder, None] = {}
         self._digest: tuple[int, MarketDigest] | None = None
         self._view: tuple[int, Book] | None = None
         self._other_changes = 0
@@ -379,6 +380,7 @@ class MatchingEngine(Reports):
             self._digested = len(self._journal_orders)
             self._digested_ticket = self._next_ticket
             self._also_touched.clear()
+            self._scrubbed_orders.clear()
             self._stale_ranks = (set(), set())
             bids, asks = self._hasher.snapshots()
             totals = self._history.totals()
@@ -387,12 +389,13 @@ class MatchingEngine(Reports):
         return self._digest[1]
 
     def _touched_orders(self) -> list[RestingOrder]:
-        """Return the orders that a command or a rollback has changed since the last digest."""
+        """Return the orders that were changed, rolled back or scrubbed since the last digest."""
         if self._digested >= 0:
             latest = self._digested_ticket
+            changed = self._journal_orders[self._digested :] + self._also_touched
             return [
                 order
-                for order in self._journal_orders[self._digested :] + self._also_touched
+                for order in [*changed, *self._scrubbed_orders]
                 if order.level.count or order.ticket < latest  # skip orders added and removed since
             ]
         # This is the first digest of an engine that started with orders: hash everything.
@@ -442,7 +445,7 @@ class MatchingEngine(Reports):
         self._discard_encoded(self._encoded_at)
         handover = self._handover(self._encoded)
         carried, engine = handover.encode(), MatchingEngine(self.market, begin=handover)
-        engine._scrubbed = self._scrubbed
+        engine._scrubber = self._scrubber
         # With more changes than orders it is cheaper to hash the book anew.
         if self._digested >= 0 and len(touched := self._touched_orders()) <= len(handover.states):
             engine._hasher, engine._stale_ranks = self._hasher, self._stale_ranks
@@ -480,6 +483,7 @@ class MatchingEngine(Reports):
         self._book.load(((), ()))
         self._expiries.clear()
         self._also_touched.clear()
+        self._scrubbed_orders.clear()
         self._encoded = None
         self._hasher, self._digest, self._view = BookHasher(), None, None
         self._other_changes += 1
@@ -884,30 +888,16 @@ class MatchingEngine(Reports):
         )
 
     def scrub(self, count: int) -> None:
-        """Mark the next `count` price levels for rehashing, in round-robin order.
-
-        A later digest then exposes memory corruption. Only the front of a long queue is rehashed,
-        because hashing 10,000 orders each time would cost too much.
+        """Mark the next `count` parts of the book for rehashing, in round-robin order. A part is a
+        price level, or 64 orders of a long one. A later digest then exposes memory corruption.
         """
         self._other_changes += 1
-        side, rank = self._scrubbed
-        wraps = 0
-        while count > 0 and wraps < 3:
-            ranks = self._book.halves[side].ranks
-            place = bisect_right(ranks, rank)
-            chosen = ranks[place : place + count]
-            for chosen_rank in chosen:
-                level = self._book.halves[side].levels[chosen_rank]
-                if level.count <= LONGEST_FLAT_QUEUE:
-                    self._stale_ranks[side].add(chosen_rank)
-                else:
-                    self._also_touched += islice(level, LONGEST_FLAT_QUEUE)
-            count -= len(chosen)
-            if count > 0:
-                side, rank, wraps = 1 - side, _ANY_RANK, wraps + 1
+        for _ in range(count):
+            part = self._scrubber.step(self._book, self._states)
+            if isinstance(part, Level):
+                self._stale_ranks[part.side].add(part.rank)
             else:
-                rank = chosen[-1]
-        self._scrubbed = (side, rank)
+                self._scrubbed_orders |= dict.fromkeys(part)
 
 
 class _StatesWithFallback(dict[Key, RestingOrder | int]):

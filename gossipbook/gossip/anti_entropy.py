@@ -179,9 +179,9 @@ class AntiEntropy:
 
     def on_compare(self, link: Link, theirs: Compare) -> None:
         self._recent_cuts()  # records the cuts that the remote peer may already have
-        recent_cuts_agree, is_replaying = self._divergences.compare(link, theirs.cuts)
-        if is_replaying:
-            self.compare(link)  # so that the remote peer detects the divergence too
+        recent_cuts_agree, needs_answer = self._divergences.compare(link, theirs.cuts)
+        if needs_answer:
+            self.compare(link)  # so that the remote peer detects the divergence, or its end, too
         frontier, config = self._replica.frontier, self._config
         if theirs.frontier_root == frontier.root():
             self._fetching.learn(link, self._own_id, self._replica.head(self._own_id).length)

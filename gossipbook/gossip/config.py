@@ -218,8 +218,8 @@ class GossipConfig:
     audit_slice_commands: int = 2_000
     audit_pause_us: int = 2_000
     audit_per_link_us: int = 600_000_000
-    """The cooldown after a false report that our order books diverge from another peer's. For this
-    long, that peer cannot trigger another audit (a replay of our history).
+    """The interval at which ``Divergence("unresolved")`` is repeated while a linked peer's order
+    books stay different from ours.
     """
 
     # Consensus

@@ -5,7 +5,9 @@ Lines about links are rate-limited, so that other peers cannot flood the log; a 
 how many were suppressed.
 
     gossipbook.peer      opened, closed, caught up, fell behind, state sync          INFO
-                         a fork proven, a divergence, a clock beyond the bound       WARNING
+                         another peer reports different books                        INFO
+                         a fork proven, a clock beyond the bound                     WARNING
+                         our books were repaired, another peer's stay different      WARNING
     gossipbook.links     links up and down, connections that were refused            INFO
                          a link refused because of the link limit, at both ends      WARNING
 
@@ -122,7 +124,8 @@ class EventLog:
                 peer = None if event.peer_id is None else short(event.peer_id)
                 names = "status", "market", "side", "price_ticks", "cut"
                 place = {name: getattr(event, name) for name in names}
-                self._peer_line(event, peer=peer, detail=event.detail or None, **place)
+                serious, detail = event.status != "claimed", event.detail or None
+                self._peer_line(event, serious=serious, peer=peer, detail=detail, **place)
 
     def syncing(self, progress: SyncProgress) -> None:
         """Log the progress of a state sync."""

@@ -14,6 +14,14 @@ from gossipbook.merkle import MerkleTree
 from gossipbook.replica.market import MarketReplica
 from gossipbook.replica.market_table import KeyedCommands
 
+MARKET_COST_US = 100
+COMMAND_COST_US = 4
+ORDER_COST_US = 15
+"""The estimated time that an audit takes for an empty market, for each command or change to an
+order, and for each resting order that it decodes or hashes. The estimates are constants so that
+simulations are deterministic.
+"""
+
 
 class Damage(NamedTuple):
     """The first difference between a market's state and a replay of its entries.
@@ -68,6 +76,14 @@ class Audit:
                 self.engine.apply(key, command, entry.time_ms, self._not_before_ms[self._next])
             self._next += 1
         return self._next == len(self.entries)
+
+    @property
+    def cost_us(self) -> int:
+        """The estimated CPU time of a complete audit, including the comparison of digests."""
+        engine = self.engine
+        commands = engine.replay_cost_from(engine.first_position)
+        orders = engine.first_position + engine.resting_count  # at the start, and at the end
+        return MARKET_COST_US + COMMAND_COST_US * commands + ORDER_COST_US * orders
 
     @property
     def is_outdated(self) -> bool:

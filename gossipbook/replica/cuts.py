@@ -24,10 +24,10 @@ from gossipbook.replica.sealed import SealedHistory
 from gossipbook.util.limits import drop_oldest
 
 SCRUBBED_MARKETS_PER_S = 4
-SCRUBBED_LEVELS = 16
-"""The number of unchanged price levels to rehash in one check for memory corruption (a scrub). Only
-a few markets are scrubbed each second, in rotation, so the cost does not grow with the number of
-markets.
+SCRUBBED_PARTS = 16
+"""The number of parts of a book to rehash in one check for memory corruption (a scrub). A part is a
+price level, or 64 orders of a long one. Only a few markets are scrubbed each second, in rotation,
+so the cost does not grow with the number of markets.
 """
 
 
@@ -79,7 +79,7 @@ class Cuts:
         in_turn = chain(self._markets[first:], self._markets[:first])
         used = (market for market in in_turn if market.engine.position)
         for market in islice(used, SCRUBBED_MARKETS_PER_S):
-            market.engine.scrub(SCRUBBED_LEVELS)
+            market.engine.scrub(SCRUBBED_PARTS)
             self._next_scrubbed = market.index + 1
             self._on_scrubbed(market)
 

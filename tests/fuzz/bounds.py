@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 
-from gossipbook.gossip.divergence import MAX_AUDIT_RECORDS
 from gossipbook.gossip.forks import MAX_SEARCHES
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.requests import Requests
@@ -44,12 +43,6 @@ def check_state(protocol: GossipProtocol, *, bootstrap: int) -> None:
     check_timers(protocol)
     check_own(protocol)
     check_ledger(protocol)
-    at_most("audited cuts", len(protocol.divergences._audited), MAX_AUDIT_RECORDS)
-    at_most(
-        "peers whose divergence claims are deferred",
-        len(protocol.divergences._not_before_us),
-        MAX_AUDIT_RECORDS,
-    )
 
 
 def check_links(protocol: GossipProtocol) -> None:

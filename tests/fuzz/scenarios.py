@@ -113,16 +113,17 @@ def claims_of_divergence() -> Iterator[bytes]:
         _TRUE_CUT * 2 + _FALSE_CUT * 2,
         _NO_CUT * 2 + _FALSE_CUT * 2,
     )
+    second = step("wait", _SECOND) + step("send_message", _PING, _HIGHEST, _HIGHEST)
+
+    def claiming(more: Kind, claim: tuple[int, ...], *, pauses_s: tuple[int, ...]) -> bytes:
+        report = comparison(begins=_ZERO, cuts=(*claim, 0)) + step("wait", 4)
+        reports = [second * pause_s + report for pause_s in pauses_s]
+        return opening(Kind.ATTACKER | more) + entries_step(0, MAIN) + b"".join(reports)
+
     for more in (Kind(0), Kind.WATCHED, Kind.TIGHT):
         for claim in (of_all, of_the_latest, of_none_but_the_latest):
-            yield opening(Kind.ATTACKER | more) + b"".join(
-                [
-                    entries_step(0, MAIN),
-                    *[step("wait", _SECOND) + step("send_message", _PING, _HIGHEST, _HIGHEST)] * 3,
-                    comparison(begins=_ZERO, cuts=(*claim, 0)),
-                    step("wait", 4),
-                ]
-            )
+            yield claiming(more, claim, pauses_s=(3,))
+    yield claiming(Kind(0), of_all, pauses_s=(3, 21))  # beyond the time for a repair
 
 
 def claims_of_a_checkpoint() -> Iterator[bytes]:

@@ -132,7 +132,9 @@ def test_library_prints_nothing_unless_logging_is_configured() -> None:
     [
         (ClockSkew(90_500_000, True), "WARNING"),
         (ClockSkew(1_000_000, False), "INFO"),
-        (Divergence("claimed", BOB, 1_700, "ONE", "buy", 42, b"a" * 32, b"b" * 32), "WARNING"),
+        (Divergence("claimed", BOB, 1_700, None, None, None, b"a" * 32, b"b" * 32), "INFO"),
+        (Divergence("healed", BOB, 1_700, "ONE", "buy", 42, b"a" * 32, b"b" * 32), "WARNING"),
+        (Divergence("unresolved", BOB, 1_700, None, None, None, b"a" * 32, b"b" * 32), "WARNING"),
     ],
     ids=str,
 )

@@ -16,9 +16,7 @@ FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 
 
 def cluster_with_asks(peers: int) -> gb.sim.Cluster:
-    """Return a cluster with 71 asks. The best price level has more orders than the periodic memory
-    scrub inspects.
-    """
+    """Return a cluster with 71 asks. The best price level is long enough to have its own tree."""
     cluster = gb.sim.Cluster(GENESIS, peers=peers, witnesses=peers, seed=1)
     cluster.run_for(0.5)
     asks = [
@@ -103,6 +101,8 @@ def test_witness_with_corrupt_state_stores_only_certified_checkpoints(
     assert_stores_only_certified(cluster, witness=1)
     cluster.run_until_converged(10)
     assert "healed" in [event.status for event in events_of(cluster, 0, gb.Divergence)]
+    at_others = [event for index in (1, 2, 3) for event in events_of(cluster, index, gb.Divergence)]
+    assert {event.status for event in at_others} <= {"claimed"}
     ours, theirs = (peer.replica.market("ONE").engine for peer in cluster.peers[:2])
     assert ours.carried() == theirs.carried()
     assert ours.digest().root == theirs.digest().root

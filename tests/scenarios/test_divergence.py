@@ -1,5 +1,5 @@
-"""Divergence detection: a peer detects, locates and heals its corrupt memory. A false claim of
-divergence costs one audit.
+"""Divergence detection: a peer detects, locates and heals its corrupt memory. Its neighbours
+raise no alert, unless its books stay different.
 """
 
 import pytest
@@ -72,10 +72,7 @@ def test_corrupt_book_is_detected_located_healed_and_reported_under_load(seed: i
         assert event.ours != event.theirs
     assert cluster.peers[2].replica.rebuilt_count == 1
     for index in (0, 1, 3):
-        assert {event.status for event in events_of(cluster, index, gb.Divergence)} <= {
-            "claimed",
-            "unresolved",
-        }
+        assert {event.status for event in events_of(cluster, index, gb.Divergence)} <= {"claimed"}
         assert cluster.peers[index].replica.rebuilt_count == 0
     cluster.run_until_converged(10)
     check_all(cluster)
@@ -114,7 +111,7 @@ def test_healthy_cluster_on_a_lossy_network_reports_no_divergence() -> None:
 
 
 @pytest.mark.long
-def test_false_merkle_root_is_attributed_to_its_sender_after_one_audit() -> None:
+def test_false_merkle_roots_are_attributed_to_their_sender_and_change_nothing() -> None:
     cluster = cluster_of(4)
     trade(cluster, 100, at=[0, 1, 2, 3])
     adversary = Claimer(cluster, 3, frontiers=False)
@@ -124,9 +121,9 @@ def test_false_merkle_root_is_attributed_to_its_sender_after_one_audit() -> None
     adversary.stop()
     for index in (0, 1, 2):
         divergences = events_of(cluster, index, gb.Divergence)
-        assert [event.status for event in divergences] == ["claimed", "unresolved"]
+        assert {event.status for event in divergences} == {"claimed"}  # it also sends true roots
         assert {event.peer_id for event in divergences} == {adversary.peer.peer_id}
-        assert cluster.peers[index].statistics().gossip.audits == 1
+        assert cluster.peers[index].statistics().gossip.audits <= 32  # one for each cut
         assert cluster.peers[index].replica.rebuilt_count == 0
     cluster.run_until_converged(10)
     check_all(cluster)
@@ -143,3 +140,18 @@ def test_false_merkle_roots_do_not_prevent_repairing_a_real_divergence() -> None
     assert "healed" in [event.status for event in events_of(cluster, 2, gb.Divergence)]
     cluster.run_until_converged(10)
     check_all(cluster)
+
+
+@pytest.mark.long
+def test_books_that_stay_different_alert_at_both_peers() -> None:
+    """Peer 2 stands for other software: it reports roots that its own replay confirms."""
+    cluster = cluster_of(3)
+    cuts = cluster.peers[2].replica.cuts
+    cluster.peers[2].corrupted, original = True, cuts.at
+    cuts.at = lambda number: (cut := original(number)) and cut._replace(book_root=bytes(32))
+    trade(cluster, 10, at=[0, 1])
+    cluster.run_for(35)  # idle: the alert needs no new cut
+    ids = [peer.peer_id for peer in cluster.peers]
+    for index, expected in enumerate([[ids[2]], [ids[2]], sorted(ids[:2])]):
+        events = events_of(cluster, index, gb.Divergence)
+        assert sorted(event.peer_id for event in events if event.status == "unresolved") == expected
