@@ -1,0 +1,168 @@
+"""No limit keeps a seal from being built or fetched, and one author cannot fill the hold-back
+queue without limit.
+"""
+
+import pytest
+from reference.authors import TestAuthor
+from support.lies import ORDER, Club
+
+import gossipbook as gb
+from gossipbook.book.order_types import IOC
+from gossipbook.book.payload import BUY, Placement
+from gossipbook.consensus.messages import Votes
+from gossipbook.gossip.fetching import News
+from gossipbook.gossip.forks import ForkProofs
+from gossipbook.log import author_log
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import encode_run, signed_header
+from gossipbook.log.fork import prove_fork
+from gossipbook.log.seal import FINAL
+from gossipbook.protocol.messages import encode_message
+from gossipbook.replica import replica, seal_builder
+from gossipbook.replica.replica import MAX_HELD_BYTES
+
+CHEAT = 4
+BID = Placement(0, BUY, 1, 1, IOC)
+JUNK = b"x" * 64_000
+
+
+def hlc_in(cluster, seconds):
+    return hlc_at(cluster.peers[0].running.local_ms + int(seconds * 1_000))
+
+
+def publish(club, entries, to=None, per_run=50):
+    for first in range(0, len(entries), per_run):
+        club.send(CHEAT, News((encode_run(entries[first : first + per_run]),)), to)
+        club.run_for(0.02)
+
+
+def running_club(peers=5, witnesses=4):
+    club = Club(peers, witnesses=witnesses)
+    club.run_for(2)
+    return club, TestAuthor(CHEAT + 1, club.genesis)
+
+
+class TestForkWhileALongRunIsSealed:
+    """The run is many times as long as the buffer of void entries."""
+
+    RUN, BUFFER = 200, 16
+
+    @pytest.fixture
+    def sealing(self, monkeypatch):
+        """Return a club in which witnesses 0 to 2 have voted final for the run, and learn of the
+        fork before the votes arrive. Peers 3 and 5 have seen nothing.
+        """
+        monkeypatch.setattr(author_log, "MAX_WAITING", self.BUFFER)
+        club, cheat = running_club(peers=6)
+        club.partition({3, 5})
+        due = hlc_in(club, 1)
+        run = [cheat.write(BID, hlc=due) for _ in range(self.RUN)]
+        publish(club, run)
+        has_voted = set()
+
+        def withhold_final_votes(index):
+            def rewrite(message, recipient):
+                if not any(vote.kind == FINAL for vote in message.votes):
+                    return message
+                has_voted.add(index)
+                return None
+
+            return rewrite
+
+        for index in range(3):
+            club.lie(index, Votes, withhold_final_votes(index))
+        assert club.seconds_until(lambda: len(has_voted) == 3, at_most=5)
+        other = cheat.branch(0).write(BID, hlc=due + 1)
+        proof = prove_fork(club.genesis.network_id, signed_header(run[0]), signed_header(other))
+        club.send(CHEAT, ForkProofs((proof.encode(),)))
+        club.run_for(0.1)
+        for index in range(3):
+            club.lie(index, Votes, lambda message, recipient: message)
+        return club, cheat, proof
+
+    def sealed_length(self, club, index, cheat):
+        return club.peers[index].replica.logs[cheat.author].sealed_length
+
+    @pytest.mark.parametrize("restarts", [False, True])
+    def test_witnesses_that_accepted_it_commit_it(self, sealing, restarts):
+        club, cheat, _ = sealing
+        for index in range(3) if restarts else ():
+            club.crash(index)
+            club.restart(index)
+        club.run_for(2)
+        club.peers[0].place(ORDER, deadline=10)
+        assert self.sealed_length(club, 0, cheat) == self.RUN
+
+    def test_peer_that_lacks_it_fetches_it_through_a_flood_of_other_branches(self, sealing):
+        club, cheat, proof = sealing
+        club.peers[0].place(ORDER, deadline=10)
+        club.withhold(CHEAT, News)
+        club.peers[5].replica.add_proof(proof, local_ms=0)
+        club.heal()
+        for number in range(150):
+            branch = cheat.branch(1)
+            junk = [branch.write(BID, hlc=hlc_in(club, 0) + number) for _ in range(self.BUFFER)]
+            publish(club, junk, to={5})
+        club.run_for(5)
+        assert self.sealed_length(club, 5, cheat) == self.RUN
+        club.leave(5)
+        club.partition({5})
+        club.restart(5)
+        assert self.sealed_length(club, 5, cheat) == self.RUN, "its store has the whole branch"
+
+
+def test_more_authors_than_fit_a_seal_are_sealed_whatever_they_depend_on(monkeypatch):
+    monkeypatch.setattr(seal_builder, "MAX_LOGS", 8)
+    cluster = gb.sim.Cluster(gb.Genesis("open", [gb.Market("TEA")]), peers=5, witnesses=4, seed=1)
+    cluster.run_for(2)
+    *others, last = sorted(
+        (TestAuthor(number, cluster.genesis) for number in range(1, 21)), key=lambda a: a.author
+    )
+    hlc = hlc_in(cluster, 0)
+    entries = [author.write(BID, hlc=hlc, names=((last.author, 1),)) for author in others]
+    entries.append(last.write(BID, hlc=hlc + 1))
+    news = encode_message(News(tuple(encode_run([entry]) for entry in entries)))
+    for link, _ in cluster.links_of(CHEAT):
+        cluster.send_raw(CHEAT, link, news)
+    cluster.run_for(0.1)
+    cluster.peers[0].place(ORDER, deadline=3)
+    assert all(log.sealed_length == 1 for log in cluster.peers[0].replica.logs.values())
+    assert max(len(final.seal.logs) for final in cluster.peers[0].replica.seals) == 8
+
+
+@pytest.mark.parametrize("reason", ["future-dated", "missing dependency", "forked far ahead"])
+def test_peers_hold_back_a_bounded_amount_of_one_author(reason):
+    club, cheat = running_club(witnesses=0 if reason == "forked far ahead" else 4)
+    if reason == "forked far ahead":
+        headers = [cheat.write(BID, hlc=hlc_in(club, n)).changed(seq=10**6) for n in range(2)]
+        proof = prove_fork(club.genesis.network_id, *map(signed_header, headers))
+        club.peers[0].replica.add_proof(proof, local_ms=0)
+        club.partition({0, CHEAT})
+        cheat = cheat.branch(0)
+    names = ((club.peers[1].peer_id, 10**9),) if reason == "missing dependency" else ()
+    hlc = hlc_in(club, 0 if names else 10**6)
+    publish(club, [cheat.write(hlc=hlc, payload=JUNK, names=names) for _ in range(80)], {0}, 1)
+    stored = sum(entry.size_bytes for entry in club.peers[0].store.entries)
+    assert MAX_HELD_BYTES <= stored < MAX_HELD_BYTES + 2 * len(JUNK)
+    assert club.peers[0].running.caught_up
+
+
+@pytest.mark.parametrize("witnesses", [0, 4])
+def test_backlog_of_many_times_the_limit_converges_after_a_partition(witnesses, monkeypatch):
+    """Two authors alternate, so each backlog depends on the other. Their clocks are ahead."""
+    monkeypatch.setattr(replica, "MAX_HELD_BYTES", 1_000)
+    club, _ = running_club(peers=6, witnesses=witnesses)
+    club.partition({4, 5})
+    for author in (4, 5):
+        club.set_clock_offset(author, 10)
+    club.run_for(8)
+    for _ in range(40):
+        for author in (4, 5):
+            club.submit(author, ORDER)
+            club.run_for(0.03)
+    for author in (4, 5):
+        club.set_clock_offset(author, 0)
+    club.heal()
+    club.run_until_converged(deadline=60)
+    assert club.peers[0].replica.delivery.held_back_count > 0
+    assert [peer.replica.entry_count for peer in club.peers] == [80] * 6
