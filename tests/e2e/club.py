@@ -283,6 +283,7 @@ async def open_club(
     has_witnesses: bool = True,
     default: Condition = CLEAR,
     orders_per_s: float = 2.0,
+    checkpoint_every: int = 2048,
     seed: int = 0,
 ) -> AsyncIterator[Club]:
     """Run five trading peers, of which all or none are witnesses. Kills the processes on exit."""
@@ -290,7 +291,7 @@ async def open_club(
         club = Club(folder, nursery, default, orders_per_s=orders_per_s, seed=seed)
         club.has_witnesses = has_witnesses
         try:
-            await _start_founders(club, software)
+            await _start_founders(club, software, checkpoint_every)
             nursery.start_soon(club.watch)
             yield club
         finally:
@@ -300,14 +301,16 @@ async def open_club(
                     await machine.kill()
 
 
-async def _start_founders(club: Club, software: Path) -> None:
+async def _start_founders(club: Club, software: Path, checkpoint_every: int) -> None:
     club.machines = [await club.new_machine(name, software) for name in FOUNDERS]
     members = {
         machine.name: gb.Keypair.load_or_create(machine.key).peer_id for machine in club.machines
     }
     witnesses = None if club.has_witnesses else []
     markets = [gb.Market(symbol) for symbol in MARKETS]
-    genesis = gb.Genesis("club", markets, members, witnesses=witnesses, checkpoint_every=2048)
+    genesis = gb.Genesis(
+        "club", markets, members, witnesses=witnesses, checkpoint_every=checkpoint_every
+    )
     for machine in club.machines:
         genesis.save(machine.network)
     first, *others = club.machines

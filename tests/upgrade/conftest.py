@@ -1,24 +1,32 @@
-"""Fixtures that extract release 0.3 from git's history."""
+"""Fixtures that extract releases from git's history."""
 
 import shutil
 import subprocess
+from collections.abc import Callable
+from functools import cache
 from types import ModuleType
 
 import pytest
 from e2e.machines import TODAY
-from upgrade.mixed_network import COMMIT, import_release
+from upgrade.mixed_network import RELEASE_0_3, RELEASE_0_4, import_release
+
+
+@pytest.fixture(scope="session", autouse=True)
+def history() -> None:
+    """Skip the tests if the releases cannot be extracted."""
+    for commit in (RELEASE_0_3, RELEASE_0_4):
+        exists = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
+        if not shutil.which("git") or subprocess.run(exists, cwd=TODAY, check=False).returncode:
+            pytest.skip(f"the release {commit} needs git and the project's history")
 
 
 @pytest.fixture(scope="session")
-def commit() -> str:
-    """The commit of 0.3. Skips the test if it cannot be extracted."""
-    exists = ["git", "cat-file", "-e", f"{COMMIT}^{{commit}}"]
-    if not shutil.which("git") or subprocess.run(exists, cwd=TODAY, check=False).returncode:
-        pytest.skip(f"0.3 is commit {COMMIT}, which needs git and the project's history")
-    return COMMIT
+def package_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], ModuleType]:
+    """A function that returns the package of a commit, which is imported only once."""
+    return cache(lambda commit: import_release(commit, tmp_path_factory.mktemp("release") / commit))
 
 
-@pytest.fixture(scope="session")
-def old(commit: str, tmp_path_factory: pytest.TempPathFactory) -> ModuleType:
-    """The package of 0.3."""
-    return import_release(tmp_path_factory.mktemp("release") / commit)
+@pytest.fixture
+def old(request: pytest.FixtureRequest, package_of: Callable[[str], ModuleType]) -> ModuleType:
+    """The package of the commit that the test's module names as its ``RELEASE``."""
+    return package_of(request.module.RELEASE)

@@ -1,4 +1,4 @@
-"""Peers of 0.3 and of this version in one process, on one memory network, in virtual time.
+"""Peers of a release and of this version in one process, on one memory network, in virtual time.
 
 The released package is extracted from git and imported under another name. Both versions share the
 exception classes, so that either handles the errors of the other's transport.
@@ -10,7 +10,7 @@ import importlib
 import re
 import sys
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from decimal import Decimal
 from pathlib import Path
@@ -25,8 +25,8 @@ from support.trio_peers import PeerTasks, keypair, until
 import gossipbook as gb
 import gossipbook.errors
 
-COMMIT = "0339918"
-PACKAGE = "gossipbook_0339918"
+RELEASE_0_3 = "0339918"
+RELEASE_0_4 = "9066402d"
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}
 CHECKPOINT_EVERY = 32
@@ -35,15 +35,17 @@ Fill = tuple[str, str, Decimal, Decimal]
 """A trade as both versions report it: maker, taker, price and quantity."""
 
 
-def import_release(folder: Path) -> ModuleType:
-    """Extract 0.3 into a new folder, and import it as ``PACKAGE``."""
-    source = (source_of(COMMIT, folder) / "gossipbook").rename(folder / PACKAGE)
+def import_release(commit: str, folder: Path) -> ModuleType:
+    """Extract a release into a new folder, and import it under a name of its own."""
+    package = f"gossipbook_{commit}"
+    source = (source_of(commit, folder) / "gossipbook").rename(folder / package)
+    imports = re.compile(r'\b(from |import |import_module\(f?")gossipbook\b')
     for file in source.rglob("*.py"):
-        file.write_text(re.sub(r"\b(from|import) gossipbook\b", rf"\1 {PACKAGE}", file.read_text()))
-    sys.modules[f"{PACKAGE}.errors"] = gossipbook.errors
+        file.write_text(imports.sub(rf"\1{package}", file.read_text()))
+    sys.modules[f"{package}.errors"] = gossipbook.errors
     sys.path.append(str(folder))
     try:
-        return importlib.import_module(PACKAGE)
+        return importlib.import_module(package)
     finally:
         sys.path.remove(str(folder))
 
@@ -53,25 +55,33 @@ def fills(trades: Iterable[Any]) -> list[Fill]:
 
 
 class MixedNetwork:
-    """The members ``NAMES``, each with a store file; the first ``witnesses`` are witnesses.
+    """The peers ``NAMES``, each with a store file. The genesis lists the ``members``, of which the
+    first ``witnesses`` are witnesses.
 
     Every start uses the original network file.
     """
 
     def __init__(
-        self, old: ModuleType, folder: Path, nursery: trio.Nursery, *, witnesses: int, loss: float
+        self,
+        old: ModuleType,
+        folder: Path,
+        nursery: trio.Nursery,
+        *,
+        members: Sequence[str] = NAMES,
+        witnesses: int = 4,
+        loss: float = 0.0,
+        checkpoint_every: int = CHECKPOINT_EVERY,
     ) -> None:
         self.old = old
         self.folder = folder
         self.transport = old.MemoryNetwork(link=old.Link(latency=(0.005, 0.02), loss=loss), seed=1)
         self.file = folder / "club.network"
-        members = {name: KEYS[name] for name in NAMES}
         old.Genesis(
             "club",
             [old.Market("TEA"), old.Market("FILL")],
-            members,
-            witnesses=[*members.values()][:witnesses],
-            checkpoint_every=CHECKPOINT_EVERY,
+            {name: KEYS[name] for name in members},
+            witnesses=[KEYS[name] for name in members[:witnesses]],
+            checkpoint_every=checkpoint_every,
         ).save(self.file)
         self.versions: dict[str, ModuleType] = {}
         self.events = defaultdict[str, list[Any]](list)
@@ -149,9 +159,12 @@ class MixedNetwork:
             await until(lambda before=before: self[name].checkpoint != before, "a checkpoint")
 
     async def list_market(self, witnesses: Iterable[str], symbol: str, **units: str) -> None:
+        await self.approve(witnesses, lambda it: it.ListMarket(it.Market(symbol, **units)))
+
+    async def approve(self, witnesses: Iterable[str], change: Callable[[Any], object]) -> None:
+        """Approve a change, which ``change`` builds from the package that each witness runs."""
         for name in witnesses:
-            version = self.versions[name]
-            await self[name].approve(version.ListMarket(version.Market(symbol, **units)))
+            await self[name].approve(change(self.versions[name]))
 
     # ---------------------------------------------------------------- observations
 
@@ -173,12 +186,16 @@ class MixedNetwork:
         peers = self.running_with(gb)
         await until(lambda: all(market in peer.genesis.markets for peer in peers), "the listing")
 
-    async def check_settlement(self) -> int:
-        """Check that every upgraded peer has the ledger and positions that follow from ``traded``.
+    async def until_all(self, condition: Callable[[Any], bool]) -> None:
+        """Wait until the condition holds for every running peer."""
+        peers = [self[name] for name in self.running]
+        await until(lambda: all(map(condition, peers)), "the condition holds at all peers")
 
-        Returns the number of the ledger's first trade.
+    async def check_settlement(self) -> int:
+        """Check that all peers but those of 0.3 have equal books, and the ledger and positions that
+        follow from ``traded``. Returns the number of the ledger's first trade.
         """
-        peers = self.running_with(gb)
+        peers = [self[name] for name in self.running if hasattr(self[name], "ledger")]
         with trio.fail_after(60):
             await gb.wait_until_equal(peers)
         await until(lambda: all(peer.finality.complete for peer in peers), "all is final")
@@ -201,16 +218,16 @@ class MixedNetwork:
 
 @asynccontextmanager
 async def mixed_network(
-    old: ModuleType, folder: Path, *, witnesses: int = 4, loss: float = 0.0
+    old: ModuleType, folder: Path, **options: Any
 ) -> AsyncIterator[MixedNetwork]:
-    """Open a network with no running peers.
+    """Open a ``MixedNetwork`` with these options, and no running peers.
 
     On exit, asserts that no peer has reported a divergence or banned another, as it would for a
     message that it cannot decode.
     """
     with _recording_bans(gb) as new_bans, _recording_bans(old) as old_bans:
         async with trio.open_nursery() as nursery:
-            network = MixedNetwork(old, folder, nursery, witnesses=witnesses, loss=loss)
+            network = MixedNetwork(old, folder, nursery, **options)
             yield network
             await network.stop(*network.running)
     assert new_bans == old_bans == []

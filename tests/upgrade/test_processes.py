@@ -1,23 +1,50 @@
-"""Processes of 0.3 are upgraded one by one, over TLS on loopback, while trading continues."""
+"""Processes of a release are upgraded one by one, over TLS on loopback, while trading continues."""
 
+from itertools import pairwise, product
 from pathlib import Path
 from random import Random
 
 import pytest
 import trio
-from e2e.club import Club, ask_as_text, open_club
+from e2e.club import LEDGER_PAGE, Club, ask_as_text, open_club
 from e2e.incidents import approve, units_refined
-from e2e.machines import TODAY, source_of
+from e2e.machines import TODAY, Machine, source_of
 from support.trio_peers import until
 from support.virtual_time import real_time
+from upgrade.mixed_network import RELEASE_0_3, RELEASE_0_4
+
+import gossipbook as gb
 
 pytestmark = [pytest.mark.long, real_time]
 
 
-async def test_rolling_upgrade_keeps_trading_and_ends_with_equal_ledgers(
-    commit: str, tmp_path: Path
+async def test_rolling_upgrade_from_0_4_keeps_trading_and_the_whole_ledger(tmp_path: Path) -> None:
+    """Trades are final and pruned before, and each upgraded witness is needed for a quorum."""
+    software = source_of(RELEASE_0_4, tmp_path / RELEASE_0_4)
+    async with open_club(tmp_path, software, orders_per_s=2.0, checkpoint_every=32) as club:
+        first = club.machines[0]
+        assert (await first.command("--version")).endswith(" 0.4.0")
+        await until_more_trades(club, first)
+        await until(lambda: any(first.disk.glob("*.ledger")), "a checkpoint", within_s=60)
+        await first.stop()
+        for machine, following in pairwise([*club.machines, None]):
+            machine.software = TODAY
+            await club.start(machine)
+            await club.until_healthy()
+            if following is not None:
+                await following.stop()
+            await until_more_trades(club, machine)
+        assert (await first.command("--version")).endswith(f" {gb.__version__}")
+        for machine, symbol in product(club.machines, club.symbols):
+            assert (await machine.ask(f"ledger 1 in {symbol}"))["first"] == 0
+        await club.finish()
+    check_no_bans(tmp_path)
+
+
+async def test_rolling_upgrade_from_0_3_keeps_trading_and_ends_with_equal_ledgers(
+    tmp_path: Path,
 ) -> None:
-    software = source_of(commit, tmp_path / commit)
+    software = source_of(RELEASE_0_3, tmp_path / RELEASE_0_3)
     async with open_club(tmp_path, software, orders_per_s=1.0) as club:
         await until_traded(club, "TEA")
         for machine in club.machines:
@@ -41,8 +68,26 @@ async def test_rolling_upgrade_keeps_trading_and_ends_with_equal_ledgers(
         await units_refined(club, Random(0))
         await until_traded(club, "JAM")
         await club.finish()
-    for log in tmp_path.glob("*.log"):
+    check_no_bans(tmp_path)
+
+
+def check_no_bans(folder: Path) -> None:
+    for log in folder.glob("*.log"):
         assert "broke a rule" not in log.read_text(), log
+
+
+async def until_more_trades(club: Club, machine: Machine) -> None:
+    """Wait until a peer has caught up, and its ledger has grown since."""
+
+    async def count() -> int:
+        pages = [await machine.ask(f"ledger {LEDGER_PAGE} in {symbol}") for symbol in club.symbols]
+        return sum(len(page["trades"]) for page in pages)
+
+    await club.until_healthy()
+    before = await count()
+    with trio.fail_after(60):
+        while await count() == before:
+            await trio.sleep(0.25)
 
 
 async def until_traded(club: Club, symbol: str) -> None:

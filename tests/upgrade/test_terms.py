@@ -4,9 +4,11 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
+from upgrade.mixed_network import RELEASE_0_3
 
 import gossipbook as gb
 
+RELEASE = RELEASE_0_3
 ALICE = gb.Keypair.from_seed(b"\1" * 32).peer_id
 FUNDED = gb.Market("X", funds=gb.Funds(5, 500), closes=gb.HALTED)
 

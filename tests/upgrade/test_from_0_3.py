@@ -13,7 +13,7 @@ from released.stores import command
 from released.users_store import PickledStore
 from support.trio_peers import until
 from support.virtual_time import virtual_time
-from upgrade.mixed_network import KEYS, NAMES, MixedNetwork, fills, mixed_network
+from upgrade.mixed_network import KEYS, NAMES, RELEASE_0_3, MixedNetwork, fills, mixed_network
 
 import gossipbook as gb
 from gossipbook.consensus import activation
@@ -21,6 +21,7 @@ from gossipbook.services import health
 
 pytestmark = [pytest.mark.long, virtual_time]
 
+RELEASE = RELEASE_0_3
 WITNESSES, QUORUM = NAMES[:4], NAMES[:3]
 JAM = gb.Market("JAM")
 FINER_TEA = gb.Market("TEA", tick_size="0.5", lot_size="0.1")
