@@ -93,8 +93,8 @@ $(VENV)/.docs-installed: $(STAMP)
 	@$(PIP) --editable '.[docs]'
 	@touch $@
 
-soak: $(STAMP)  ## fault schedules by the hour, simulated and on real peers; resumable (SOAK_HOURS=1)
-	$(BIN)/python -m tests.soak --hours $(or $(SOAK_HOURS),1)
+soak: $(STAMP)  ## fault schedules by the hour, simulated, on real peers and with a Byzantine peer; resumable (SOAK_HOURS=1 SOAK_ONLY=)
+	$(BIN)/python -m tests.soak --hours $(or $(SOAK_HOURS),1) $(if $(SOAK_ONLY),--only $(SOAK_ONLY))
 
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
 	$(BIN)/python -m tests.crash.soak --kills $(or $(CRASH_KILLS),1000) $(if $(CRASH_SCRIPTS),--scripts)

@@ -1,0 +1,206 @@
+"""What the liar does besides rewriting its messages. An act begins with the step named by ``at``.
+
+``begin`` returns the simulated seconds that the scenario lets pass before it goes on.
+"""
+
+from dataclasses import dataclass, fields
+from functools import partial
+from typing import Literal
+
+from byzantine.case import LATECOMER, NEWCOMER, TRADER, TWIN, Brief
+from byzantine.cluster import MARKET
+from byzantine.forms import Entry, Signer
+
+import gossipbook as gb
+from gossipbook.book.order_types import IOC
+from gossipbook.book.payload import BUY, MAX_PAYLOAD_BYTES, Placement, encode_payload
+from gossipbook.gossip.fetching import News
+from gossipbook.gossip.forks import ForkProofs
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
+from gossipbook.log.fork import prove_fork
+from gossipbook.merkle import hash_bytes
+from gossipbook.protocol.messages import encode_message
+
+FRAME_BYTES = 100_000
+FRAME_ENTRIES = 256
+FRAME_GAP_S = 0.005
+LONGEST_WAIT_S = 2
+
+
+@dataclass(frozen=True, repr=False)
+class Restart(Brief):
+    """The liar says goodbye and starts again. With a lost store, it needs state sync."""
+
+    at: str = "change"
+    store: Literal["kept", "lost"] = "kept"
+
+    def begin(self, cluster):
+        cluster.leave(cluster.liar_index)
+        cluster.restart(cluster.liar_index, store=self.store)
+        return 0.2
+
+
+@dataclass(frozen=True, repr=False)
+class Vanish(Brief):
+    """The liar crashes, and leaves its claims behind."""
+
+    at: str = "restart"
+    after_s: float = 0.05
+
+    def begin(self, cluster):
+        cluster.call_at(self.after_s, partial(cluster.crash, cluster.liar_index))
+        return 0
+
+
+@dataclass(frozen=True, repr=False)
+class Relink(Brief):
+    """The liar keeps replacing its links, and so escapes whatever a peer has noted per link."""
+
+    at: str = "start"
+    every_s: float = 3
+
+    def begin(self, cluster):
+        def relink():
+            cluster.relink()
+            cluster.call_at(self.every_s, relink)
+
+        cluster.call_at(self.every_s, relink)
+        return 0
+
+
+@dataclass(frozen=True, repr=False)
+class Lag(Brief):
+    """The liar links only to newcomers from now on, and offers them an outdated history."""
+
+    at: str = "change"
+
+    def begin(self, cluster):
+        honest = {peer.index for peer in cluster.peers if peer.correct}
+        cluster.partition(honest, {cluster.liar_index, NEWCOMER, LATECOMER})
+        return 0
+
+
+@dataclass(frozen=True, repr=False)
+class Twin(Brief):
+    """A second process starts with a copy of the liar's key and store. Both trade and vote."""
+
+    at: str = "trade"
+    side: tuple[int, ...] = ()
+    """The peers that reach only the twin, while the others reach only the first process. If it is
+    empty, all reach both.
+    """
+
+    def begin(self, cluster):
+        first, twin = cluster.peers[cluster.liar_index], cluster.peers[TWIN]
+        if twin.alive:
+            return 0
+        stored = first.store.copy()
+        for field in fields(stored):
+            setattr(twin.store, field.name, getattr(stored, field.name))
+        twin.incarnation += 1_000  # the simulator's process id
+        if self.side:
+            honest, side = {peer.index for peer in cluster.peers if peer.correct}, set(self.side)
+            cluster.partition(honest, honest - side | {first.index}, honest & side | {TWIN})
+            cluster.relink()
+        cluster.start(TWIN, alone=True)
+        for liar in cluster.liars:
+            order = gb.LimitOrder(MARKET, "buy", price=1, quantity=liar.index)
+            cluster.submit_nowait(liar.index, order)
+        return 0.1
+
+
+@dataclass(frozen=True, repr=False)
+class Burst(Brief):
+    """The liar signs many entries that all fall due at the same time, and may then fork its log."""
+
+    at: str = "trade"
+    entries: int = 1
+    size_bytes: int = 0
+    """If not 0, the payloads are junk of this total size, in as many entries as that takes."""
+    due_s: float = 0
+    is_blocked: bool = False
+    """Whether the entries depend on an entry that does not exist."""
+    fork_after_s: float | None = None
+    """How long after the entries are due the liar proves that it has forked before the first."""
+
+    def begin(self, cluster):
+        liar, signer = cluster.peers[cluster.liar_index], cluster.liar.signer
+        if not liar.alive:
+            return 0
+        names = ((cluster.peers[TRADER].peer_id, 1 << 40),) if self.is_blocked else ()
+        hlc = _hlc_in(cluster, self.due_s)
+        bodies = [
+            Entry(hlc + offset, KIND_COMMANDS, names, payload)
+            for offset, payload in enumerate(self._payloads())
+        ]
+        head = liar.replica.head(liar.peer_id)
+        entries = signer.sign_chain(head.length, head.head_id, bodies)
+        liar.replica.add(entries, local_ms=liar.running.local_ms)  # so that it can serve them
+        sent_s = _publish(cluster, entries, lambda batch: (encode_run(batch),))
+        if self.fork_after_s is not None:
+            frame = _fork_frame(signer, entries[0])
+            cluster.call_at(self.due_s + self.fork_after_s, partial(cluster.broadcast, frame))
+        return max(sent_s, self.due_s if self.due_s <= LONGEST_WAIT_S else 0)
+
+    def _payloads(self):
+        if not self.size_bytes:
+            return [_order(price=1)] * self.entries
+        count = max(self.entries, -(-self.size_bytes // MAX_PAYLOAD_BYTES))
+        return [bytes(-(-self.size_bytes // count))] * count
+
+
+@dataclass(frozen=True, repr=False)
+class Crowd(Brief):
+    """The liar signs one entry each with many new keys. Only an open network accepts them."""
+
+    at: str = "trade"
+    authors: int = 1
+    depends_on: Literal["nothing", "lowest", "highest"] = "nothing"
+    """The key whose entry all others depend on. That entry is sent last."""
+    forks: bool = False
+
+    def begin(self, cluster):
+        seeds = [hash_bytes(b"crowd", f"{self} {n}".encode()) for n in range(self.authors)]
+        signers = [Signer(gb.Keypair.from_seed(seed), cluster.genesis.network_id) for seed in seeds]
+        signers.sort(key=lambda signer: signer.peer_id, reverse=self.depends_on == "lowest")
+        names = () if self.depends_on == "nothing" else ((signers[-1].peer_id, 1),)
+        body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, (), _order(price=1))
+        bodies = [body._replace(names=names)] * (self.authors - 1) + [body]
+        entries = [
+            signer.sign_chain(0, NO_ENTRY, [body])[0]
+            for signer, body in zip(signers, bodies, strict=True)
+        ]
+        sent_s = _publish(cluster, entries, lambda batch: [encode_run([entry]) for entry in batch])
+        for signer, entry in zip(signers, entries, strict=True) if self.forks else ():
+            cluster.call_at(sent_s, partial(cluster.broadcast, _fork_frame(signer, entry)))
+        return sent_s
+
+
+ACTS = (Restart, Vanish, Relink, Lag, Twin, Burst, Crowd)
+
+
+def _publish(cluster, entries, runs_of):
+    """Send entries on all the liar's links, in frames of a legal size. Return how long it takes."""
+    count = max(1, min(FRAME_ENTRIES, FRAME_BYTES // entries[0].size_bytes))
+    batches = [entries[first : first + count] for first in range(0, len(entries), count)]
+    for place, batch in enumerate(batches):
+        frame = encode_message(News(tuple(runs_of(batch))))
+        cluster.call_at(place * FRAME_GAP_S, partial(cluster.broadcast, frame))
+    return len(batches) * FRAME_GAP_S
+
+
+def _fork_frame(signer, entry):
+    """Return a frame with the proof that the signer has also signed another entry in this place."""
+    body = Entry(entry.hlc, KIND_COMMANDS, (), _order(price=2))
+    (other,) = signer.sign_chain(entry.seq, entry.prev, [body])
+    proof = prove_fork(signer.network_id, signed_header(entry), signed_header(other))
+    return encode_message(ForkProofs((proof.encode(),)))
+
+
+def _hlc_in(cluster, delay_s):
+    return hlc_at((cluster.epoch_us + cluster.now_us) // 1_000 + round(delay_s * 1_000))
+
+
+def _order(*, price):
+    return encode_payload([Placement(0, BUY, price, 1, IOC)])
