@@ -32,6 +32,11 @@ MAX_AHEAD = 256
 
 MAX_BUFFERED_BYTES = 1_048_576
 
+SOURCE_TIMEOUT_US = 250_000
+"""If the link that supplies a backlog sends no batch for this long, plus two round trips, other
+links are asked too. So a link that trickles seals cannot keep us below about 60 per second.
+"""
+
 
 class EarlySeal(NamedTuple):
     """A received seal and its certificate, still encoded and not yet verified."""
@@ -77,13 +82,15 @@ class SealFetching:
             self._requests[link],
         )
         size_bytes = sum(seal.size_bytes for seal in seals.values())
+        buffer = self._buffers.setdefault(link.id, {})
+        buffer.update({n: seal for n, seal in seals.items() if ours < n <= ours + MAX_AHEAD})
         if (mark := requests.pending.pop(min(seals), None)) is not None:
             requests.window.deliver(link, mark, size_bytes, now_us)
             requests.answer_bytes = size_bytes
-            if len(seals) == SEALS_AT_ONCE or 2 * size_bytes > self._config.reply_bytes:
+            is_full = len(seals) == SEALS_AT_ONCE or 2 * size_bytes > self._config.reply_bytes
+            # A batch after a gap cannot be verified yet, and so shows nothing.
+            if is_full and all(number in buffer for number in range(ours + 2, max(seals) + 1)):
                 self.source, self._answered_us = link, now_us
-        buffer = self._buffers.setdefault(link.id, {})
-        buffer.update({n: seal for n, seal in seals.items() if ours < n <= ours + MAX_AHEAD})
         buffered_bytes = sum(seal.size_bytes for seal in buffer.values())
         while buffered_bytes > MAX_BUFFERED_BYTES:
             buffered_bytes -= buffer.pop(max(buffer)).size_bytes
@@ -117,7 +124,7 @@ class SealFetching:
         last = min(link.seal_number, ours + MAX_AHEAD - SEALS_AT_ONCE)
         if link is not self.source:
             quiet_us = now_us - self._answered_us
-            is_flowing = self.source is not None and quiet_us < timeout_us(link, 1_000_000)
+            is_flowing = self.source is not None and quiet_us < timeout_us(link, SOURCE_TIMEOUT_US)
             is_far = link.seal_number > ours + SEALS_AT_ONCE
             last = ours if is_flowing and is_far else min(last, ours + 1)
         buffer, number = self._buffers.get(link.id, {}), ours + 1 + has_next

@@ -27,7 +27,7 @@ class Evidence(NamedTuple):
     present: int
     has_links: bool = True
     is_behind: bool = False
-    """Whether a linked peer claims to have a later seal than we do."""
+    """Whether a later seal than ours is proven, or most linked peers claim to have one."""
     outdated: Collection[PeerId] = ()
     """The witnesses that cannot read the current seal format."""
     seeking: Collection[PeerId] = ()

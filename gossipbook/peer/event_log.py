@@ -75,6 +75,13 @@ class EventLog:
             extra=self._fields(network=network, address=address, entries=entries, authors=authors),
         )
 
+    def trust_unchecked(self, checkpoint: str) -> None:
+        _peer.warning(
+            f"the trusted checkpoint {checkpoint} was not checked: the store is past it, and has "
+            "no record of it. Give a recent one, from `status` at a peer that you trust",
+            extra=self._fields(checkpoint=checkpoint),
+        )
+
     def closed(self, *, entries: int, authors: int) -> None:
         _peer.info(
             f"{self._own} is closed, with {_sizes(entries, authors)}",

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from itertools import pairwise, takewhile
 from typing import Any, NamedTuple
 
-from gossipbook.errors import BadSignature
+from gossipbook.errors import BadSignature, UsageError
 from gossipbook.gossip.decoding import read_bytes, require
 from gossipbook.gossip.events import Divergence
 from gossipbook.gossip.link import Link, PerLink
@@ -104,6 +104,30 @@ class Checkpoints:
         genesis = self._replica.genesis
         known = [Checkpoint.of(genesis).vouched, Vouched.first(genesis), *stored.vouched]
         self.vouched = {vouched.number: vouched for vouched in known}
+
+    def compare_trusted(self, number: int, root: bytes) -> bool:
+        """Raise UsageError if the stored history contradicts a checkpoint that the user trusts.
+
+        Return False if that cannot be told: the checkpoint is older than the retained history, and
+        is not among the certified ones, as after a state sync.
+        """
+        retained = {kept.number: kept.vouched for kept in self._replica.checkpoints}
+        ours = self.vouched.get(number) or retained.get(number)
+        if ours is not None:
+            own_root = ours.root(self._replica.genesis.network_id)
+            if own_root == root:
+                return True
+            found = f"has {number}:{own_root.hex()}"
+        elif min(retained) < number <= self._replica.sealed.number:
+            found = f"has no checkpoint after seal {number}"
+        else:
+            return number > self._replica.sealed.number
+        raise UsageError(
+            f"the trusted checkpoint {number}:{root.hex()} contradicts the store, which {found}. "
+            "Compare it with `status` at a peer that you trust. If it is right, the store has "
+            "followed a forged history: move the store away, and start again with --rejoin "
+            "(rejoin=True)"
+        )
 
     @property
     def number(self) -> int:

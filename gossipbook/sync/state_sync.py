@@ -15,10 +15,12 @@ witnesses that must sign the next::
 
 The network keeps producing checkpoints meanwhile. The server retains the one being fetched
 (``retention``), and we switch to a later one only if the download, or the replay of the history
-after it, has stalled.
+after it, has stalled. A peer could also offer a checkpoint that all others have pruned, and send it
+just fast enough never to stall. So a checkpoint that most links never held gets only a few seconds.
 """
 
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
@@ -68,6 +70,8 @@ fetching for at most a tenth of the time.
 """
 
 POLL_US = 100_000
+
+MAX_HOLDERS = 1_024
 
 
 class GetHandovers(NamedTuple):
@@ -129,6 +133,18 @@ class _Replay(NamedTuple):
     progress_us: int
 
 
+@dataclass(slots=True)
+class _Target:
+    """The checkpoint that a state sync downloads, or from which it replays."""
+
+    number: int
+    chosen_us: int
+    patience_us: int
+    """How long the state sync may depend on at most half of the links."""
+    holders: set[PeerId] = field(default_factory=set)
+    """The peers that had not pruned the checkpoint when it was chosen, or at some later time."""
+
+
 class StateSync:
     """Downloads and installs checkpoints, and serves ours to other peers."""
 
@@ -160,12 +176,15 @@ class StateSync:
         checkpoint or a later one is installed. Until then, no seals are accepted, because they
         could be forged with the keys of former witnesses.
         """
+        self._target: _Target | None = None
         self._download: ChunkDownload | None = None
         self._replay: _Replay | None = None
         self._may_pause_us = 0
         outbox.add_timer("chunks", self._request_chunks)
         self._asked_us = PerLink[int | None](lambda _: None)
         self.history_begins = fetching.history_begins
+        self.is_trust_unchecked = trusted is not None and not checkpoints.compare_trusted(*trusted)
+        """Whether the store has skipped the trusted checkpoint, so that they cannot be compared."""
         self._clear_trusted_if_reached()
 
     @property
@@ -243,14 +262,20 @@ class StateSync:
         one is needed.
         """
         self.history_begins[link] = begins
+        self._note_holders([link])
         is_wanted = self.trusted is not None or self._checkpoints.mismatch is not None
-        if (is_wanted or begins > self._replica.sealed.number) and not self._is_progressing(link):
+        if (is_wanted or begins > self._replica.sealed.number) and self._may_switch_to(link):
             self._request_if_due(link)
 
+    def _may_switch_to(self, other: Link) -> bool:
+        """Return whether to give up the current state sync, if there is one, for the checkpoint
+        that the ``other`` link offers.
+        """
+        return not self._is_progressing(other) or self._has_relied_on_few(other)
+
     def _is_progressing(self, other: Link) -> bool:
-        """Return whether the current state sync is making progress, in downloading the checkpoint
-        or in replaying later history. If so, we do not switch to the checkpoint that the ``other``
-        link offers.
+        """Return whether a state sync is making progress, in downloading the checkpoint or in
+        replaying later history. The round trip of the ``other`` link extends the timeout.
         """
         sealed, now_us = self._replica.sealed, self._outbox.now_us
         stalled_us = now_us - timeout_us(other, STALL_US)
@@ -265,6 +290,36 @@ class StateSync:
             self.history_begins[link] <= sealed.number < link.seal_number
             for link in self._peering.links.values()
         )
+
+    def _has_relied_on_few(self, other: Link) -> bool:
+        """Return whether at most half of the links have held the checkpoint of this state sync, the
+        ``other`` link is not among them, and they have had their time.
+        """
+        target = self._target
+        if target is None or other.peer_id in target.holders:
+            return False
+        is_overdue = self._outbox.now_us >= target.chosen_us + timeout_us(other, target.patience_us)
+        servers = self._with_checkpoints(self._peering.links.values())
+        return is_overdue and 2 * len(target.holders) <= len(servers)
+
+    def _choose_target(self, number: int, source: Link) -> None:
+        """Record the checkpoint to sync from. The patience doubles whenever a state sync is given
+        up despite its progress, so that even a slow line completes one.
+        """
+        patience_us = self._config.patience_us
+        if self._target is not None and self._is_progressing(source):
+            patience_us = 2 * self._target.patience_us
+        self._target = _Target(number, self._outbox.now_us, patience_us, {source.peer_id})
+        self._note_holders(self._peering.links.values())
+
+    def _note_holders(self, links: Iterable[Link]) -> None:
+        if (target := self._target) is not None and len(target.holders) < MAX_HOLDERS:
+            for link in self._with_checkpoints(links):
+                if self.history_begins[link] <= target.number:
+                    target.holders.add(link.peer_id)
+
+    def _with_checkpoints(self, links: Iterable[Link]) -> list[Link]:
+        return [link for link in links if self._checkpoints.latest_of[link] > 0]
 
     def _request_if_due(self, link: Link) -> None:
         now_us, asked_us = self._outbox.now_us, self._asked_us[link]
@@ -299,7 +354,8 @@ class StateSync:
         if offered is not latest:
             return
         is_later = self._download is None or self._download.vouched.number < latest.number
-        if is_later and not self._is_progressing(link):
+        if is_later and self._may_switch_to(link):
+            self._choose_target(latest.number, link)
             self._checkpoints.latest_of[link] = max(
                 self._checkpoints.latest_of[link], latest.number
             )

@@ -116,3 +116,39 @@ async def test_history_after_state_sync_starts_with_the_checkpoints_orders() -> 
             known = bob.trades("ONE")
             assert len(known) == 12 - len(carried), "only trades after the checkpoint"
             assert known == alice.trades("ONE")[-len(known) :]
+
+
+async def test_trusted_checkpoint_that_contradicts_the_store_is_an_error() -> None:
+    store = gb.MemoryStore()
+    async with gb.open_peer(CLUB, keypair(1), store=store) as alice:
+        await trade(alice, 3)
+        old = alice.checkpoint
+        await trade(alice)
+        recent, first_retained = alice.checkpoint, pruned_up_to(alice)
+    for right in (old, recent):
+        async with gb.open_peer(CLUB, keypair(1), store=store, checkpoint=right):
+            pass
+        number = right.partition(":")[0]
+        with pytest.raises(gb.UsageError, match=f"contradicts the store, which has {right}"):
+            async with gb.open_peer(
+                CLUB, keypair(1), store=store, checkpoint=f"{number}:{'0' * 64}"
+            ):
+                pass
+    between = f"{first_retained + 1}:{'0' * 64}"
+    with pytest.raises(gb.UsageError, match="which has no checkpoint after seal"):
+        async with gb.open_peer(CLUB, keypair(1), store=store, checkpoint=between):
+            pass
+
+
+async def test_trusted_checkpoint_that_the_store_has_skipped_causes_a_warning(caplog) -> None:
+    network, store = gb.MemoryNetwork(), gb.MemoryStore()
+    async with linked_peers(1, genesis=CLUB, network=network) as (alice,):
+        await trade(alice, 3)
+        skipped = alice.checkpoint
+        await trade(alice)
+        async with opening(2, network, store=store) as bob:
+            await gb.wait_until_equal([alice, bob])
+        async with opening(2, network, store=store, checkpoint=alice.checkpoint):
+            assert "was not checked" not in caplog.text
+        async with opening(2, network, store=store, checkpoint=skipped):
+            assert f"the trusted checkpoint {skipped} was not checked" in caplog.text

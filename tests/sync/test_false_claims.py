@@ -1,0 +1,147 @@
+"""A member that claims what it does not deliver, or delivers it slowly, delays a peer briefly."""
+
+import pytest
+from reference.authors import TestAuthor
+from support.lies import ORDER, Club
+
+import gossipbook as gb
+from gossipbook.consensus.messages import Seals, Votes
+from gossipbook.gossip.anti_entropy import AllHeads, Compare
+from gossipbook.gossip.fetching import News
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import encode_run
+from gossipbook.log.seal import STATE
+from gossipbook.sync.checkpoints import StateVotes
+from gossipbook.sync.state_sync import Chunk
+
+LIAR, NEWCOMER = 4, 5
+
+
+def liar_answers_first(*ends):
+    return gb.Link(latency=(0.002, 0.004) if LIAR in ends else (0.02, 0.04))
+
+
+def club_without_newcomer(**terms):
+    club = Club(6, witnesses=4, link=liar_answers_first, **terms)
+    club.crash(NEWCOMER)
+    club.run_for(2)
+    club.peers[0].place(ORDER)
+    return club
+
+
+def has_caught_up(club):
+    newcomer = club.peers[NEWCOMER]
+    return newcomer.running.caught_up and newcomer.finality.seal == club.peers[0].finality.seal
+
+
+def meet_liar_first(club, *groups):
+    """Start the newcomer with the liar as its only contact, in a network of these groups."""
+    club.partition(*groups)
+    club._start(club.peers[NEWCOMER], [LIAR])
+
+
+def trickle(club, kind, gap_s):
+    """Make the liar send its distinct messages of this kind one at a time."""
+    sent, next_s = set(), [0]
+
+    def later(message, recipient):
+        if message not in sent:
+            sent.add(message)
+            next_s[0] = max(next_s[0], club.now) + gap_s
+            club.call_at(next_s[0] - club.now, lambda: club.send(LIAR, message, {recipient}))
+
+    club.lie(LIAR, kind, later)
+
+
+def test_false_log_lengths_on_ever_new_links_do_not_keep_a_peer_behind():
+    club = club_without_newcomer()
+
+    def overstated(message, recipient):
+        return AllHeads(tuple(head._replace(length=head.length + 9) for head in message.heads))
+
+    club.lie(LIAR, AllHeads, overstated)
+    club.lie(LIAR, Compare, lambda message, _: message._replace(frontier_root=bytes(32)))
+    club.withhold(LIAR, News)
+    club.restart(NEWCOMER, store="lost")
+    caught_up = []
+    for _ in range(6):
+        club.reboot(LIAR)
+        for _ in range(3):
+            club.run_for(1)
+            caught_up.append(has_caught_up(club))
+    assert not caught_up[0] and all(caught_up[9:])
+
+
+def test_false_dependency_is_no_claim_of_the_peers_that_forward_it():
+    club = club_without_newcomer()
+    hlc, names = hlc_at(club.peers[0].running.local_ms), ((club.peers[1].peer_id, 1_000),)
+    liar = TestAuthor(LIAR + 1, club.genesis)
+    club.partition({LIAR, 0}, {0, 1, 2, 3, NEWCOMER})
+    club.restart(NEWCOMER, store="lost")
+    for _ in range(100):
+        club.send(LIAR, News((encode_run([liar.write(hlc=hlc, names=names)]),)))
+        club.run_for(0.03)
+    assert has_caught_up(club)
+    assert not any(isinstance(event, gb.FellBehind) for event in club.peers[NEWCOMER].events)
+
+
+@pytest.mark.parametrize("kind", [Chunk, Seals])
+def test_newcomer_leaves_an_old_checkpoint_that_only_trickles(kind):
+    club = club_without_newcomer(checkpoint_every=128)
+    trader, liar = club.peers[0], club.peers[LIAR]
+    for _ in range(30):
+        trader.place([ORDER] * 12)
+        club.run_for(0.2)
+    club.partition({LIAR})
+    while any(peer.replica.checkpoints[0].number <= liar.finality.seal for peer in club.peers[:4]):
+        trader.place([gb.MarketOrder("TEA", "buy", quantity=1)] * 128)
+    trickle(club, kind, gap_s=15)
+    meet_liar_first(club, {LIAR, NEWCOMER}, {0, 1, 2, 3, NEWCOMER})
+    waited_s = club.seconds_until(lambda: has_caught_up(club), at_most=10)
+    assert waited_s is not None and waited_s >= 4
+
+
+@pytest.mark.long
+def test_trickle_of_seals_does_not_keep_other_links_from_being_asked():
+    club = club_without_newcomer()
+    for _ in range(160):
+        club.peers[0].place(ORDER)
+    trickle(club, Seals, gap_s=0.9)
+    meet_liar_first(club, {LIAR, NEWCOMER}, {0, 1, 2, 3, LIAR})
+    assert club.seconds_until(lambda: club.peers[NEWCOMER].finality.seal > 1, at_most=10)
+    club.heal()
+    assert club.seconds_until(lambda: has_caught_up(club), at_most=5)
+
+
+def test_false_seal_number_of_one_link_is_not_reported_as_the_cause_of_a_stall():
+    club = club_without_newcomer()
+    club.lie(LIAR, Compare, lambda message, _: message._replace(seal_number=1_000))
+    for witness in (2, 3):
+        club.withhold(witness, Votes)
+    club.reboot(LIAR)
+    club.submit(0, ORDER)
+    club.run_for(10)
+    assert club.peers[0].stall.cause == "unknown"
+
+
+def test_newcomer_accepts_a_checkpoint_certificate_whose_votes_differ_in_their_view():
+    club = club_without_newcomer(checkpoint_every=16)
+    faulty = club.peers[3]
+
+    def in_another_view(message, recipient):
+        own = [vote for vote in message.votes if vote.witness == faulty.peer_id]
+        votes = [v._replace(view=1).signed_by(faulty.keypair, club.genesis.network_id) for v in own]
+        return StateVotes(tuple(votes)) if votes else None
+
+    club.lie(3, StateVotes, in_another_view)
+    club.crash(2)
+    for _ in range(4):
+        club.peers[0].place([ORDER] * 32)
+        club.run_for(1)
+    club.crash(3)
+    checkpoints = club.peers[0].running.checkpoints
+    votes = checkpoints.vouched[checkpoints.number].votes
+    assert {(vote.kind, vote.view) for vote in votes} == {(STATE, 0), (STATE, 1)}
+    club.restart(NEWCOMER, store="lost")
+    assert club.seconds_until(lambda: has_caught_up(club), at_most=5)
+    assert club.peers[NEWCOMER].replica.checkpoints[0].number > 0
