@@ -65,8 +65,8 @@ class Relink(Brief):
             cluster.relink()
             cluster.call_at(self.every_s, relink)
 
-        cluster.call_at(self.every_s, relink)
-        return 0
+        relink()
+        return 0.1
 
 
 @dataclass(frozen=True, repr=False)

@@ -34,16 +34,18 @@ def _draw_world(random, stage):
     drawn = [name for name in ("admit", "promote", "list") if chance(0.25)] + ["expel"] * chance(
         0.1
     )
+    # Besides a Byzantine witness, an honest one without its votes often ends a run early.
+    caution = 0.5 if stage.liar == "witness" else 1
     return World(
         liar=stage.liar,
         is_open=stage.is_open or chance(0.2),
         has_nat=stage.has_nat or chance(0.15),
         loss=0.03 if chance(0.1) else 0,
         resting_orders=800 if chance(0.05) else 0,
-        late_witness=chance(0.15),
+        late_witness=chance(0.15 * caution),
         changes=tuple(dict.fromkeys([*stage.changes, *drawn])),
         restarted=random.choice(HONEST),
-        store="lost" if chance(0.35) else stage.store,
+        store="lost" if chance(0.35 * caution) else stage.store,
         idle_s=70 if chance(0.02) else 1,
         lifts_bans=chance(0.7),
     )

@@ -170,8 +170,8 @@ def _twins():
 
 
 def _fresh_links():
-    for rule in CLAIMS:
-        yield Case(0, rules=(replace(rule, once=True),), acts=(Relink(),))
+    for at, rule in product(["change", "start"], CLAIMS):
+        yield Case(0, rules=(replace(rule, since=at, once=True),), acts=(Relink(at),))
 
 
 def _departures():

@@ -1,0 +1,32 @@
+"""Generated cases that once violated a guarantee. Add each case that a run prints."""
+
+import pytest
+from byzantine.acts import Burst, Crowd, Lag, Relink
+from byzantine.case import Case, Rule, World
+from byzantine.scenario import play
+
+pytestmark = pytest.mark.long
+
+CASES = {
+    "overstated head": Case(1, World("member"), (Rule("YourHead.head.length", "+1"),)),
+    "overstated head on each new link": Case(
+        9, World("member"), (Rule("YourHead.head.length", "+1000", once=True),), (Relink(),)
+    ),
+    "fork while a long burst is sealed": Case(
+        3, World("member"), acts=(Burst(entries=2_049, due_s=0.5, fork_after_s=0.08),)
+    ),
+    "checkpoint vote in another view": Case(1, rules=(Rule("StateVotes.votes.*.view", "+1"),)),
+    "more authors than fit into a seal": Case(
+        2, World("member", is_open=True), acts=(Crowd(authors=1_025, depends_on="highest"),)
+    ),
+    "trickled old checkpoint": Case(
+        1, World("member", resting_orders=1_500), (Rule("Chunk", "trickle"),), (Lag(),)
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_guarantees_hold(name):
+    outcome = play(CASES[name])
+    outcome.check()
+    assert outcome.is_complete
