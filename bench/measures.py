@@ -199,6 +199,8 @@ MEASURES = {
     "nat_final_s": Caption("time to finality, NAT", "s"),
     "mesh_final_s": Caption("time to finality, full mesh", "s"),
     "times_mesh": Caption("ratio to full mesh"),
+    "nat_relink_s": Caption("relinking, behind NAT", "s"),
+    "mesh_relink_s": Caption("relinking, full mesh", "s"),
     "nat_recovery_s": Caption("recovery, behind NAT", "s"),
     "mesh_recovery_s": Caption("recovery, full mesh", "s"),
     "server_idle_gb": Caption("server, idle", "GB a month"),

@@ -8,13 +8,20 @@ from typing import Any
 import trio
 
 from bench.worlds import Measures
-from bench.worlds._homes import Group, in_virtual_time, link_of, open_group, time_to_finality
+from bench.worlds._homes import (
+    TIMEOUT_S,
+    Group,
+    in_virtual_time,
+    link_of,
+    open_group,
+    time_to_finality,
+)
 
 SETTINGS: dict[str, Any] = {"peers": 5, "round_trip_ms": 50, "placed_orders": 40, "apart_s": 60}
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the time to finality, and the recovery time after a partition without a quorum."""
+    """Measure the time to finality, and to relink and recover after a partition."""
     return in_virtual_time(_compare, settings, seed)
 
 
@@ -27,8 +34,19 @@ async def _compare(settings: dict[str, Any], seed: int) -> Measures:
             group.network.partition([str(index) for index in range(peers // 2)])
             await trio.sleep(settings["apart_s"])
             group.network.heal()
-            measures[f"{name}_recovery_s"] = await time_to_finality(group.peers[-1], 0)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_measure_relinking, group, measures, f"{name}_relink_s")
+                measures[f"{name}_recovery_s"] = await time_to_finality(group.peers[-1], 0)
     return measures | {"times_mesh": measures["nat_final_s"] / measures["mesh_final_s"]}
+
+
+async def _measure_relinking(group: Group, measures: Measures, name: str) -> None:
+    """Record the seconds until every peer is linked to all others, directly or by a tunnel."""
+    began_s = trio.current_time()
+    with trio.fail_after(TIMEOUT_S):
+        while any(len(peer.peers()) < len(group.peers) - 1 for peer in group.peers):
+            await trio.sleep(0.05)
+    measures[name] = trio.current_time() - began_s
 
 
 async def _median_s(group: Group, orders: int) -> float:

@@ -18,10 +18,15 @@ from gossipbook.util.limits import drop_oldest
 
 log = logging.getLogger("gossipbook.links")
 
+DIAL_TIMEOUTS = 3
+"""A connection attempt stays open for this many dial timeouts, although the protocol counts it as
+failed and redials after one. A new attempt reaches a restarted peer sooner, but on a slow network
+only an older one can succeed: TCP, TLS and the handshake take 8 s at a round trip of 2.2 s.
+"""
+
 SLOW_DIAL_S = 20.0
-"""How long a connection attempt stays open after the protocol has timed it out. At most one such
-attempt is kept per address. The old attempt can still succeed on a slow network, whereas a new
-attempt reaches a restarted peer sooner.
+"""How long the oldest connection attempt to an address stays open after the dial timeout, for
+networks that are slower still.
 """
 
 
@@ -66,10 +71,11 @@ class Dialer:
 
         async def time_out() -> None:
             await trio.sleep(timeout_s)
-            if dials[0] is not scope:
-                scope.cancel()
             self._log_unreachable(address, f"nobody answers at {where}")
             report(f"nobody answers at {where}")
+            await trio.sleep((DIAL_TIMEOUTS - 1) * timeout_s)
+            if dials[0] is not scope:
+                scope.cancel()
 
         outcome: Connection | str = ""
         with scope:

@@ -35,10 +35,10 @@ QUEUE_LIMIT_US = 2_000_000
 """The longest queueing delay on a link with limited bandwidth. A frame that would wait longer is
 dropped, if it is marked as droppable.
 """
+DIAL_TIMEOUTS = 3
+"""As at a real peer, a dial continues in the background until this many timeouts have passed."""
 SLOW_DIAL_US = 20_000_000
-"""How long a dial continues in the background after its timeout. As at a real peer, at most one
-dial per address continues.
-"""
+"""How long the oldest dial to an address continues after its timeout."""
 CLOSE_BYTES = 40
 """The size of the packet that closes a connection."""
 
@@ -145,21 +145,33 @@ class Network:
 
     def dial(self, peer: SimulatedPeer, address: Address, timeout_us: int) -> None:
         """Start a dial. A handshake that outlasts the timeout is reported as failed, and may still
-        complete within ``SLOW_DIAL_US``."""
+        complete in the background."""
         scheduler, target = self._scheduler, self.peer_at(address)
-        deadline_us = scheduler.now_us + timeout_us
-        ends_us = given_up_us = deadline_us + SLOW_DIAL_US
+        deadline_us, connected_us = scheduler.now_us + timeout_us, None
         if target is not None and self.can_dial(peer, target):
-            ends_us = min(ends_us, scheduler.now_us + self.handshake_us(peer, target))
-            if ends_us <= deadline_us:
+            connected_us = scheduler.now_us + self.handshake_us(peer, target)
+            if connected_us <= deadline_us:
                 kind = CONNECTED if target.alive else DIAL_FAILED
-                scheduler.schedule(ends_us, kind, peer, address)
+                scheduler.schedule(connected_us, kind, peer, address)
                 return
         scheduler.schedule(deadline_us, DIAL_FAILED, peer, address)
-        if target is not None and peer.slow_dials.get(address, 0) <= deadline_us:
-            peer.slow_dials[address] = ends_us
-            if ends_us < given_up_us:
-                scheduler.schedule(ends_us, CONNECTED_LATE, peer, address)
+        if target is not None:
+            self._continue_dial(peer, address, timeout_us, connected_us)
+
+    def _continue_dial(
+        self, peer: SimulatedPeer, address: Address, timeout_us: int, connected_us: int | None
+    ) -> None:
+        """Keep a dial open beyond its timeout. Its handshake ends at ``connected_us``, if ever."""
+        now_us = self._scheduler.now_us
+        older = [end_us for end_us in peer.slow_dials.get(address, ()) if end_us >= now_us]
+        end_us = now_us + timeout_us + SLOW_DIAL_US
+        cancelled_us = now_us + DIAL_TIMEOUTS * timeout_us
+        if max(older, default=0) > cancelled_us:
+            end_us = min(end_us, cancelled_us)
+        if connected_us is not None and connected_us < end_us:
+            end_us = connected_us
+            self._scheduler.schedule(end_us, CONNECTED_LATE, peer, address)
+        peer.slow_dials[address] = [*older, end_us]
 
     def handshake_us(self, peer: SimulatedPeer, target: SimulatedPeer) -> int:
         """Draw the duration of a handshake: three one-way trips, for TCP, TLS and signed hellos."""

@@ -171,7 +171,7 @@ class SimulatedPeer(PeerView):
         it.
         """
         # The end time of each dial that continues after its timeout.
-        self.slow_dials: dict[Address, int] = {}
+        self.slow_dials: dict[Address, list[int]] = {}
         self.next_link = 1
         self.timer_us = -1
         self.events: list[Event] = []

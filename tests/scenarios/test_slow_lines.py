@@ -353,3 +353,20 @@ async def check_progress(caplog):
     assert str(gb.SyncProgress(7, 500_000, 2_000_000)) == (
         "fetching checkpoint 7: 500 of 2,000 kB (25%)"
     )
+
+
+# ---------------------------------------------------------------- relinking
+
+
+@pytest.mark.parametrize("apart_s", [30, 37, 44])
+def test_witnesses_relink_within_a_dial_timeout_and_a_handshake(apart_s):
+    cluster = Cluster(
+        gb.Genesis("lab", [gb.Market("ONE")]), peers=2, witnesses=2, link=FAR_AND_SLOW
+    )
+    cluster.run_for(20)
+    cluster.partition({0})
+    cluster.run_for(apart_s)
+    assert not cluster.peers[0].peers()
+    cluster.heal()
+    cluster.run_for(3.7 + 3.3)
+    assert all(peer.peers() for peer in cluster.peers)

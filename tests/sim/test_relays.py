@@ -44,6 +44,7 @@ def hops_of_probes(cluster, count=1):
 def test_simulated_tunnel_and_dial_timings_match_real_peers():
     simulated = relays.WAIT_US, relays.CALL_AGAIN_US, relays.BURST_US, network.SLOW_DIAL_US
     real = junction.WAIT_S, junction.CALL_AGAIN_S, junction.BURST_S, dialer.SLOW_DIAL_S
+    assert network.DIAL_TIMEOUTS == dialer.DIAL_TIMEOUTS
     assert [time_us / 1e6 for time_us in simulated] == list(real)
 
 
