@@ -1,4 +1,4 @@
-"""Duplicate key detection: if two processes use one key, only one gets its log confirmed.
+"""Duplicate key detection: if several processes use one key, only one gets its log confirmed.
 
 Both would sign the same sequence number, and that fork would disable the key permanently. So the
 process that linked first *holds* the key, and the second waits until the first one's link is gone::
@@ -8,6 +8,9 @@ process that linked first *holds* the key, and the second waits until the first 
     the first has answered since the second linked
         --> the second holds the key after three seconds, unless the first reconnects
 
+Only one process waits at a time. Any further one receives ``KeyInUse`` and is disconnected, unless
+the waiting one has gone silent. It remembers that report (``signing/duplicate_reports.py``).
+
 A connection identifies its process (``LinkUp.process``), so a reconnect is not mistaken for a
 second process. If a transport does not report this, all processes with one key look the same.
 """
@@ -15,6 +18,7 @@ second process. If a transport does not report this, all processes with one key 
 from dataclasses import dataclass
 
 from gossipbook.gossip.flow_control import round_trip_us
+from gossipbook.gossip.interface import LinkUp
 from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 
@@ -60,6 +64,10 @@ class DuplicateKeys:
         if holder.lost_us is not None and now_us >= holder.lost_us + RETURN_US:
             holder = self._holders[link.peer_id] = _Holder(link.process)
         return holder.process == link.process
+
+    def is_holder(self, up: LinkUp) -> bool:
+        """Return whether a new connection of a linked key leads to the process that holds it."""
+        return self._holders[up.peer_id].process == up.process
 
     def on_pong(self, link: Link) -> bool:
         """Record a pong that arrived while two processes with the same key are linked. Return

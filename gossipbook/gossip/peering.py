@@ -64,6 +64,8 @@ WITNESS_REDIAL_US = 1_000_000
 MAX_PEERS = 64
 MAX_RELAYS_KEPT = 8
 
+THIRD_PROCESS = "a third process uses the same key"
+
 NO_ROOM = (
     "it has no room for another link; join another peer, or ask its operator to raise its limit "
     "(--max-links)"
@@ -314,7 +316,7 @@ class Peering:
             else:  # an inbound peer's address is only its own claim
                 self.address_book.record_advertised(up.peer_id, up.address)
             self._remember(up.peer_id, up.address)
-        others = self._links_to(up.peer_id)
+        others, was_linked = self._links_to(up.peer_id), up.peer_id in self.by_peer
         known = next((link for link in others if link.process == up.process), None)
         if known is not None:
             if not self._replaces(up, known):
@@ -323,10 +325,13 @@ class Peering:
                 return None
             others.remove(known)
             self._drop(known, "replaced by a newer link", is_replaced=True)
-        elif len(others) > 1:
-            waiting = next(link for link in others if not self.duplicate_keys.has_key(link, now_us))
+        elif (waiting := self._waiting_link(others)) and not self.duplicate_keys.is_holder(up):
+            if not waiting.is_stale(now_us):
+                self._outbox.send(up.link, KeyInUse())
+                self._outbox.put(DropLink(up.link, THIRD_PROCESS))
+                return None
             others.remove(waiting)
-            self._drop(waiting, "a third process uses the same key")
+            self._drop(waiting, THIRD_PROCESS, is_replaced=True)
         elif not others and not self._has_room_for(up):
             self._send_peers(up.link, up.peer_id, up.scope)
             token = ping_token(self._capabilities | Capability.FULL, 0)
@@ -346,7 +351,7 @@ class Peering:
         elif not up.dialled:
             self.reached_ms[up.scope] = self._outbox.local_ms
         self.duplicate_keys.on_link_up(link)
-        if known is None and not others:
+        if not was_linked:
             self._outbox.emit(PeerUp(up.peer_id))
         for other in others:  # check whether the other process with this key is alive
             other.trips.discard_unanswered()  # earlier pongs may predate its exit
@@ -376,6 +381,11 @@ class Peering:
         peer's key.
         """
         return [link for link in self.links.values() if link.peer_id == peer_id]
+
+    def _waiting_link(self, links: list[Link]) -> Link | None:
+        """Return the link, among those to one peer, whose process waits for the peer's key."""
+        now_us = self._outbox.now_us
+        return next((link for link in links if not self.duplicate_keys.has_key(link, now_us)), None)
 
     def greet(self, link: Link) -> None:
         self._send_ping(link)
@@ -482,7 +492,7 @@ class Peering:
         self, link: Link, *, is_permanent: bool = False, is_replaced: bool = False
     ) -> None:
         """Remove a closed link. ``is_permanent`` means that the remote process has shut down.
-        ``is_replaced`` means that a newer link to that process exists.
+        ``is_replaced`` means that a newer link takes its place.
         """
         del self.links[link.id]
         other = next(iter(self._links_to(link.peer_id)), None)

@@ -14,6 +14,7 @@ from gossipbook.gossip.interface import (
     Emit,
     Learn,
     Leave,
+    LinkDown,
     LinkId,
     LinkUp,
     Output,
@@ -521,11 +522,35 @@ def test_duplicate_process_is_refused_once_the_original_proves_alive() -> None:
     assert sent_messages(peer.receive(2, GetIds(key(2).peer_id, (0, 1))), YourHead, 2)
 
 
-def test_third_process_with_same_key_replaces_second() -> None:
+def test_further_processes_with_same_key_are_told_so_and_disconnected() -> None:
     peer = Peer()
-    for link, process in enumerate((b"first", b"second", b"third"), 1):
-        outputs = link_up(peer, link, 2, process)
-    assert dropped(outputs) == [2] and set(peer.protocol._peering.links) == {1, 3}
+    link_up(peer, 1, 2, b"first")
+    link_up(peer, 2, 2, b"second")
+    for link in range(3, 10):
+        outputs = link_up(peer, link, 2, bytes([link]))
+        assert sent_messages(outputs, KeyInUse, link) and dropped(outputs) == [link]
+    assert set(peer.protocol._peering.links) == {1, 2}
+
+
+def test_third_process_replaces_a_silent_second_one_but_does_not_get_the_key() -> None:
+    peer = Peer()
+    link_up(peer, 1, 2, b"first")
+    link_up(peer, 2, 2, b"second")
+    peer.now_us += 2_000_000
+    outputs = link_up(peer, 3, 2, b"third")
+    assert dropped(outputs) == [2] and not sent_messages(outputs, YourHead)
+    assert set(peer.protocol._peering.links) == {1, 3}
+
+
+def test_only_one_process_waits_while_the_first_reconnects() -> None:
+    peer = Peer()
+    link_up(peer, 1, 2, b"first")
+    (ping,) = sent_messages(link_up(peer, 2, 2, b"second"), Ping, 1)
+    peer.receive(1, Pong(ping.token, 0))
+    peer.handle(LinkDown(1))
+    assert dropped(link_up(peer, 3, 2, b"third")) == [3]
+    outputs = link_up(peer, 4, 2, b"first")
+    assert sent_messages(outputs, YourHead, 4) and not dropped(outputs)
 
 
 def test_reconnecting_process_replaces_its_own_link() -> None:

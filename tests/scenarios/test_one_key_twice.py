@@ -1,4 +1,4 @@
-"""Two processes run with one key, for example when a new version starts before the old one exits.
+"""Processes run with one key, for example when a new version starts before the old one exits.
 
 "alice 2" is started with Alice's key and an empty store. Bob and Carol are linked to both, and only
 one of the two may sign at any time.
@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import limit
 from support.store_files import folder_in_memory
 from support.stored_peers import StoredPeers, stored_peers
@@ -159,3 +160,48 @@ async def test_key_never_forks_while_processes_sharing_it_start_and_stop(
         assert peers.proofs() == []
     assert len(signed) > 20
     assert sorted(signed) == list(range(len(signed))), "each seq is signed exactly once"
+
+
+@pytest.mark.parametrize("seed", repeated(range(24)))
+async def test_key_never_forks_however_many_processes_start_together(
+    tmp_path: Path, seed: int
+) -> None:
+    """Three to six processes dial the same neighbours, submit whenever they can, and stop."""
+    random, signed = SeededRandom(seed), list[int]()
+    neighbours = ["bob", "carol", "dave"][: random.between(2, 3)]
+    spread_ms = random.choice([1, 50, 1_000, 5_000])
+
+    async def run_process(name: str) -> None:
+        await trio.sleep(random.below(spread_ms) / 1000)
+        peer = await peers.open(name, contacts=random.sample(neighbours, len(neighbours)))
+        with trio.move_on_after(random.between(2, 12)):
+            while True:
+                with suppress(gb.OwnHeadUnconfirmed):
+                    signed.append((await peer.submit(limit())).command_id.seq)
+                await trio.sleep(0.3)
+        await trio.sleep(0.1)  # an entry that is lost in a crash may be signed again
+        await (peers.close if random.below(2) else peers.crash)(name)
+
+    async with stored_peers(tmp_path, *neighbours, seed=seed) as peers:
+        async with trio.open_nursery() as nursery:
+            for number in range(random.between(3, 6)):
+                nursery.start_soon(run_process, f"alice {number}")
+        signed.append((await (await peers.open("alice")).submit(limit())).command_id.seq)
+        await peers.converge()
+        assert peers.proofs() == []
+    assert len(set(signed)) == len(signed), "no seq is signed twice"
+
+
+async def test_second_of_three_processes_takes_over_and_then_the_third(tmp_path: Path) -> None:
+    async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
+        second = await start_second_process(peers)
+        third = await peers.open("alice 3", contacts=["bob", "carol"])
+        await trio.sleep(20)
+        await peers.close("alice")
+        await until(lambda: second.can_submit, "the second may sign", within_s=1.5)
+        await peers.trade("alice 2")
+        with pytest.raises(gb.OwnHeadUnconfirmed, match="another process uses this key"):
+            await third.submit(limit())
+        await peers.close("alice 2")
+        await until(lambda: third.can_submit, "the third may sign", within_s=1.5)
+        assert (await third.submit(limit())).command_id.seq == 5
