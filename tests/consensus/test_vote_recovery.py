@@ -45,11 +45,19 @@ def test_new_network_starts_with_a_quorum_and_without_any_option():
 
 
 def test_member_with_a_seal_keeps_empty_witnesses_from_taking_the_network_for_new():
-    club = Club(5, witnesses=4)
+    club = Club(
+        5, witnesses=4, link=lambda *ends: gb.Link(latency=(0.1, 0.1) if 4 in ends else (0, 0))
+    )
     club.run_for(2)
     club.peers[4].place(ORDER)
-    club.crash(A)
-    club.lose_store(B, C, Z, rejoin=False)
+    for index in (A, B, C, Z):
+        club.crash(index)
+    club.partition({4})
+    club.run_for(10)
+    club.heal()
+    for index in (B, C, Z):
+        club.peers[index].store.roll_back(0)
+        club._start(club.peers[index], [other for other in (B, C, Z, 4) if other != index])
     club.run_for(20)
     assert [votes_from(club, index) for index in (B, C, Z)] == [NEVER] * 3
 
@@ -136,6 +144,17 @@ def test_unbacked_claim_of_a_member_delays_the_sole_witness_once(lie):
     club.run_for(19)
     assert votes_from(club, A) == NEVER and club.peers[B].stall.can_recover
     club.peers[B].place(ORDER, deadline=5)
+
+
+def test_report_of_a_stranger_does_not_let_the_sole_witness_vote():
+    club = Club(3, witnesses=1, members=2, dialable=[A])
+    club.run_for(2)
+    club.peers[B].place(ORDER)
+    club.withhold(B, Seals)
+    club.lose_store(A, C)
+    club.run_for(40)
+    assert len(club.links_of(A)) == 2 and club.can_sign(A)
+    assert votes_from(club, A) == NEVER
 
 
 class TestSoleFounder:

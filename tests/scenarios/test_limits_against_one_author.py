@@ -78,7 +78,7 @@ class TestForkWhileALongRunIsSealed:
         club.run_for(0.1)
         for index in range(3):
             club.lie(index, Votes, lambda message, recipient: message)
-        return club, cheat, proof
+        return club, cheat, other
 
     def sealed_length(self, club, index, cheat):
         return club.peers[index].replica.logs[cheat.author].sealed_length
@@ -94,10 +94,12 @@ class TestForkWhileALongRunIsSealed:
         assert self.sealed_length(club, 0, cheat) == self.RUN
 
     def test_peer_that_lacks_it_fetches_it_through_a_flood_of_other_branches(self, sealing):
-        club, cheat, proof = sealing
+        club, cheat, other = sealing
         club.peers[0].place(ORDER, deadline=10)
         club.withhold(CHEAT, News)
-        club.peers[5].replica.add_proof(proof, local_ms=0)
+        club.leave(5)
+        club.peers[5].store.entries.append(other)
+        club.restart(5)
         club.heal()
         for number in range(150):
             branch = cheat.branch(1)
@@ -145,6 +147,23 @@ def test_peers_hold_back_a_bounded_amount_of_one_author(reason):
     stored = sum(entry.size_bytes for entry in club.peers[0].store.entries)
     assert MAX_HELD_BYTES <= stored < MAX_HELD_BYTES + 2 * len(JUNK)
     assert club.peers[0].running.caught_up
+
+
+def test_peer_takes_sealed_entries_beyond_the_limit_although_its_clock_holds_them_back(monkeypatch):
+    monkeypatch.setattr(replica, "MAX_HELD_BYTES", 500)
+    club, _ = running_club()
+    club.set_clock_offset(4, -3_600)
+    club.partition({4})
+    club.run_for(10)
+    club.crash(3)
+    club.crash(2)
+    for _ in range(20):
+        club.submit(0, ORDER)
+    club.restart(2)
+    club.peers[0].place(ORDER)
+    club.heal()
+    assert club.seconds_until(lambda: club.peers[4].finality.seal > 0, at_most=15)
+    assert club.peers[4].replica.logs[club.peers[0].peer_id].sealed_length >= 20
 
 
 @pytest.mark.parametrize("witnesses", [0, 4])

@@ -18,7 +18,10 @@ def overstated(message, recipient):
 
 def running_club():
     club = Club(6, witnesses=4)
-    club.run_for(2)
+    club.run_for(1)
+    for witness in range(4):
+        club.reboot(witness)  # without ``alone``
+    club.run_for(3)
     club.peers[TRADER].place(ORDER)
     return club
 
@@ -31,6 +34,13 @@ def test_lies_on_ever_new_links_do_not_stop_witnesses_that_only_vote(lie):
         club.reboot(LIAR)
         club.run_for(0.3)
         club.peers[TRADER].place(ORDER, deadline=0.6)
+
+
+def test_one_link_that_reports_a_second_process_never_blocks_signing():
+    club = running_club()
+    club.lie(LIAR, YourHead, lambda message, recipient: KeyInUse())
+    club.reboot(LIAR)
+    assert club.seconds_until(lambda: not all(map(club.can_sign, range(4))), at_most=3) is None
 
 
 def test_false_claim_delays_votes_of_restarted_witnesses_by_five_seconds():

@@ -10,6 +10,7 @@ from gossipbook.gossip.anti_entropy import AllHeads, Compare
 from gossipbook.gossip.fetching import News
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run
+from gossipbook.log.frontier import Head
 from gossipbook.log.seal import STATE
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk
@@ -55,30 +56,27 @@ def trickle(club, kind, gap_s):
 
 def test_false_log_lengths_on_ever_new_links_do_not_keep_a_peer_behind():
     club = club_without_newcomer()
-
-    def overstated(message, recipient):
-        return AllHeads(tuple(head._replace(length=head.length + 9) for head in message.heads))
-
-    club.lie(LIAR, AllHeads, overstated)
-    club.lie(LIAR, Compare, lambda message, _: message._replace(frontier_root=bytes(32)))
-    club.withhold(LIAR, News)
-    club.restart(NEWCOMER, store="lost")
+    club.withhold(LIAR, News, AllHeads)
+    club.restart(NEWCOMER)
+    false_head = Head(club.peers[1].peer_id, 9, b"x" * 32)
     caught_up = []
-    for _ in range(6):
-        club.reboot(LIAR)
-        for _ in range(3):
-            club.run_for(1)
+    for _ in range(5):
+        club.leave(LIAR)
+        club._start(club.peers[LIAR], [NEWCOMER])
+        for _ in range(200):
+            club.run_for(0.02)
+            club.send(LIAR, News((), (false_head,)), {NEWCOMER})
             caught_up.append(has_caught_up(club))
-    assert not caught_up[0] and all(caught_up[9:])
+    assert not any(caught_up[:200]) and all(caught_up[3 * 200 :])
 
 
 def test_false_dependency_is_no_claim_of_the_peers_that_forward_it():
     club = club_without_newcomer()
     hlc, names = hlc_at(club.peers[0].running.local_ms), ((club.peers[1].peer_id, 1_000),)
     liar = TestAuthor(LIAR + 1, club.genesis)
-    club.partition({LIAR, 0}, {0, 1, 2, 3, NEWCOMER})
-    club.restart(NEWCOMER, store="lost")
-    for _ in range(100):
+    club.partition({LIAR, 0}, {0, 1, 2, 3}, {0, NEWCOMER})
+    club._start(club.peers[NEWCOMER], [0])
+    for _ in range(150):
         club.send(LIAR, News((encode_run([liar.write(hlc=hlc, names=names)]),)))
         club.run_for(0.03)
     assert has_caught_up(club)
