@@ -111,6 +111,32 @@ class Twin(Brief):
 
 
 @dataclass(frozen=True, repr=False)
+class Equivocate(Brief):
+    """The liar signs two entries for one place in its log, just before the trader signs. The peers
+    of ``side`` get one that depends on the trader's new entry, and the other peers a plain one.
+    """
+
+    at: str = "change"
+    side: tuple[int, ...] = (0,)
+
+    def begin(self, cluster):
+        liar, trader = cluster.peers[cluster.liar_index], cluster.peers[TRADER]
+        if not liar.alive:
+            return 0
+        head = liar.replica.head(liar.peer_id)
+        ahead = ((trader.peer_id, trader.replica.head(trader.peer_id).length + 1),)
+        for link, index in cluster.links_of(liar.index):
+            names = ahead if index in self.side else ()
+            body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, names, _order(price=1))
+            entries = cluster.liar.signer.sign_chain(head.length, head.head_id, [body])
+            news = News((encode_run(entries),), complete=True)  # so that nobody forwards it at once
+            cluster.send_raw(liar.index, link, encode_message(news))
+        cluster.run_for(FRAME_GAP_S)
+        cluster.submit_nowait(TRADER, gb.LimitOrder(MARKET, "buy", price=1, quantity=1))
+        return 0.1
+
+
+@dataclass(frozen=True, repr=False)
 class Burst(Brief):
     """The liar signs many entries that all fall due at the same time, and may then fork its log."""
 
@@ -156,28 +182,33 @@ class Crowd(Brief):
 
     at: str = "trade"
     authors: int = 1
-    depends_on: Literal["nothing", "lowest", "highest"] = "nothing"
-    """The key whose entry all others depend on. That entry is sent last."""
+    depends_on: Literal["nothing", "lowest", "highest", "previous"] = "nothing"
+    """The key on whose entry each other one depends. The entry of the lowest or highest key is sent
+    last, and "previous" forms a cycle.
+    """
     forks: bool = False
 
     def begin(self, cluster):
         seeds = [hash_bytes(b"crowd", f"{self} {n}".encode()) for n in range(self.authors)]
         signers = [Signer(gb.Keypair.from_seed(seed), cluster.genesis.network_id) for seed in seeds]
         signers.sort(key=lambda signer: signer.peer_id, reverse=self.depends_on == "lowest")
-        names = () if self.depends_on == "nothing" else ((signers[-1].peer_id, 1),)
         body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, (), _order(price=1))
-        bodies = [body._replace(names=names)] * (self.authors - 1) + [body]
         entries = [
-            signer.sign_chain(0, NO_ENTRY, [body])[0]
-            for signer, body in zip(signers, bodies, strict=True)
+            signer.sign_chain(0, NO_ENTRY, [body._replace(names=self._names(signers, place))])[0]
+            for place, signer in enumerate(signers)
         ]
         sent_s = _publish(cluster, entries, lambda batch: [encode_run([entry]) for entry in batch])
         for signer, entry in zip(signers, entries, strict=True) if self.forks else ():
             cluster.call_at(sent_s, partial(cluster.broadcast, _fork_frame(signer, entry)))
         return sent_s
 
+    def _names(self, signers, place):
+        other = signers[place - 1 if self.depends_on == "previous" else -1]
+        is_free = self.depends_on == "nothing" or other is signers[place]
+        return () if is_free else ((other.peer_id, 1),)
 
-ACTS = (Restart, Vanish, Relink, Lag, Twin, Burst, Crowd)
+
+ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd)
 
 
 def _publish(cluster, entries, runs_of):

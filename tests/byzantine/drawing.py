@@ -3,7 +3,7 @@
 from dataclasses import replace
 from random import Random
 
-from byzantine.acts import Burst, Crowd, Lag, Relink, Restart, Twin, Vanish
+from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink, Restart, Twin, Vanish
 from byzantine.case import NEWCOMER, STEPS, TRADER, Case, Rule, World
 from byzantine.fields import EXEMPT, FIELDS
 from byzantine.limits import COUNTS, SIZES_BYTES
@@ -70,11 +70,12 @@ def _draw_act(random, world):
         Relink(at, random.choice([0.5, 3, 10])),
         Lag(at),
         Twin(at, tuple(sorted(random.sample(HONEST, random.randint(0, 2))))),
+        Equivocate(at, tuple(sorted(random.sample(HONEST, random.randint(1, 3))))),
         _draw_burst(random, at),
         _draw_burst(random, at),
     ]
     if world.is_open:
-        depends_on = random.choice(["nothing", "lowest", "highest"])
+        depends_on = random.choice(["nothing", "lowest", "highest", "previous"])
         authors = min(_over(random, COUNTS), _over(random, COUNTS), _over(random, COUNTS))
         acts.append(Crowd(at, authors, depends_on, forks=random.random() < 0.3))
     return random.choice(acts)

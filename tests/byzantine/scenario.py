@@ -25,6 +25,7 @@ from byzantine import oracles
 from byzantine.case import LATE_WITNESS, LATECOMER, NEWCOMER, STEPS, TRADER, WITNESSES, Case
 from byzantine.cluster import CHECKPOINT_EVERY, MARKET, ByzantineCluster
 from byzantine.oracles import FINAL_S, RECOVERY_S, Violation
+from byzantine.watchdog import watchdog
 
 import gossipbook as gb
 from gossipbook.book.payload import MAX_COMMANDS
@@ -298,7 +299,8 @@ class Scenario:
             self._pass(POLL_S)
 
     def _pass(self, duration_s):
-        self.cluster.run_for(duration_s)
+        with watchdog():
+            self.cluster.run_for(duration_s)
         self._safety.check(self.cluster)
         is_calm = self.cluster.counters.steps < MAX_STEPS
         oracles.require(is_calm, "traffic", f"{MAX_STEPS} events by {self.cluster.now:.1f} s")

@@ -10,7 +10,7 @@ from itertools import cycle, product
 from typing import NamedTuple
 from zlib import crc32
 
-from byzantine.acts import Burst, Crowd, Lag, Relink, Restart, Twin, Vanish
+from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink, Restart, Twin, Vanish
 from byzantine.case import STEPS, TRADER, Case, Rule, World
 from byzantine.fields import EXEMPT, FIELDS, root_of
 from byzantine.limits import COUNTS, SIZES_BYTES
@@ -161,12 +161,15 @@ def _crowds():
     world = World(is_open=True)
     for depends_on in ("lowest", "highest"):
         yield Case(0, world, acts=(Crowd(authors=MAX_LOGS + 1, depends_on=depends_on),))
+    yield Case(0, world, acts=(Crowd(authors=2, depends_on="previous"),))
     yield Case(0, world, acts=(Crowd(authors=MAX_PROOFS + 1, forks=True),))
 
 
 def _twins():
     for at, side in product(STEPS[:5], [(), (0,), (1, TRADER)]):
         yield Case(0, acts=(Twin(at, side),))
+    for at, side in product(["trade", "change"], [(0,), (0, 1, 2)]):
+        yield Case(0, acts=(Equivocate(at, side),))
 
 
 def _fresh_links():

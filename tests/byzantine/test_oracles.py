@@ -58,6 +58,12 @@ def test_oracle_reports_its_fault(oracle, monkeypatch):
     assert play(case).violation.oracle == oracle
 
 
+def test_endless_loop_is_reported(monkeypatch):
+    monkeypatch.setattr("byzantine.watchdog.LIMIT_CPU_S", 1)
+    monkeypatch.setattr("byzantine.cluster.ByzantineCluster.step", ignore)
+    assert play(MEMBER_CASE).violation.oracle == "hang"
+
+
 def test_second_history_is_reported(monkeypatch):
     """With a quorum of two, each side of a partition finalizes its own seal."""
     monkeypatch.setattr("gossipbook.log.seal.quorum_of", lambda *_, **__: 2)

@@ -1,7 +1,7 @@
 """Generated cases that once violated a guarantee. Add each case that a run prints."""
 
 import pytest
-from byzantine.acts import Burst, Crowd, Lag, Relink
+from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink
 from byzantine.case import Case, Rule, World
 from byzantine.scenario import play
 
@@ -18,6 +18,12 @@ CASES = {
     "checkpoint vote in another view": Case(1, rules=(Rule("StateVotes.votes.*.view", "+1"),)),
     "more authors than fit into a seal": Case(
         2, World("member", is_open=True), acts=(Crowd(authors=1_025, depends_on="highest"),)
+    ),
+    "two keys that depend on each other": Case(
+        1, World("member", is_open=True), acts=(Crowd(authors=2, depends_on="previous"),)
+    ),
+    "cycle of dependencies through a fork": Case(
+        0, World("member"), acts=(Equivocate(side=(0, 1, 2)),)
     ),
     "trickled old checkpoint": Case(
         1, World("member", resting_orders=1_500), (Rule("Chunk", "trickle"),), (Lag(),)
