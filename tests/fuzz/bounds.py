@@ -62,6 +62,8 @@ def check_links(protocol: GossipProtocol) -> None:
             unknown_limit,
         )
         at_most("authors known of a link", len(link.known), unknown_limit + authors)
+        presumed = protocol._fetching._announced[link]
+        assert presumed.keys() <= link.known.keys(), "a presumed length outlives its author"
         at_most("proofs shown over a link", len(protocol._forks._proven[link]), authors)
     if protocol._forks._searches:
         searches = Counter(link for link, _ in protocol._forks._searches)
@@ -161,9 +163,19 @@ def check_logs(protocol: GossipProtocol) -> None:
 
 
 def check_log(log: AuthorLog) -> None:
-    """Check the last link of the hash chain, and the buffer of out-of-order entries."""
+    """Check the last link of the hash chain, the running total of sizes that bounds the held-back
+    entries, and the buffers of void and out-of-order entries.
+    """
+    last = log.entries[-1:]
+    assert log.size_from(log.length - len(last)) == sum(entry.size_bytes for entry in last), (
+        "the size of a log is miscounted"
+    )
+    if log._void is not None:
+        buffered = log._void._buffer.values()
+        at_most("buffered void entries", len(buffered), MAX_WAITING)
+        at_most("bytes of void entries", sum(e.size_bytes for e in buffered), MAX_WAITING_BYTES)
     before = log.entries[-2:-1]
-    for entry in log.entries[-1:]:
+    for entry in last:
         assert entry.seq == log.length - 1 and (not before or entry.prev == before[0].id)
     if not log._waiting:
         assert log._waiting_bytes == 0

@@ -37,6 +37,7 @@ from gossipbook.gossip.requests import Requests
 from gossipbook.identity import PeerId
 from gossipbook.ledger import rows, tree
 from gossipbook.log import entry, fork
+from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry, encode_run, signed_header
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import NO_SEAL, Seal
@@ -117,6 +118,13 @@ def _remember_proofs(original: Any, self: Forks, link: Any, message: Any, news: 
         self._proven[link][proof.author] = 0
 
 
+def _keep_sizes(original: Any, self: AuthorLog, length: int) -> Any:
+    sizes = list(self._bytes_until)
+    cut = original(self, length)
+    self._bytes_until = sizes
+    return cut
+
+
 def _ask_any_link(original: Any, self: Any, id: bytes, fetch: Any, _: Any) -> None:
     original(self, id, fetch, list(self._peering.links.values()))
 
@@ -127,6 +135,7 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "before it is persisted",
     ),
     "signatures are not checked": (wrapped(Relay, "_check", _skip_verification), "never verified"),
+    "void entries count as held back": (wrapped(AuthorLog, "_cut", _keep_sizes), "miscounted"),
     "a valid request is refused": (
         replaced(Fetching, "on_get_entries", _raise(ProtocolViolation)),
         "honest peer was dropped",
