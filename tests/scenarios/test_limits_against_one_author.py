@@ -185,3 +185,12 @@ def test_backlog_of_many_times_the_limit_converges_after_a_partition(witnesses, 
     club.run_until_converged(deadline=60)
     assert club.peers[0].replica.delivery.held_back_count > 0
     assert [peer.replica.entry_count for peer in club.peers] == [80] * 6
+
+
+def test_entries_that_depend_on_each_other_block_only_their_own_logs():
+    club, cheat = running_club(peers=6)
+    accomplice, hlc = TestAuthor(6, club.genesis), hlc_in(club, 0)
+    publish(club, [cheat.write(BID, hlc=hlc, names=((accomplice.author, 1),))], to={0})
+    publish(club, [accomplice.write(BID, hlc=hlc, names=((cheat.author, 1),))], to={0})
+    club.peers[0].place(ORDER, deadline=1)
+    assert club.peers[0].replica.delivery.held_count == 2
