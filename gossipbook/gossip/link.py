@@ -132,6 +132,11 @@ class RoundTrips:
         self._unanswered.clear()
 
     @property
+    def is_measured(self) -> bool:
+        """Whether any ping has been answered."""
+        return bool(self._samples)
+
+    @property
     def is_awaited(self) -> bool:
         """Whether the latest ping is still unanswered."""
         return bool(self._unanswered)

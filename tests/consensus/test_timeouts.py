@@ -83,3 +83,17 @@ def test_view_timeout_shrinks_when_the_links_recover():
     cluster.set_link(gb.Link(latency=(0.01, 0.01)))
     cluster.run_for(7)
     assert author.finality.complete, "the first view began with a timeout of 12 s"
+
+
+def test_new_links_do_not_shorten_the_view_timeout_before_they_are_measured():
+    cluster = cluster_of(4, witnesses=4)
+    cluster.set_link(gb.Link(latency=(1.1, 1.1)))
+    cluster.run_for(20)
+    cluster.partition({0, 1})
+    cluster.submit(0, limit("buy", 1))
+    cluster.run_for(30)
+    cluster.heal()
+    for _ in range(150):
+        cluster.run_for(0.1)
+        assert cluster.peers[0].running.consensus.timeouts.view_us >= 3 * 2_200_000
+    assert len(cluster.peers[0].peers()) == 3
