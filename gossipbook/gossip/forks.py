@@ -193,11 +193,15 @@ class Forks:
             new_proofs += self._replica.add_proof(proof, local_ms=self._outbox.local_ms).proofs
 
     def announce(self, proofs: Sequence[ForkProof]) -> None:
-        """Emit ``ForkProven`` for each new proof, and send the proof to every link."""
+        """Emit ``ForkProven`` for each new proof, and send it to the links that have no proof
+        against that author yet. Anti-entropy delivers proofs of earlier forks: an author can make
+        any number of them, and each would be a message on every link.
+        """
         for proof in proofs:
             self._outbox.emit(ForkProven(proof))
             for link in list(self._peering.links.values()):
-                self.prove_to(link, proof.author, again=False)
+                if proof.author not in self._proven[link]:
+                    self.prove_to(link, proof.author, again=False)
 
     def prove_to(self, link: Link, author: PeerId, *, again: bool) -> None:
         """Send the author's fork proof if the link lacks it, or unconditionally if ``again``."""

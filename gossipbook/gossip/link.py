@@ -163,6 +163,8 @@ class Link:
     detector: FailureDetector = field(init=False)
     serving: TokenBucket = field(init=False)  # bytes
     requests: TokenBucket = field(init=False)
+    votes: TokenBucket = field(init=False)
+    """A rate limit of their own, since a liar can make a correct peer send many requests."""
     clock: ClockOffset = field(default_factory=ClockOffset)
     trips: RoundTrips = field(default_factory=RoundTrips)
     known: dict[PeerId, int] = field(default_factory=dict)
@@ -184,6 +186,7 @@ class Link:
         self.detector = FailureDetector(self.opened_us, expected_interval_us=config.ping_us // 2)
         self.serving = TokenBucket(config.serve_bytes_per_s)
         self.requests = TokenBucket(config.requests_per_s)
+        self.votes = TokenBucket(config.requests_per_s)
 
     @property
     def round_trip_us(self) -> int:

@@ -2,6 +2,8 @@
 queue without limit.
 """
 
+from functools import partial
+
 import pytest
 from reference.authors import TestAuthor
 from support.lies import ORDER, Club
@@ -14,7 +16,7 @@ from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
 from gossipbook.log import author_log
 from gossipbook.log.clock import hlc_at
-from gossipbook.log.entry import encode_run, signed_header
+from gossipbook.log.entry import encode_run, sign_entry, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import FINAL
 from gossipbook.protocol.messages import encode_message
@@ -111,6 +113,30 @@ class TestForkWhileALongRunIsSealed:
         club.partition({5})
         club.restart(5)
         assert self.sealed_length(club, 5, cheat) == self.RUN, "its store has the whole branch"
+
+
+def test_stream_of_ever_earlier_forks_is_not_forwarded_proof_by_proof():
+    club, cheat = running_club()
+    hlc, entries = hlc_in(club, 0), []
+    for seq in range(10**6, 10**6 - 600, -3):
+        signing = partial(sign_entry, cheat.keypair, network_id=cheat.network_id, seq=seq)
+        entries += [signing(prev=b"p" * 32, hlc=hlc + offset, payload=b"") for offset in (0, 1)]
+    for entry in entries:
+        club.send(CHEAT, News((encode_run([entry]),)))
+        club.run_for(0.0001)
+    club.peers[0].place(ORDER, deadline=1)
+    assert not any(peer.running.statistics.throttled_requests for peer in club.peers[:4])
+    assert all(
+        peer.running.statistics.received_count.get("ForkProofs", 0) < 20 for peer in club.peers[:4]
+    )
+
+
+def test_votes_pass_while_a_link_has_exhausted_its_requests():
+    club, _ = running_club()
+    for peer in club.peers:
+        for link in peer.running.links:
+            link.requests.take(10_000, peer.running.now_us)
+    club.peers[0].place(ORDER, deadline=0.5)
 
 
 def test_more_authors_than_fit_a_seal_are_sealed_whatever_they_depend_on(monkeypatch):
