@@ -251,10 +251,16 @@ def proven(known: Iterable[Vouched], genesis: Genesis) -> list[Vouched]:
     """
     chain: list[Vouched] = []
     for vouched in known:
-        if vouched.votes and chain and not vouched.is_certified(genesis, chain[-1].witnesses):
+        if chain and not _follows(vouched, chain[-1], genesis):
             chain.clear()
         chain.append(vouched)
     return chain
+
+
+def _follows(vouched: Vouched, before: Vouched, genesis: Genesis) -> bool:
+    if vouched.votes:
+        return vouched.is_certified(genesis, before.witnesses)
+    return set(vouched.witnesses) == set(before.witnesses)  # a handover keeps its votes
 
 
 _ROOT_TAG = b"gossipbook/1 checkpoint"

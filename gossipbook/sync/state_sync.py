@@ -181,6 +181,7 @@ class StateSync:
         self._replay: _Replay | None = None
         self._may_pause_us = 0
         outbox.add_timer("chunks", self._request_chunks)
+        peering.ping_callbacks.append(self._retry)
         self._asked_us = PerLink[int | None](lambda _: None)
         self.history_begins = fetching.history_begins
         self.is_trust_unchecked = trusted is not None and not checkpoints.compare_trusted(*trusted)
@@ -199,6 +200,12 @@ class StateSync:
             self._download is not None
             and self._download.vouched.number > self._replica.sealed.number
         )
+
+    @property
+    def knows_later_checkpoint(self) -> bool:
+        """Whether a trusted or certified checkpoint proves that seals after ours exist."""
+        is_certified = max(self._checkpoints.vouched) > self._replica.sealed.number
+        return is_certified or self.trusted is not None
 
     def _clear_trusted_if_reached(self) -> None:
         if self.trusted is not None and self.trusted[0] <= self._replica.sealed.number:
@@ -263,6 +270,14 @@ class StateSync:
         """
         self.history_begins[link] = begins
         self._note_holders([link])
+        self._sync_if_needed(link)
+
+    def _retry(self, link: Link) -> None:
+        if link.seal_number >= 0:  # it has reported its history
+            self._sync_if_needed(link)
+
+    def _sync_if_needed(self, link: Link) -> None:
+        begins = self.history_begins[link]
         is_wanted = self.trusted is not None or self._checkpoints.mismatch is not None
         if (is_wanted or begins > self._replica.sealed.number) and self._may_switch_to(link):
             self._request_if_due(link)
@@ -387,6 +402,9 @@ class StateSync:
             is_anchor = (step.number, step.root(network_id)) in (sought, self._checkpoints.mismatch)
             if is_anchor:
                 sought = None
+                signers = tuple(vote.witness for vote in step.votes)
+                if not step.is_certified(self._replica.genesis, signers):
+                    step = step._replace(votes=())  # we would be banned for passing them on
             elif sought is not None:
                 if step.number == sought[0]:
                     raise ProtocolViolation(

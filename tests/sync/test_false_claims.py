@@ -1,5 +1,7 @@
 """A member that claims what it does not deliver, or delivers it slowly, delays a peer briefly."""
 
+from functools import partial
+
 import pytest
 from reference.authors import TestAuthor
 from support.lies import ORDER, Club
@@ -12,6 +14,7 @@ from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import STATE
+from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk
 
@@ -143,3 +146,28 @@ def test_newcomer_accepts_a_checkpoint_certificate_whose_votes_differ_in_their_v
     club.restart(NEWCOMER, store="lost")
     assert club.seconds_until(lambda: has_caught_up(club), at_most=5)
     assert club.peers[NEWCOMER].replica.checkpoints[0].number > 0
+
+
+def test_peer_that_joined_by_a_trusted_checkpoint_serves_no_chain_with_a_gap(monkeypatch):
+    joined = LIAR  # honest here
+    club = club_without_newcomer(checkpoint_every=16)
+    club.crash(joined)
+    for witness in range(3):
+        club.approve(witness, gb.Remove(club.peers[3].peer_id))
+    club.run_for(1)
+    checkpoints = club.peers[0].running.checkpoints
+    for number in range(4):
+        club.peers[0].place([gb.MarketOrder("TEA", "buy", quantity=1)] * 16)
+        club.run_for(0.3)
+        if number == 1:
+            root = checkpoints.vouched[checkpoints.number].root(club.genesis.network_id)
+            trusting = partial(GossipProtocol, trusted=(checkpoints.number, root))
+    with monkeypatch.context() as patch:
+        patch.setattr("gossipbook.sim.cluster.GossipProtocol", trusting)
+        club.restart(joined, store="lost")
+    club.run_for(3)
+    meet_liar_first(club, {joined, NEWCOMER}, {0, 1, 2, joined})
+    club.run_for(3)
+    assert club.peers[NEWCOMER].running.statistics.refused_messages == 0
+    club.heal()
+    assert club.seconds_until(lambda: has_caught_up(club), at_most=15)

@@ -178,6 +178,13 @@ def test_certificates_from_before_trusted_checkpoint_are_not_served() -> None:
     assert trusting.receive(GetHandovers(1)) == [Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,))]
 
 
+def test_forged_votes_on_a_trusted_checkpoint_are_not_kept() -> None:
+    forged = LATEST._replace(votes=tuple(v._replace(signature=bytes(64)) for v in STATE_VOTES))
+    trusting = Newcomer(trusted=TRUSTED)
+    trusting.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (forged,)), *CHUNKS)
+    assert trusting.protocol.checkpoints.vouched[1] == CHECKPOINT.vouched
+
+
 def test_unsolicited_state_sync_replies_are_ignored() -> None:
     peer = Newcomer()
     assert not peer.receive(*CHUNKS), "no download is in progress"
