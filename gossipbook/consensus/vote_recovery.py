@@ -88,18 +88,26 @@ class VoteRecovery:
             return ours + ABSTAINED_SEALS + 1
         return None
 
+    @property
+    def _misses_members(self) -> bool:
+        """Whether this peer rejoins, and some member is not linked yet. The first member to link
+        may be out of date, or lie.
+        """
+        members = self._replica.sealed.members or ()
+        return self._rejoin and len(self._peering.by_peer.keys() & members) < len(members) - 1
+
     def _is_not_ahead(self, link: Link) -> bool:
         return 0 <= link.seal_number <= self._replica.sealed.number
 
     def _awaits_later_seal(self, timeout_us: int) -> bool:
         """Return whether some peer may still prove a later seal than ours. A link that claims one,
-        or reports nothing, has ``timeout_us`` to deliver it.
+        or reports nothing, has ``timeout_us`` to deliver it. So has a member that we wait for.
         """
-        is_syncing = self._state_sync.trusted is not None or self._state_sync.is_behind
-        if is_syncing or not self._guard.may_vote:  # the head check gives other links time to open
+        # The head check gives other links time to open.
+        if self._state_sync.knows_later_checkpoint or not self._guard.may_vote:
             self._claim_timer.reset()
             return True
-        if all(map(self._is_not_ahead, self._peering.links.values())):
+        if all(map(self._is_not_ahead, self._peering.links.values())) and not self._misses_members:
             return False
         now_us, ours = self._outbox.now_us, self._replica.sealed.number
         return self._claim_timer.wait(now_us, progress=ours) < timeout_us

@@ -7,6 +7,7 @@ import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.replica.stored import NEVER
+from gossipbook.sync.state_sync import Handovers
 
 A, B, C, Z = range(4)
 QUORUMS = [pytest.param(3, "majority", id="majority"), pytest.param(4, "two-thirds", id="bft")]
@@ -155,6 +156,45 @@ def test_report_of_a_stranger_does_not_let_the_sole_witness_vote():
     club.run_for(40)
     assert len(club.links_of(A)) == 2 and club.can_sign(A)
     assert votes_from(club, A) == NEVER
+
+
+def test_sole_witness_that_rejoins_waits_for_the_members_that_are_not_linked():
+    club = Club(3, witnesses=1)
+    club.run_for(2)
+    club.peers[B].place(trade_at(10))
+    club.partition({B})
+    club.lose_store(A, C, rejoin=True)
+    club.run_for(3)
+    club.submit(C, trade_at(99))
+    club.run_for(10)
+    club.heal()
+    club.run_for(20)
+    assert [trade.price for trade in club.peers[A].ledger("TEA")][:1] == [10]
+
+
+def test_no_claim_expires_while_a_later_checkpoint_is_certified():
+    """The stale member C is chosen as the source, and B's later checkpoint cannot be fetched."""
+    club = Club(3, witnesses=1, checkpoint_every=16)
+    club.run_for(2)
+    for _ in range(3):
+        club.peers[A].place([ORDER] * 16)
+    club.run_for(1)
+    club.partition({C})
+    while club.peers[B].replica.checkpoints[0].number <= club.peers[C].finality.seal + 2:
+        club.peers[A].place(trade_at(10) * 32)
+    for _ in range(4):  # until A's entries are pruned, so that B cannot prove its claim
+        club.peers[B].place(trade_at(10) * 32)
+        club.run_for(0.5)
+    club.lie(B, Handovers, lambda message, recipient: message._replace(contents=b""))
+    club.crash(A)
+    club.peers[A].store.roll_back(0)
+    club.partition({A, C}, {B})
+    club._start(club.peers[A], [C, B], rejoin=True)
+    club.run_for(0.5)
+    club.partition({A, C}, {A, B})
+    club.run_for(60)
+    assert club.peers[A].finality.seal == club.peers[C].finality.seal
+    assert votes_from(club, A) == NEVER and not club.can_sign(A)
 
 
 class TestSoleFounder:

@@ -8,6 +8,7 @@ from gossipbook.gossip.fetching import News
 from gossipbook.gossip.peering import KeyInUse
 from gossipbook.log.entry import decode_run, encode_run
 from gossipbook.signing.head_check import YourHead
+from gossipbook.signing.length_claims import MAX_ROUNDS, LengthClaims
 
 LIAR, TRADER = 4, 5
 
@@ -72,6 +73,39 @@ def test_false_claim_delays_first_signature_once_by_twenty_seconds(afterwards):
         is None
     )
     club.peers[TRADER].place(ORDER, deadline=2)
+
+
+def test_true_claim_still_counts_after_a_false_one_has_expired():
+    author, holder, lagging, liar = range(4)
+    club = Club(4, witnesses=0, link=gb.Link(latency=(0.1, 0.1)))
+    club.run_for(3)
+    club.partition({author, holder})
+    club.submit(author, ORDER)
+    club.run_for(1)
+    club.leave(holder)
+    club.heal()
+    club.withhold(holder, News)
+    club.lie(
+        liar, YourHead, lambda message, to: overstated(message, to) if to == author else message
+    )
+    club.leave(author)
+    club.peers[author].store.roll_back(0)
+    club._start(club.peers[author], [lagging, liar], rejoin=True)
+    assert club.seconds_until(lambda: club.can_sign(author), at_most=30) >= 20
+    club.partition({author, holder}, {author, lagging, liar})
+    club._start(club.peers[holder], [author])
+    club.run_for(4)
+    assert not club.can_sign(author)
+
+
+def test_further_keys_can_renew_a_claim_only_a_few_times():
+    claims = LengthClaims()
+    for number in range(MAX_ROUNDS):
+        assert claims.add(bytes([number]), 7) and claims.length == 7
+        claims.expire()
+        assert not claims.add(bytes([number]), 7)
+    assert not claims.add(b"fresh", 7) and claims.length == 0
+    assert claims.add(b"fresh", 7, has_delivered=True)
 
 
 def test_claim_of_the_only_link_never_expires():
