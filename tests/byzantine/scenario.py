@@ -35,6 +35,8 @@ from gossipbook.signing import own_log
 POLL_S = 0.05
 ARRIVAL_S = 0.01
 """The time for a new entry to cross a link of the liar."""
+FORWARDING_S = 0.3
+"""The time for honest peers to forward valid entries of the liar, before they are idle."""
 PATIENCE_S = 4
 """How long a run waits for a result that is not owed."""
 WARM_UP_S = 30
@@ -176,6 +178,8 @@ class Scenario:
             RECOVERY_S,
             lambda: not any(peer.checkpoints.unsigned_count for peer in honest),
         )
+        if any(act.at == self._step for act in self.case.acts):
+            self._pass(FORWARDING_S)
         with oracles.idle_traffic_is_bounded(self.cluster):
             self._pass(min(duration_s, WARM_UP_S))
             if duration_s > WARM_UP_S:

@@ -25,6 +25,9 @@ CASES = {
     "cycle of dependencies through a fork": Case(
         0, World("member"), acts=(Equivocate(side=(0, 1, 2)),)
     ),
+    "valid entries just before the idle traffic is measured": Case(
+        10_733, acts=(Burst(at="idle", size_bytes=131_073),)
+    ),
     "trickled old checkpoint": Case(
         1, World("member", resting_orders=1_500), (Rule("Chunk", "trickle"),), (Lag(),)
     ),
