@@ -207,6 +207,12 @@ class MatchingEngine(Reports):
 
         An expiry at or before `final_ms` is final: no late command can trade with the order.
         """
+        is_changed = self.is_timed and self._tentative.count(key) > 0
+        if is_changed and 0 < self._index.expires_ms(key, self.final_position - 1) <= final_ms:
+            # A backdated command may have changed it tentatively, but its seal will undo that.
+            sealed = self.final_order(key, final_ms)
+            if sealed is not None and sealed.reason == "expired":
+                return sealed
         return self.status(key, self._states.get(key), now_ms, final_ms)
 
     def final_order(self, key: Key, final_ms: int = 0) -> OrderStatus | None:

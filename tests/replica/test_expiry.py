@@ -126,3 +126,22 @@ def test_expiry_with_late_entries_matches_the_reference_model(seed: int, sealed:
     scenario.apply_pending()
     scenario.check()
     assert scenario.replica.trade_count() > 5
+
+
+def test_final_expiry_stands_although_a_backdated_order_fills_it_tentatively() -> None:
+    genesis = network(sealed=True)
+    maker, taker = (TestAuthor(number, genesis) for number in NUMBERS[:2])
+    replica, now_ms = Replica(genesis), START_MS + 10_000
+    quote = maker.write(Placement(0, 1, 5, 4, 0, START_MS + 2_000), hlc=START_MS + 1_000 << 16)
+    replica.add([quote], local_ms=now_ms)
+    covering = [SealedLog(maker.author, 1, quote.id)]
+    for number, time_ms, logs in [(1, START_MS + 1_100, covering), (2, START_MS + 4_000, [])]:
+        replica.seal(Seal.make(genesis.network_id, number, replica.sealed.id, time_ms, logs))
+    late = taker.write(Placement(0, 0, 5, 4, 0), hlc=START_MS + 1_500 << 16)
+    for entries in ([], [late]):
+        replica.add(entries, local_ms=now_ms)
+        replica.apply_pending(now_us=0, local_ms=now_ms, at_once=True)
+        replica.expire_orders(local_ms=now_ms)
+        status = replica.market("TEA").status_of((maker.author, 0, 0))
+        assert (status.reason, status.filled, status.final) == ("expired", 0, True)
+    assert replica.trade_count() == 1
