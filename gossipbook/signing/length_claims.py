@@ -1,9 +1,11 @@
 """Claims that our own log is longer than we know, and how long each may stay unbacked.
 
-Claims expire together, in rounds. A peer whose claim has expired cannot make another. A further
-peer can, since it may be the honest holder of the entries, but its round is shorter, and the number
-of rounds is limited because keys may be free.
+Claims expire together, in rounds. A peer whose claim has expired, or that has withdrawn it, cannot
+make another. A further peer can, since it may be the honest holder of the entries. But its round is
+shorter, and the number of rounds is limited because keys may be free.
 """
+
+from collections.abc import Iterable
 
 from gossipbook.gossip.claims import CLAIM_TIMEOUT_US, ClaimTimer
 from gossipbook.identity import PeerId
@@ -16,14 +18,18 @@ MAX_CLAIMANTS = 1_024
 
 
 class LengthClaims:
-    """The claims of the current round, and the peers whose claims have expired."""
+    """The claims of the current round, and the peers whose claims have ended."""
 
     def __init__(self) -> None:
-        self.length = 0
-        """The greatest length that is claimed. A claim outlasts its link."""
         self.timer = ClaimTimer()
+        self._lengths: dict[PeerId, int] = {}  # a claim outlasts its link
+        self._refuted: dict[PeerId, None] = {}
         self._rounds_expired = 0
-        self._claimed_in: dict[PeerId, int] = {}  # the round of each peer's first claim
+
+    @property
+    def length(self) -> int:
+        """The greatest length that is claimed."""
+        return max(self._lengths.values(), default=0)
 
     @property
     def timeout_us(self) -> int:
@@ -34,17 +40,26 @@ class LengthClaims:
         """Record a claim, and return whether it counts. It always does if the peer has just
         delivered entries of our log.
         """
-        is_fresh = (
-            self._claimed_in.setdefault(peer_id, self._rounds_expired) == self._rounds_expired
-        )
-        drop_oldest(self._claimed_in, MAX_CLAIMANTS)
-        counts = has_delivered or (is_fresh and self._rounds_expired < MAX_ROUNDS)
-        if counts:
-            self.length = max(length, self.length)
-        return counts
+        is_credible = peer_id not in self._refuted and self._rounds_expired < MAX_ROUNDS
+        if not (is_credible or has_delivered):
+            return False
+        self._lengths[peer_id] = max(length, self._lengths.get(peer_id, 0))
+        drop_oldest(self._lengths, MAX_CLAIMANTS)
+        return True
+
+    def withdraw(self, peer_id: PeerId, held: int) -> None:
+        """Lower a peer's claim to the length that it admits to holding."""
+        if held < self._lengths.get(peer_id, 0):
+            self._lengths[peer_id] = held
+            self._refute([peer_id])
 
     def expire(self) -> None:
         """Discard the claims of this round."""
-        self.length = 0
+        self._refute(self._lengths)
+        self._lengths = {}
         self._rounds_expired += 1
         self.timer.reset()
+
+    def _refute(self, peer_ids: Iterable[PeerId]) -> None:
+        self._refuted.update(dict.fromkeys(peer_ids))
+        drop_oldest(self._refuted, MAX_CLAIMANTS)

@@ -9,6 +9,7 @@ from gossipbook.log.seal import is_certificate
 from gossipbook.log.void_entries import VoidEntries
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.signing.guard import SigningGuard
+from gossipbook.signing.length_claims import LengthClaims
 
 pytestmark = pytest.mark.long
 
@@ -23,12 +24,14 @@ def play_shard(name):
 
 def test_sweep_finds_head_claim_that_never_expires(monkeypatch):
     monkeypatch.setattr(ClaimTimer, "wait", lambda *_, **__: 0)
+    monkeypatch.setattr(LengthClaims, "withdraw", lambda *_: None)
     assert first_violated_oracle(play_fields(["YourHead.head.length"])) == "sign"
 
 
 def test_sweep_finds_head_claim_that_stops_votes(monkeypatch):
     may_vote = property(lambda guard: guard.is_confirmed or guard.is_forked)
     monkeypatch.setattr(SigningGuard, "may_vote", may_vote)
+    monkeypatch.setattr(LengthClaims, "withdraw", lambda *_: None)
     cases = act_shards()["fresh links, member"]
     about_heads = [case for case in cases if case.rules[0].path.startswith("YourHead")]
     assert first_violated_oracle(map(play, about_heads)) == "final"

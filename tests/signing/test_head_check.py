@@ -31,6 +31,7 @@ def running_club():
 def test_lies_on_ever_new_links_do_not_stop_witnesses_that_only_vote(lie):
     club = running_club()
     club.lie(LIAR, YourHead, lie)
+    club.withhold(LIAR, News)
     for _ in range(6):
         club.reboot(LIAR)
         club.run_for(0.3)
@@ -47,6 +48,7 @@ def test_one_link_that_reports_a_second_process_never_blocks_signing():
 def test_false_claim_delays_votes_of_restarted_witnesses_by_five_seconds():
     club = running_club()
     club.lie(LIAR, YourHead, overstated)
+    club.withhold(LIAR, News)
     for witness in range(4):
         club.reboot(witness)
     club.peers[TRADER].place(ORDER, deadline=8)
@@ -57,6 +59,7 @@ def test_false_claim_delays_votes_of_restarted_witnesses_by_five_seconds():
 def test_false_claim_delays_first_signature_once_by_twenty_seconds(afterwards):
     club = running_club()
     club.lie(LIAR, YourHead, overstated)
+    club.withhold(LIAR, News)
     club.reboot(TRADER)
     club.run_for(1)
     if afterwards == "leaves":
@@ -75,6 +78,16 @@ def test_false_claim_delays_first_signature_once_by_twenty_seconds(afterwards):
     club.peers[TRADER].place(ORDER, deadline=2)
 
 
+def test_claim_that_its_link_denies_ends_at_once_and_cannot_be_renewed():
+    club = running_club()
+    club.lie(LIAR, YourHead, overstated)
+    club.reboot(TRADER)
+    assert club.seconds_until(lambda: club.can_sign(TRADER), at_most=3)
+    club.withhold(LIAR, News)
+    club.reboot(LIAR)
+    assert club.seconds_until(lambda: not club.can_sign(TRADER), at_most=3) is None
+
+
 def test_true_claim_still_counts_after_a_false_one_has_expired():
     author, holder, lagging, liar = range(4)
     club = Club(4, witnesses=0, link=gb.Link(latency=(0.1, 0.1)))
@@ -85,6 +98,7 @@ def test_true_claim_still_counts_after_a_false_one_has_expired():
     club.leave(holder)
     club.heal()
     club.withhold(holder, News)
+    club.withhold(liar, News)
     club.lie(
         liar, YourHead, lambda message, to: overstated(message, to) if to == author else message
     )
@@ -121,6 +135,7 @@ def test_claim_of_the_only_link_never_expires():
 def test_false_claim_expires_after_its_author_delivered_our_true_entries_and_left():
     club = running_club()
     club.lie(LIAR, YourHead, overstated)
+    club.lie(LIAR, News, lambda news, recipient: news._replace(heads=()))
     club.partition({LIAR, TRADER})
     club.lose_store(TRADER)
     trader = club.peers[TRADER]
