@@ -122,8 +122,8 @@ class GossipConfig:
     gets more time, unless the answer to a later ping proves that the response was lost.
     """
     quick_fetch_entries: int = 16
-    """A late request of up to this many entries is repeated without proof of its loss, unless more
-    than 4 KiB are in flight on its link.
+    """A late request of up to this many entries and 4 KiB is repeated without proof of its loss, if
+    a seal waits for the entries.
     """
     quick_fetch_us: int = 100_000
     """The first timeout of a request for entries; four round trips are added. It doubles while a

@@ -4,12 +4,12 @@ For each author, a few chunks are requested from different links. Each request h
 stays within the length that its link claims to hold. This module only plans; ``fetching`` sends the
 requests.
 
-A late request is simply repeated if all requests on its link are together *small*
-(``Requests.is_small``). Otherwise its response may be queued on a slow line, and the request is
-repeated only when it is proven lost.
+A late response may be queued on a slow line, which a duplicate would only congest further. So a
+request is repeated only when it is proven lost, unless it is *small* (``Requests.is_small``) and
+consensus waits for it.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
@@ -124,35 +124,24 @@ class Requests:
             sizes[request.link] = sizes.get(request.link, 0) + request.size_bytes
         return sizes
 
-    def is_small(self, requests: Collection[Range]) -> bool:
-        """Return whether the responses to these requests are together so small that even a slow
-        line delivers them at once, and that receiving them twice costs little.
+    def is_small(self, request: Range) -> bool:
+        """Return whether the response is so small that even a slow line delivers it at once, and
+        that receiving it twice costs little.
         """
-        return sum(request.size_bytes for request in requests) <= SMALL_BYTES and all(
-            request.end - request.first <= self._config.quick_fetch_entries and not request.is_probe
-            for request in requests
-        )
-
-    def _queueing_links(self) -> set[LinkId]:
-        """Return the links on which responses may queue: their requests are not small together."""
-        by_link: dict[LinkId, list[Range]] = {}
-        for request in chain.from_iterable(self.in_flight.values()):
-            by_link.setdefault(request.link, []).append(request)
-        return {link for link, requests in by_link.items() if not self.is_small(requests)}
+        is_few = request.end - request.first <= self._config.quick_fetch_entries
+        return is_few and request.size_bytes <= SMALL_BYTES and not request.is_probe
 
     def expired(
         self, now_us: int, may_arrive: Callable[[Range], bool] = lambda _: False
     ) -> list[tuple[PeerId, LinkId]]:
-        """Drop the requests that have timed out, and return (author, link) for each. A request
-        whose response may be queued gets more time instead, if ``may_arrive`` returns True for it.
+        """Drop the requests that have timed out, and return (author, link) for each. If
+        ``may_arrive`` returns True for a request, that request gets more time instead.
         """
         if now_us < self._expiry_us:
             return []
-        queueing = self._queueing_links()
         for ranges in self.in_flight.values():
             for at, request in enumerate(ranges):
-                is_late = self._deadline_us(request) <= now_us
-                if is_late and request.link in queueing and may_arrive(request):
+                if self._deadline_us(request) <= now_us and may_arrive(request):
                     ranges[at] = request._replace(deadline_us=now_us + BUSY_US)
         late = [
             (author, request.link)
@@ -213,9 +202,7 @@ class Requests:
     def drop_overdue(self, author: PeerId, is_overdue: Callable[[Range], bool]) -> None:
         """Drop the author's small, overdue requests before their deadline, to retry them."""
         if author in self.in_flight:
-            self._keep(
-                author, lambda request: not (self.is_small([request]) and is_overdue(request))
-            )
+            self._keep(author, lambda request: not (self.is_small(request) and is_overdue(request)))
 
     def on_unavailable(self, author: PeerId, link: LinkId) -> None:
         """Drop the requests for an author's entries that the link turns out not to hold."""

@@ -1,7 +1,7 @@
 """Generated cases that once violated a guarantee. Add each case that a run prints."""
 
 import pytest
-from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink
+from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink, Restart, Vanish
 from byzantine.case import Case, Rule, World
 from byzantine.scenario import play
 
@@ -27,6 +27,12 @@ CASES = {
     ),
     "valid entries just before the idle traffic is measured": Case(
         10_733, acts=(Burst(at="idle", size_bytes=131_073),)
+    ),
+    "branch that does not extend the pruned log": Case(
+        11_495,
+        World(changes=("admit",)),
+        (Rule("GetChunk.place", "+1"),),
+        (Restart("restart", "lost"), Burst(at="join", size_bytes=104_616), Vanish("trade")),
     ),
     "trickled old checkpoint": Case(
         1, World("member", resting_orders=1_500), (Rule("Chunk", "trickle"),), (Lag(),)

@@ -59,4 +59,5 @@ def test_timeout_doubles_per_retry_however_many_requests_are_lost():
         if (key(17).peer_id, 0, 1) in request.ranges
     ]
     pauses_ms = [later - earlier for earlier, later in pairwise(asked_ms)]
-    assert pauses_ms == pytest.approx([140, 140, 140, 280, 560, 1_020], rel=0.25)
+    # Each pause is the timeout, plus up to 100 ms until the pong that proves the loss is noticed.
+    assert pauses_ms == pytest.approx([240, 240, 340, 580, 1_020], rel=0.1)

@@ -82,32 +82,27 @@ def test_unanswered_request_expires_and_moves_to_another_link() -> None:
 
 
 @pytest.mark.parametrize(
-    ("sizes", "is_small"),
-    [
-        ([(16, 256)], True),
-        ([(16, 257)], False),
-        ([(17, 10)], False),
-        ([(16, 128), (16, 128)], True),
-        ([(16, 128), (16, 129)], False),
-    ],
+    ("count", "entry_bytes", "is_small"), [(16, 256, True), (16, 257, False), (17, 10, False)]
 )
-def test_small_requests_have_16_entries_each_and_4_kib_together(sizes, is_small) -> None:
-    requests = [Range(1, 0, count, 0, entry_bytes=entry_bytes) for count, entry_bytes in sizes]
-    assert Harness().fetcher.is_small(requests) == is_small
+def test_small_request_has_16_entries_and_4_kib(count, entry_bytes, is_small) -> None:
+    request = Range(1, 0, count, 0, entry_bytes=entry_bytes)
+    assert Harness().fetcher.is_small(request) == is_small
 
 
 def test_request_for_entries_of_unknown_size_is_not_small() -> None:
-    assert not Harness().fetcher.is_small([Range(1, 0, 16, 0, entry_bytes=1, is_probe=True)])
+    assert not Harness().fetcher.is_small(Range(1, 0, 16, 0, entry_bytes=1, is_probe=True))
 
 
-@pytest.mark.parametrize(("count", "expired"), [(4, [(A, 1)]), (5, [])])
-def test_only_a_large_request_waits_for_a_response_that_may_arrive(count, expired) -> None:
+@pytest.mark.parametrize(("count", "is_dropped"), [(4, True), (5, False)])
+def test_only_a_small_request_is_repeated_while_its_response_may_arrive(count, is_dropped) -> None:
     harness = Harness()
     harness.fetcher = Requests(GossipConfig(quick_fetch_entries=4), SeededRandom(1))
     harness.claimed[A] = {1: count}
     harness.fetcher.want(A, 0)
     harness.plan(0)
-    assert harness.fetcher.expired(CONFIG.fetch_timeout_us, lambda _: True) == expired
+    assert harness.fetcher.expired(CONFIG.fetch_timeout_us, lambda _: True) == []
+    harness.fetcher.drop_overdue(A, lambda _: True)
+    assert (A not in harness.fetcher.in_flight) == is_dropped
 
 
 def test_responses_extend_only_the_deadlines_of_requests_that_await_verification() -> None:
