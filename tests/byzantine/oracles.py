@@ -140,15 +140,23 @@ def check_memory(cluster):
 
 @contextmanager
 def idle_traffic_is_bounded(cluster):
-    """Check what the honest peers send during the block, in which no honest peer trades."""
+    """Check what the honest peers send during the block, in which no honest peer trades. Besides,
+    each may push the liar's new valid entries to ``fanout`` links.
+    """
     began_s, messages, size_bytes = cluster.now, cluster.honest_messages, cluster.honest_bytes
+    novel_bytes = _novel_bytes(cluster)
     yield
+    size_bytes += cluster.config.fanout * (_novel_bytes(cluster) - novel_bytes)
     peer_seconds = (cluster.now - began_s) * len(cluster.correct_peers)
     with _reported_as("traffic"):
         rate = (cluster.honest_messages - messages) // peer_seconds
         bounds.at_most("messages per second and idle peer", rate, IDLE_MESSAGES_PER_S)
         rate = (cluster.honest_bytes - size_bytes) // peer_seconds
         bounds.at_most("bytes per second and idle peer", rate, IDLE_BYTES_PER_S)
+
+
+def _novel_bytes(cluster):
+    return sum(peer.running.statistics.novel_bytes for peer in cluster.correct_peers)
 
 
 @contextmanager
