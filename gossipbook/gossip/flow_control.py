@@ -78,13 +78,14 @@ class Mark(NamedTuple):
 class Window:
     """The receive window of a transfer, sized by its measured delivery rate."""
 
-    __slots__ = ("_base_us", "_delivered_us", "bytes_per_s", "delivered_bytes")
+    __slots__ = ("_base_us", "bytes_per_s", "delivered_bytes", "delivered_us")
 
     def __init__(self) -> None:
         self.bytes_per_s = 0
         """The latest delivery rate; 0 before the first response."""
         self.delivered_bytes = 0
-        self._delivered_us = -IDLE_US
+        self.delivered_us = -IDLE_US
+        """When the latest response arrived."""
         self._base_us = 0
 
     def mark(self, now_us: int) -> Mark:
@@ -95,11 +96,11 @@ class Window:
 
     def deliver(self, link: Link, mark: Mark, size_bytes: int, now_us: int) -> None:
         """Record a full or partial response, and update the delivery rate."""
-        if not self._base_us or mark.asked_us >= self._delivered_us + IDLE_US:
+        if not self._base_us or mark.asked_us >= self.delivered_us + IDLE_US:
             self._base_us = round_trip_us(link)
         self._base_us = min(self._base_us, link.round_trip_us or self._base_us)
         self.delivered_bytes += size_bytes
-        self._delivered_us = now_us
+        self.delivered_us = now_us
         took_us = max(1, now_us - mark.asked_us)
         self.bytes_per_s = (self.delivered_bytes - mark.delivered_bytes) * 1_000_000 // took_us
 
@@ -115,5 +116,5 @@ class Window:
         be larger than the window. Therefore, the bytes of the next frame that have presumably
         arrived do not count as in flight.
         """
-        arrived_bytes = self.bytes_per_s * (now_us - self._delivered_us) // 1_000_000
+        arrived_bytes = self.bytes_per_s * (now_us - self.delivered_us) // 1_000_000
         return requested_bytes - min(arrived_bytes, frame_bytes) < self.size_bytes

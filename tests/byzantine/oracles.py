@@ -141,7 +141,7 @@ def check_memory(cluster):
 @contextmanager
 def idle_traffic_is_bounded(cluster):
     """Check what the honest peers send during the block, in which no honest peer trades. Besides,
-    each may push the liar's new valid entries to ``fanout`` links.
+    entries that are new to some peer, such as the liar's, may be pushed to ``fanout`` links.
     """
     began_s, messages, size_bytes = cluster.now, cluster.honest_messages, cluster.honest_bytes
     novel_bytes = _novel_bytes(cluster)
@@ -156,7 +156,7 @@ def idle_traffic_is_bounded(cluster):
 
 
 def _novel_bytes(cluster):
-    return sum(peer.running.statistics.novel_bytes for peer in cluster.correct_peers)
+    return sum(peer.running.statistics.novel_bytes for peer in cluster.peers if peer.alive)
 
 
 @contextmanager

@@ -34,6 +34,9 @@ CASES = {
         (Rule("GetChunk.place", "+1"),),
         (Restart("restart", "lost"), Burst(at="join", size_bytes=104_616), Vanish("trade")),
     ),
+    "response cut short, without pongs": Case(
+        30_748, rules=(Rule("Pong", "withhold"),), acts=(Burst(size_bytes=4_194_305, due_s=5),)
+    ),
     "trickled old checkpoint": Case(
         1, World("member", resting_orders=1_500), (Rule("Chunk", "trickle"),), (Lag(),)
     ),
