@@ -32,6 +32,8 @@ from gossipbook.protocol.messages import (
     Handovers,
     Message,
     News,
+    Ping,
+    Pong,
     decode_message,
     encode_message,
 )
@@ -79,11 +81,14 @@ class Newcomer:
         return [message for message in sent if isinstance(message, sync_kinds)]
 
     def wait(self, seconds: int) -> list[Message]:
-        """Advance the clock, and return the messages sent meanwhile."""
+        """Advance the clock, and return the messages sent meanwhile. The witness answers pings."""
         sent: list[Message] = []
         for _ in range(100 * seconds):
             self.now = Instant(*[time_us + 10_000 for time_us in self.now])
-            sent += self.handle(TimerFired())
+            messages = self.handle(TimerFired())
+            for ping in [message for message in messages if isinstance(message, Ping)]:
+                messages += self.handle(Received(1, encode_message(Pong(*ping))))
+            sent += messages
         return sent
 
     def handle(self, event: Input) -> list[Message]:
