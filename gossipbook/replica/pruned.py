@@ -1,5 +1,5 @@
-"""The summary of pruned history: each author's trade totals, and the outcomes of this peer's
-orders.
+"""The summary of pruned history: each author's trade totals, the outcomes of this peer's orders,
+and the roster.
 
 Each retained checkpoint has a summary, which is stored as the checkpoint's local metadata
 (``Checkpoint.beside``). Each summary is derived from the previous one and the commands in between.
@@ -9,6 +9,7 @@ are unknown until the peer adopts certified ones (``sync/trade_totals.py``).
 
 from __future__ import annotations
 
+from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from heapq import merge
@@ -29,6 +30,7 @@ from gossipbook.ledger.tree import Reference, pack_references, unpack_references
 from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.missed_orders import MissedOrders
+from gossipbook.replica.roster import Roster
 from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, digest_of
 
 MAX_CLOSED: Final = 1_000
@@ -92,6 +94,8 @@ class PrunedHistory:
         """The Merkle roots that each market's ledger had before a state sync, by symbol. The roots
         are kept until the missing ledger blocks have been fetched.
         """
+        self.roster = Roster(owner)
+        """The roster as of the latest seal. To replay earlier seals into it changes nothing."""
         self._digest: tuple[TradeSums, bytes] | None = None
         self._first: TradeSums | None = None
         """Trade totals from the store that start at a later checkpoint than the replica has
@@ -307,6 +311,7 @@ class PrunedHistory:
         history._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
         history.is_certified = is_certified
         history.late, history.missed, history.anchors = self.late, self.missed, self.anchors
+        history.roster = self.roster
         return history
 
     def next_late(self, own_length: int) -> CarriedEntry | None:
@@ -340,6 +345,9 @@ class PrunedHistory:
             for symbol, references in self.anchors.items()
             for anchor in references
         ]
+        if roster := self.roster.encode():
+            # It takes the form of a symbol without anchors, which release 0.4 skips.
+            anchors.append([b64encode(roster), b""])
         return [encode([missed, anchors])] if missed or anchors else []
 
     def _read_gaps(self, data: bytes) -> None:
@@ -348,7 +356,10 @@ class PrunedHistory:
         if owner := self.owner:
             self.missed = [MissedOrders.decode(gap, owner) for gap in missed]
         for symbol, packed in anchors:
-            self.add_anchors(symbol.decode(), unpack_references(packed))
+            if packed:
+                self.add_anchors(symbol.decode(), unpack_references(packed))
+            else:
+                self.roster.restore(b64decode(symbol))
 
     def _read(self, checkpoint: Checkpoint) -> _Summary | None:
         """Decode a checkpoint's local metadata; None if it is absent or invalid."""

@@ -1,0 +1,100 @@
+"""Checks an operator's change of the roster, and turns it into the statement that proposes it."""
+
+from collections.abc import Mapping
+
+from gossipbook.errors import UsageError
+from gossipbook.genesis.network import require_member_name
+from gossipbook.identity import PeerId, is_valid_peer_id, short
+from gossipbook.replica.membership import MemberChange, Remove, Replace
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.roster import MAX_STATEMENTS, NO_CLAIM, NO_SUCCESSOR, Name, Roster
+from gossipbook.replica.statements import (
+    SEALED_VERSION,
+    Claim,
+    Kind,
+    Statement,
+    encode_statements,
+)
+
+
+def name_approval(change: Name, replica: Replica, founders: Mapping[PeerId, str]) -> bytes:
+    """Return the approval of a name. ``founders`` are the names in the genesis. Raises UsageError.
+
+    To approve the present name again withdraws the witness's proposal of another one.
+    """
+    key, name, roster = change.key, change.name, replica.roster
+    if not is_valid_peer_id(key):
+        raise UsageError(f"{key!r:.80} is not a public key; give the peer_id of a peer")
+    require_member_name(name)
+    if founders.get(key, name) != name:
+        raise UsageError(
+            f"the network file calls {short(key)} {founders[key]}, and that name prevails; to "
+            "change it for everybody, hand out a network file with the new name"
+        )
+    own_keys = set(roster.directory.keys_of(key))
+    for other, taken in roster.directory.names(founders).items():
+        if taken.lower() == name.lower() and other not in own_keys:
+            raise UsageError(f"{taken} is the name of {other.hex()}; choose another")
+    return _proposal(roster, Kind.PROPOSED_NAME, key, name.encode())
+
+
+def succession_approval(change: MemberChange, replica: Replica) -> bytes | None:
+    """Return the approval that states the successor of a retired key (``Replace``), or that it has
+    none (``Remove``). It passes no funds.
+
+    Return None if the change is about something else, or the roster has it already. Raises
+    UsageError if it contradicts the roster.
+    """
+    roster = replica.roster
+    match change:
+        case Remove(old):
+            new = PeerId(b"")
+        case Replace(old, new) if replica.may_write(new) or replica.is_closed(new):
+            pass
+        case _:
+            return None
+    held = roster.claim(Kind.SUCCESSOR, old)
+    is_known = held != NO_CLAIM and held.value == new
+    if is_known or held.version == SEALED_VERSION or not replica.is_closed(old):
+        return None
+    if _leads_to(roster, new, old):
+        raise UsageError(
+            f"{short(old)} has succeeded {short(new)}, not the reverse; give the earlier key first"
+        )
+    return _proposal(roster, Kind.PROPOSED_SUCCESSOR, old, new)
+
+
+def require_roster_survives(change: MemberChange, replica: Replica) -> None:
+    """Raise UsageError if a change would leave no witness that knows the roster."""
+    is_only_witness = isinstance(change, Replace) and (
+        replica.sealed.membership.witnesses == (change.old,)
+    )
+    if is_only_witness and any(claim.value for _, _, claim in replica.roster.held_statements()):
+        raise UsageError(
+            f"if you {change}, no witness is left that knows the members' names and earlier keys. "
+            "First admit the new key as a witness and start its peer, then replace the old key; or "
+            "force the approval, and name the members again"
+        )
+
+
+def _leads_to(roster: Roster, start: PeerId, goal: PeerId) -> bool:
+    """Return whether ``goal`` is a direct or indirect successor of ``start``."""
+    key, passed = start, set[PeerId]()
+    while key and key != goal and key not in passed:
+        passed.add(key)
+        key = PeerId(roster.claim(Kind.SUCCESSOR, key).value)
+    return key == goal
+
+
+def _proposal(roster: Roster, kind: Kind, key: PeerId, value: bytes) -> bytes:
+    if roster.is_full_for(kind, key):
+        raise UsageError(
+            f"the witnesses have stated {MAX_STATEMENTS:,} {kind.held.name.lower()}s, which is the "
+            "limit; give further names in the network file, or at each peer"
+        )
+    held = roster.claim(kind, key)
+    if value == held.value:
+        claim = max(held, NO_SUCCESSOR)
+    else:  # witnesses that have not seen the key retire must arrive at the same version
+        claim = Claim(max(held.version, NO_SUCCESSOR.version) + 1, value)
+    return encode_statements([Statement(kind, key, claim)])

@@ -1,0 +1,135 @@
+"""Keeps the roster within reach of the peers that skip history by state sync.
+
+Such a peer reads only the entries after the latest checkpoint. So after each checkpoint, a witness
+repeats all that holds, and its own proposals.
+
+If the checkpoint interval is so short that the repetitions fill it, they would cause each other for
+ever. A witness then repeats only if something else has been sealed since the last time, and a peer
+that has skipped history signs a request, which is something else.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from math import ceil
+
+from gossipbook.gossip.interface import Submit
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import KIND_APPROVAL
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.roster import MAX_STATEMENTS
+from gossipbook.replica.statements import (
+    REPEAT_REQUEST,
+    STATEMENTS_PER_ENTRY,
+    Claim,
+    Kind,
+    Statement,
+    decode_statements,
+    encode_statements,
+)
+from gossipbook.signing.own_log import OwnLog
+
+
+class RosterRepeater:
+    """Submits a witness's repetitions of the roster, and any peer's requests for them."""
+
+    def __init__(self, *, own_id: PeerId, replica: Replica, outbox: Outbox, own: OwnLog) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._outbox = outbox
+        self._own = own
+        self._stated: dict[tuple[Kind, PeerId], Claim] = {}  # in our log, in this round
+        self._read_length = 0
+        self._round_number = -1  # the checkpoint after which the round began
+        self._round_activity = -1
+        self._position: tuple[int, int] | None = None  # the latest seal and checkpoint
+        self._complete_at: int | None = None  # the version of the roster that the round covers
+
+    def after_step(self) -> None:
+        """Submit what is due. It looks once per seal, so that a failing store causes no loop."""
+        replica, own = self._replica, self._own
+        position = replica.sealed.number, replica.checkpoints[-1].number
+        if position == self._position or not (own.is_recovered and own.guard.is_granted):
+            return
+        self._position = position
+        if replica.roster.has_skipped_history:
+            replica.roster.has_skipped_history = False
+            if not self._fit_interval(len(replica.sealed.members or replica.logs)):
+                self._submit(REPEAT_REQUEST)
+        if self._own_id in replica.sealed.membership.witnesses:
+            self._begin_round_if_due()
+            if self._complete_at != replica.roster.change_count:
+                self._complete_round()
+
+    def _begin_round_if_due(self) -> None:
+        checkpoint, roster = self._replica.checkpoints[-1], self._replica.roster
+        if checkpoint.number == self._round_number:
+            return
+        is_idle = roster.activity_count == self._round_activity
+        if is_idle and not self._fit_interval(len(self._wanted())):
+            return
+        self._round_number, self._round_activity = checkpoint.number, roster.activity_count
+        begin = checkpoint.begins.get(self._own_id)
+        self._read_length = 0 if begin is None else begin.length
+        self._stated, self._complete_at = {}, None
+
+    def _complete_round(self) -> None:
+        """Submit the statements that our log lacks in this round."""
+        missing = self._missing(self._wanted(), self._read_log())
+        if not missing:
+            self._complete_at = self._replica.roster.change_count
+        missing = self._missing(missing, _claims_in(self._own.waiting_approvals))
+        for start in range(0, len(missing), STATEMENTS_PER_ENTRY):
+            self._submit(encode_statements(missing[start : start + STATEMENTS_PER_ENTRY]))
+
+    def _wanted(self) -> list[Statement]:
+        """Return the statements of a round: no more of each kind than others would count."""
+        roster, counts, wanted = self._replica.roster, Counter[Kind](), []
+        for statement in (*roster.held_statements(), *roster.own_proposals()):
+            counts[statement.kind] += 1
+            if counts[statement.kind] <= MAX_STATEMENTS:
+                wanted.append(statement)
+        return wanted
+
+    @staticmethod
+    def _missing(
+        wanted: Iterable[Statement], stated: dict[tuple[Kind, PeerId], Claim]
+    ) -> list[Statement]:
+        """Return the statements that are not ``stated``. A proposal must not be repeated after a
+        newer one about the same key, which it would replace.
+        """
+        return [
+            Statement(kind, key, claim)
+            for kind, key, claim in wanted
+            if (kind, key) not in stated or (kind is kind.held and stated[kind, key] != claim)
+        ]
+
+    def _read_log(self) -> dict[tuple[Kind, PeerId], Claim]:
+        """Return what our log states in this round."""
+        if (log := self._replica.logs.get(self._own_id)) is not None:
+            entries = log.between(self._read_length, log.length)
+            self._stated |= _claims_in(
+                entry.payload for entry in entries if entry.kind == KIND_APPROVAL
+            )
+            self._read_length = log.length
+        return self._stated
+
+    def _fit_interval(self, statement_count: int) -> bool:
+        """Return whether all witnesses can repeat this many statements before the next checkpoint.
+        An entry counts as one command, and so does its seal.
+        """
+        entry_count = max(1, ceil(statement_count / STATEMENTS_PER_ENTRY))
+        witness_count = len(self._replica.sealed.membership.witnesses)
+        return 2 * entry_count * witness_count < self._replica.genesis.checkpoint_every
+
+    def _submit(self, payload: bytes) -> None:
+        token = -self._outbox.next_token()  # no caller waits for the answer
+        self._own.submit(Submit(token, (), payload), self._outbox.now_us)
+
+
+def _claims_in(payloads: Iterable[bytes]) -> dict[tuple[Kind, PeerId], Claim]:
+    return {
+        (kind, key): claim
+        for payload in payloads
+        for kind, key, claim in decode_statements(payload)
+    }
