@@ -4,13 +4,12 @@ Unknown keys are errors: ignoring a misspelt `tick_size` would silently define a
 """
 
 import tomllib
-from datetime import datetime
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
 import gossipbook as gb
-from gossipbook.cli.common.market_toml import MARKET_KEYS, make_market
+from gossipbook.cli.common.market_toml import MARKET_KEYS, make_market, read_time
 from gossipbook.genesis.amounts import shorten
 from gossipbook.util.text import decode_text
 
@@ -73,7 +72,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
             "[[markets]], without a [heading] of its own"
         )
     check_keys("the file", table, "name markets", OPTIONS)
-    markets, members, start = table["markets"], table.get("members"), table.get("start")
+    markets, members = table["markets"], table.get("members")
     if not isinstance(markets, list) or not all(isinstance(market, dict) for market in markets):
         raise gb.UsageError("markets is not a list of tables; write [[markets]] above each market")
     for number, market in enumerate(markets, 1):
@@ -100,12 +99,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
         raise gb.UsageError(
             f'members is {shorten(members)}; write [members] and below it alice = "ID"'
         )
-    if isinstance(start, str):
-        raise gb.UsageError(f'start = "{start}" is text; write the time without the quotes')
-    if start is not None and not (isinstance(start, datetime) and start.tzinfo):
-        raise gb.UsageError(
-            f"start = {start} is not a time with a zone; write it like 2026-01-01T00:00:00Z"
-        )
+    start = read_time(table.get("start"), "start")
     named = members if isinstance(members, dict) else {}
     witnesses = table.get("witnesses")
     if witnesses is not None:

@@ -5,7 +5,7 @@ from click.shell_completion import CompletionItem, ShellComplete
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer
-from gossipbook.cli.prompt.arguments import as_options, without_dashes
+from gossipbook.cli.prompt.arguments import as_options, join_times, without_dashes
 from gossipbook.cli.prompt.commands import ALIASES, prompt
 from gossipbook.cli.prompt.state import SessionState
 
@@ -19,7 +19,7 @@ class Session(SessionState):
         Raises UsageError for an invalid line, the errors of ``Peer.submit``, and click's Exit for
         `quit`. Cancelling this call does not undo an order that the peer has already accepted.
         """
-        words = as_options(line.split())
+        words = as_options(join_times(line.split()))
         if not words or words[0].startswith("#"):
             return Answer([], {})
         self.verb = ALIASES.get(words[0].lower(), words[0].lower())
@@ -39,7 +39,8 @@ class Session(SessionState):
     def complete(self, text: str) -> tuple[str, list[CompletionItem]]:
         """Return the word that is being typed, and its completions."""
         words = text.split()
-        *before, typed = as_options(words if text and not text[-1].isspace() else [*words, ""])
+        last = words.pop() if text and not text[-1].isspace() else ""
+        *before, typed = as_options([*join_times(words), last])
         completer = ShellComplete(prompt, {"obj": self}, "", "")
         return typed, completer.get_completions(before, typed.lower())
 

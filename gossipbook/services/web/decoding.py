@@ -107,6 +107,8 @@ def _convert(
         try:
             values[name] = msgspec.convert(fields[name], parameter.type, dec_hook=_parse_custom)
         except (msgspec.ValidationError, UnicodeError) as error:
+            if isinstance(error.__cause__, UsageError):  # it has its own cause and remedy
+                raise failure(f"{name}: {error.__cause__}") from None
             is_nested = isinstance(fields[name], list) and parameter.schema.get("type") == "array"
             cause = ascii(str(error))[1:-1][:200] if is_nested else _shown(as_sent[name])
             raise failure(f"invalid {name}: {cause}; {remedy}") from None

@@ -17,6 +17,7 @@ from gossipbook.book.payload import MAX_COMMANDS
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import InvalidCommand, UsageError
 from gossipbook.genesis import Side
+from gossipbook.util.times import parse_time, restore_plus
 
 MAX_ROWS = 1_000
 MAX_EXACT_INTEGER = 2**53 - 1
@@ -59,6 +60,18 @@ class Seconds(timedelta):
         except OverflowError:
             pass
         raise ValueError("Expected a number of seconds above 0")
+
+
+class Instant(datetime):
+    """A time with a zone, as text in a query."""
+
+    SCHEMA: ClassVar[dict[str, Any]] = {"type": "string", "format": "date-time"}
+
+    @classmethod
+    def parse(cls, value: object) -> Self:
+        """Parse a time. Raises UsageError with the cause."""
+        time = parse_time(restore_plus(str(value)), require_zone=True)
+        return cls.combine(time.date(), time.timetz())
 
 
 class ClientId:
@@ -113,7 +126,7 @@ TradeCount = Annotated[int, _count_of("trades")]
 Cursor = Annotated[
     int, Meta(ge=0, le=MAX_EXACT_INTEGER, description="the `next` of a page or of a final position")
 ]
-Time = Annotated[datetime, Meta(tz=True, description="a time such as 2026-01-31T12:00:00Z")]
+Time = Annotated[Instant, Meta(description="a time such as 2026-01-31T12:00:00Z")]
 Id = Annotated[
     str,
     Meta(

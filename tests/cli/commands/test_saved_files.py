@@ -54,7 +54,7 @@ def test_all_file_types_are_read_in_all_encodings(form: str, tmp_path: Path) -> 
     [
         (f'name = "d"\nwitnesses = 1\n{MARKET}{MEMBERS}', "not a list of names"),
         (f'name = "d"\n{MARKET}{MEMBERS}quorum = "majority"\n', "above the first table"),
-        (f'name = "d"\nstart = "2026-01-01T00:00:00Z"\n{MARKET}', "without the quotes"),
+        (f'name = "d"\nstart = "2026-01-01T17.30Z"\n{MARKET}', "fraction of an hour"),
         (f"name = “d”\n{MARKET}", "line 1 has “, a typographic quote"),
         (f'name = "d"\nwitnesses = ["Alice"]\n{MARKET}{MEMBERS}', "is it alice?"),
         (f'name = "d"\n{MARKET}name', "invalid TOML"),

@@ -224,7 +224,7 @@ def test_start_option_resumes_the_export_at_a_trade_number(
         (["--market", "JAM"], "unknown market 'JAM'; write one of TEA, IDLE, =1+1"),
         (["--member", "dave"], "unknown member 'dave': write a name, or at least 8 digits"),
         (["--member", "0" * 64], "unknown member '0000"),
-        (["--after", "yesterday"], "invalid time 'yesterday': write 2026-01-31"),
+        (["--after", "yesterday"], "invalid time 'yesterday': it does not begin with a date"),
         (["--after", "2026-02-01", "--before", "2026-01-01"], "is later than --before"),
         (["--start", "3"], "give --market with --start"),
         (["--network", "nowhere"], "there is no network file 'nowhere'"),

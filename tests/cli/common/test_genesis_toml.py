@@ -92,9 +92,9 @@ def test_integer_sizes_need_no_quotes(tmp_path: Path) -> None:
         (f'name = "n"\nmembers = "x"\n{ONE}', r"write \[members\]"),
         (
             f'name = "n"\nstart = 2026-01-01T00:00:00\n{ONE}',
-            "is not a time with a zone; write it like 2026-01-01T00:00:00Z",
+            "start: invalid time",
         ),
-        (f'name = "n"\nstart = 5\n{ONE}', "start = 5 is not a time"),
+        (f'name = "n"\nstart = 5\n{ONE}', "start: invalid time '5'"),
         (
             f'name = "n"\n{ONE}[members]\na = "{ALICE.hex()}"\nb = "{ALICE.hex()}"',
             "two members have the same key",

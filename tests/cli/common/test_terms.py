@@ -74,6 +74,8 @@ async def test_rejection_for_funds_reports_available_amounts() -> None:
         ("member carol cash 9", {"funds": {**ROUND.funds, CAROL.peer_id: gb.Funds(5, 9)}}),
         ("clear funds", {}),
         ("clear funds cash 7", {"funds": gb.Funds(0, 7)}),
+        ("closes 2130-01-31 10:00:00 UTC tick 1", {"funds": ROUND.funds, "closes": TEN}),
+        ('closes "2130-01-31 11:00 +0100"', {"funds": ROUND.funds, "closes": TEN}),
         ("tick 0.5", {"funds": ROUND.funds, "tick_size": "0.5"}),
         ("closes 2130-01-31T11:00+01:00", {"funds": ROUND.funds, "closes": TEN}),
     ],
@@ -88,8 +90,10 @@ async def test_list_command_modifies_only_the_given_market_terms(line: str, term
 async def test_invalid_terms_are_refused_with_remedy_and_not_signed() -> None:
     later = gb.Market("R1", funds=ROUND.funds, opens=NINE, closes=TEN)
     refusals = {
-        "list R1 closes 2130-01-31T11:00": "is not a date and time with a zone; write 2030",
-        "list R1 closes 10m": "is not a date and time with a zone",
+        "list R1 closes 2130-01-31T11:00": "it has no time zone; write 2030",
+        "list R1 closes 10m": "it does not begin with a date",
+        "list R1 closes 2130-01-31 17.30 +01:00": "17.30 could mean a fraction of an hour",
+        "list R1 closes 2130-01-31 17:30 CET": "the zone name CET can stand for",
         "list R1 closes 2130-01-31T08:00Z": "would not open before it closes",
         "list R1 opens 2130-01-31T11:00Z": "give both times, or add `clear opens`",
         "list R1 cash 0.5": "cash 0.5 for R1 is not a multiple",

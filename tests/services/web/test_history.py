@@ -76,7 +76,12 @@ async def test_routes_for_fills_position_and_ledger_agree_on_the_trades() -> Non
         assert signed(await api.ok(f"{FILLS}&last=2")) == ["+1", "-1", "-5"]
         assert await api.ok(f"{FILLS}&last=50") == page
         assert signed(await api.ok(f"{FILLS}&before=2000-01-01T00:00:00Z")) == []
-        assert await api.ok(f"{FILLS}&after=2000-01-01T00:00:00Z") == page
+        for time in (
+            "2000-01-01T00:00:00Z",
+            "2000-01-01T00:00:00.000+00:00",
+            "2000-01-01+00:00+UTC",
+        ):
+            assert await api.ok(f"{FILLS}&after={time}") == page
 
         position = await api.ok("GET /api/position?market=TEA&final=true")
         assert position == {

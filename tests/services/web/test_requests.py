@@ -164,6 +164,7 @@ MISTAKES = [
     ("GET /api/fills?market=TEA&since=0&last=1", None, "UsageError", "combined with since="),
     ("GET /api/fills?market=TEA&since=0&since=1", None, "UsageError", "duplicate"),
     ("GET /api/ledger?market=TEA&after=2026-01-31T12:00:00", None, "UsageError", "00Z"),
+    ("GET /api/ledger?market=TEA&after=2026-01-31T17.30Z", None, "UsageError", "of an hour"),
     ("GET /api/orders?last=5", None, "UsageError", "closed=true"),
     ("GET /api/orders?closed=true&client_id=5", None, "UsageError", "leave out"),
 ]
