@@ -7,7 +7,7 @@ previous one.
 
 from typing import final
 
-from gossipbook.book.level import Key
+from gossipbook.book.level import Key, RestingOrder
 from gossipbook.book.outcomes import History
 
 
@@ -53,3 +53,30 @@ class TentativeRecords:
                 counts[key] = count
             else:
                 del counts[key]
+
+
+@final
+class TentativeChanges:
+    """An index, by order, of the tentative tail of an engine's undo journal."""
+
+    def __init__(self, journal: list[RestingOrder]) -> None:
+        self._journal = journal
+        self._start = self._end = 0  # the part of the journal that is indexed
+        self._places: dict[Key, list[int]] = {}
+
+    def places(self, key: Key, start: int) -> list[int]:
+        """Return the indexes of an order's changes in the journal, from index `start` on."""
+        if start != self._start:
+            self._places.clear()
+            self._start = self._end = start
+        for place, order in enumerate(self._journal[self._end :], self._end):
+            self._places.setdefault(order.key, []).append(place)
+        self._end = len(self._journal)
+        return self._places.get(key, [])
+
+    def roll_back(self, length: int) -> None:
+        """Remove the changes from index `length` on. Call this before the journal is truncated."""
+        end = max(length, self._start)
+        for order in self._journal[end : self._end]:
+            self._places[order.key].pop()
+        self._end = min(end, self._end)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from itertools import pairwise
 
 import gossipbook as gb
 from gossipbook.sim import Cluster
@@ -51,6 +52,14 @@ def test_order_expiry_is_tentative_until_one_empty_seal_finalizes_it() -> None:
     cluster.run_for(60)
     assert seals(cluster) == [2] * 5, "an idle market stays idle"
     assert cluster.peers[0].running.statistics.sent_count["Votes"] == votes
+
+
+def test_consecutive_expiries_share_empty_seals() -> None:
+    cluster = quoting(*[1 + number / 100 for number in range(100)])
+    cluster.run_for(2 + MAX_BACKDATING_S + 0.5)
+    assert order_states(cluster, 99) == {("cancelled", True)}
+    times_ms = [final.seal.time_ms for final in cluster.peers[0].final_seals]
+    assert len(times_ms) > 3 and min(b - a for a, b in pairwise(times_ms)) >= 200
 
 
 def test_regular_seal_finalizes_expiry_without_extra_empty_seal() -> None:

@@ -5,10 +5,12 @@ from reference.authors import TestAuthor
 from reference.replay import naive_replay
 from support.repetition import repeated
 
+from gossipbook.book.events import Cancelled, Event
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
-from gossipbook.genesis import Genesis, Market
+from gossipbook.genesis import Funds, Genesis, Market
 from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
 
 START_MS = 1_767_225_600_000
@@ -20,7 +22,7 @@ LONG_AGO_MS = 9_000
 def network(*, sealed: bool, checkpoint_every: int = 16_384) -> Genesis:
     return Genesis(
         "expiry",
-        [Market("TEA")],
+        [Market("TEA", funds=Funds(10**6, 10**9))],
         members=KEYS,
         witnesses=KEYS[:1] if sealed else [],
         start=START_MS,
@@ -39,6 +41,7 @@ class Scenario:
         self.replica.watched = True
         self.now_ms = START_MS + 60_000
         self.seals: list[Seal] = []
+        self.updates: list[Update] = []
 
     def write(self) -> None:
         """Add an entry that is backdated by up to nine seconds, or slightly future-dated."""
@@ -60,7 +63,7 @@ class Scenario:
         side, price, lots = random.below(2), random.between(1, 5), random.between(1, 9)
         return Placement(0, side, price, lots, 0, random.choice(expiries_ms))
 
-    def seal(self) -> None:
+    def seal(self, *, may_be_empty: bool = False) -> None:
         """Seal a random prefix of each log, with a time that may be up to a second early."""
         random, replica = self.random, self.replica
         heads = []
@@ -69,7 +72,7 @@ class Scenario:
             length = min(length, replica.delivery.applied_length(author))
             if length > log.sealed_length:
                 heads.append(SealedLog(author, length, log.entries[length - 1 - log.first].id))
-        if heads:
+        if heads or may_be_empty:
             latest = replica.sealed
             time_ms = max(self.now_ms - random.choice((0, 0, 900)), latest.time_ms)
             made = latest.number + 1, latest.id, time_ms, heads
@@ -79,7 +82,8 @@ class Scenario:
 
     def apply_pending(self) -> None:
         self.replica.release(self.now_ms)
-        self.replica.apply_pending(now_us=0, local_ms=self.now_ms, at_once=True)
+        self.updates += self.replica.apply_pending(now_us=0, local_ms=self.now_ms, at_once=True)
+        self.updates += self.replica.expire_orders(local_ms=self.now_ms)
 
     def check(self) -> None:
         """Compare the replica with the reference model, which replays all entries in order."""
@@ -95,6 +99,69 @@ class Scenario:
             (order.order_id, order.side, order.price, order.quantity) for order in book.orders
         ]
         assert orders == naive.orders()
+
+    def check_reads(self) -> None:
+        """Compare the final reads, and the expiries that a subscriber has received, with the
+        reference model.
+        """
+        replica, market = self.replica, self.replica.market("TEA")
+        entries = [entry for author in self.authors for entry in author.entries]
+        final_ms, until_ms = (
+            replica.sealed.not_before_ms,
+            self.now_ms + replica.settings.tolerance_ms,
+        )
+        final, latest = [
+            naive_replay(self.genesis, entries, until_ms=time_ms, seals=self.seals)["TEA"]
+            for time_ms in (0, until_ms)
+        ]
+        assert market.final_book().root == final.root()
+        for key in KEYS:
+            assert market.available(key, final=True) == final.available(key, final_ms)
+            assert market.available(key, final=False) == latest.available(key, self.now_ms)
+        for order in final.resting:
+            status = market.final_status_of(order.key)
+            is_expired = 0 < order.expires_ms <= final_ms
+            assert status.remaining == (0 if is_expired else order.remaining)
+
+        received: set[Event] = set()
+        for update in self.updates:
+            assert received >= {*update.undone}
+            received = received - {*update.undone} | {*update.events}
+        assert sorted(expiries(received)) == expired_by(latest, self.now_ms)
+        received_final = [event for update in self.updates for event in update.final]
+        if market.is_all_final:
+            assert sorted(expiries(received_final)) == expired_by(final, final_ms)
+
+
+def expiries(events) -> list:
+    """Return the order and quantity of each expiry among these events."""
+    return [
+        (event.order_id, event.quantity)
+        for event in events
+        if isinstance(event, Cancelled) and event.reason == "expired"
+    ]
+
+
+def expired_by(model, now_ms: int) -> list:
+    """Return the sorted expiries of the reference model, with those of orders in its book."""
+    removed = expiries(event for events in model.events for event in events)
+    due = [order for order in model.resting if 0 < order.expires_ms <= now_ms]
+    return sorted(removed + [(model.id(order.key), order.remaining) for order in due])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
+def test_final_reads_and_expiry_events_match_the_reference_model(seed: int) -> None:
+    scenario = Scenario(seed, sealed=True)
+    for _ in range(60):
+        scenario.now_ms += scenario.random.choice((1, 20, 300, 700, 1_500))
+        match scenario.random.below(4):
+            case 0:
+                scenario.seal(may_be_empty=True)
+            case 1 | 2:
+                scenario.write()
+        scenario.apply_pending()
+        scenario.check_reads()
 
 
 @pytest.mark.long
