@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from gossipbook.continuation.last_word import LastWord, last_word
+from gossipbook.continuation.names import with_names
 from gossipbook.continuation.state import (
     End,
     commit_seal,
@@ -101,8 +102,10 @@ def continue_store(
     with suppress(UsageError):  # the owner is not a witness, or has lost its votes
         last_words.append(last_word(replica, stored, owner))
     end = end_by_last_words(replica, stored, last_words, accept_loss=accept_loss)
-    made = continued(replica, end, terms or current_terms(replica), commits_to_totals=True)
-    return NextNetwork(made[0], _first_write(replica, made[1], stored.peers), (*replica.unwritten,))
+    terms = terms or current_terms(replica)
+    following, first = continued(replica, end, terms, commits_to_totals=True)
+    following = with_names(following, replica.roster, genesis.names)
+    return NextNetwork(following, _first_write(replica, first, stored.peers), (*replica.unwritten,))
 
 
 def follow(

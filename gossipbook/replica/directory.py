@@ -5,6 +5,7 @@ its own goes by that of its nearest named predecessor, or else by another name o
 """
 
 import re
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
@@ -60,7 +61,8 @@ class Directory:
         self._shared = shared
         self._successors = _without_cycles(successors)
         self._keys = _keys_by_member(self._successors)
-        self._named: tuple[dict[PeerId, str], Mapping[PeerId, str]] | None = None
+        # Results by their local names. A peer asks with its own, and with those of the genesis.
+        self._named: deque[tuple[dict[PeerId, str], Mapping[PeerId, str]]] = deque(maxlen=2)
 
     def keys_of(self, key: PeerId) -> tuple[PeerId, ...]:
         """Return all keys of the member that has or had ``key``; the latest comes first."""
@@ -68,10 +70,12 @@ class Directory:
 
     def names(self, local: Mapping[PeerId, str]) -> Mapping[PeerId, str]:
         """Return the name of each key that has one. ``local`` names prevail over shared ones."""
-        if self._named is None or self._named[0] != local:
-            names = self._with_inherited(self._with_shared(local))
-            self._named = dict(local), MappingProxyType(names)
-        return self._named[1]
+        for known, names in self._named:
+            if known == local:
+                return names
+        names = MappingProxyType(self._with_inherited(self._with_shared(local)))
+        self._named.appendleft((dict(local), names))
+        return names
 
     def _with_shared(self, local: Mapping[PeerId, str]) -> dict[PeerId, str]:
         """Add the shared names. One that another member has, in any case, gets a suffix."""

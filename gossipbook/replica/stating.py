@@ -49,13 +49,13 @@ def succession_approval(change: MemberChange, replica: Replica) -> bytes | None:
     match change:
         case Remove(old):
             new = PeerId(b"")
-        case Replace(old, new) if replica.may_write(new) or replica.is_closed(new):
+        case Replace(old, new) if replica.may_write(new) or replica.is_retired(new):
             pass
         case _:
             return None
     held = roster.claim(Kind.SUCCESSOR, old)
     is_known = held != NO_CLAIM and held.value == new
-    if is_known or held.version == SEALED_VERSION or not replica.is_closed(old):
+    if is_known or held.version == SEALED_VERSION or not replica.is_retired(old):
         return None
     if _leads_to(roster, new, old):
         raise UsageError(

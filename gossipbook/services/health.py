@@ -28,7 +28,7 @@ def problems(peer: PeerView) -> dict[str, str]:
     if (lag := why_behind(peer)) is not None:
         found["books"] = lag
     if (stall := peer.stall) is not None:
-        found["finality"] = stall.tell(lambda key: peer.names.get(key, short(key)))
+        found["finality"] = stall.tell(lambda key: peer.all_names.get(key, short(key)))
     return found
 
 
@@ -40,7 +40,7 @@ def warnings(peer: PeerView) -> dict[str, str]:
     """
     found = dict[str, str]()
     if (upgrade := peer.upgrade) is not None and upgrade.outdated:
-        names = ", ".join(peer.names.get(key, short(key)) for key in upgrade.outdated)
+        names = ", ".join(peer.all_names.get(key, short(key)) for key in upgrade.outdated)
         effect = "the ledger and in-band listings wait for them"
         if upgrade.is_active:
             effect = "they receive no more seals, so their books are stale"

@@ -90,7 +90,7 @@ def fill_fields(peer: PeerView, trade: Trade, author: PeerId | None = None) -> l
             **pick(fill, "time", "side", "price", "quantity"),
             "role": role,
             "counterparty": other.hex(),
-            "counterparty_name": peer.names.get(other),
+            "counterparty_name": peer.all_names.get(other),
         }
         for fill, role, other in zip(trade.fills, ("taker", "maker"), counterparties, strict=True)
         if fill.order_id.author == author
@@ -111,7 +111,7 @@ def position_fields(
         raise NoFinality(
             f"{peer.genesis.name!r} has no witnesses, so no trade is final; leave out final"
         )
-    owner = {"market": symbol, "peer_id": author.hex(), "name": peer.names.get(author)}
+    owner = {"market": symbol, "peer_id": author.hex(), "name": peer.all_names.get(author)}
     return {**owner, **pick(position, *POSITION_FIELDS), "final": final, "next": cursor}
 
 
@@ -153,13 +153,18 @@ def available_fields(
     author = peer.peer_id if author is None else author
     funds = peer.available(symbol, author, final=final)
     amounts = {"quantity": None, "cash": None} if funds is None else funds_fields(funds)
-    return {"market": symbol, "peer_id": author.hex(), "name": peer.names.get(author), **amounts}
+    return {
+        "market": symbol,
+        "peer_id": author.hex(),
+        "name": peer.all_names.get(author),
+        **amounts,
+    }
 
 
 def link_fields(peer: PeerView, link: LinkStatus) -> Fields:
-    named = {"peer_id": link.peer_id.hex(), "name": peer.names.get(link.peer_id)}
+    named = {"peer_id": link.peer_id.hex(), "name": peer.all_names.get(link.peer_id)}
     via = None if link.via is None else link.via.hex()
-    via_name = None if link.via is None else peer.names.get(link.via)
+    via_name = None if link.via is None else peer.all_names.get(link.via)
     return asdict(link) | named | {"via": via, "via_name": via_name}
 
 
@@ -171,7 +176,7 @@ def stall_fields(peer: PeerView) -> Fields | None:
     """Return the cause of a finality stall and a message, or None if there is no stall."""
     if (stall := peer.stall) is None:
         return None
-    text = stall.tell(lambda key: peer.names.get(key, short(key)))
+    text = stall.tell(lambda key: peer.all_names.get(key, short(key)))
     return {"cause": stall.cause, "message": text}
 
 
@@ -179,7 +184,7 @@ def peer_fields(peer: Peer) -> Fields:
     """Return the fields that identify the peer and its network."""
     return {
         "peer_id": peer.peer_id.hex(),
-        "name": peer.names.get(peer.peer_id),
+        "name": peer.all_names.get(peer.peer_id),
         "address": peer.address,
         "network": peer.genesis.name,
         "network_id": peer.genesis.network_id.hex(),

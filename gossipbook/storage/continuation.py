@@ -17,11 +17,14 @@ from gossipbook.continuation.last_word import (
     LAST_WORD_SIGNED_VOTES_LOST,
     LastWord,
 )
-from gossipbook.continuation.migration import continue_store, last_word_in
+from gossipbook.continuation.migration import continue_store, last_word_in, replica_of
+from gossipbook.continuation.names import with_names
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.replica.roster import Roster
 from gossipbook.replica.stored import StoredState, Write
+from gossipbook.storage.member_names import load_member_names
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
@@ -71,6 +74,8 @@ def continue_network(
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
 
+    The members' names and key successions carry over.
+
     Start this peer first, because the other peers fetch the state from it. The other peers start
     with the new network file and their existing stores.
 
@@ -83,11 +88,14 @@ def continue_network(
         if _is_already_continued(genesis, stored, terms, last_words):
             following = None
             next_genesis = genesis if terms is None else genesis.named_like(terms)
+            roster = replica_of(genesis, stored, file.peer_id).roster
         else:
             following = continue_store(
                 genesis, stored, file.peer_id, terms, last_words, accept_loss=accept_loss
             )
-            next_genesis = following.genesis
+            next_genesis, roster = following.genesis, Roster()
+            roster.restore(next_genesis._roster)
+        next_genesis = with_names(next_genesis, roster, load_member_names(file.path))
         temporary = _write_temporary(next_genesis, Path(network_file))
         if following is not None:
             file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))

@@ -44,6 +44,7 @@ from gossipbook.replica.checkpoint import (
     contents_hash,
     proven,
 )
+from gossipbook.replica.membership import Replace
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import Write
 from gossipbook.sync.checkpoints import Checkpoints
@@ -495,6 +496,7 @@ class StateSync:
             # Apply all final entries first, so that they are reported.
             self._apply_scheduler.apply_pending(at_once=True)
         updates = self._replica.install_checkpoint(checkpoint, local_ms=self._outbox.local_ms)
+        self._note_only_witness_replaced(checkpoint)
         self._clear_trusted_if_reached()
         lag_ms = self._outbox.local_ms - self._replica.sealed.time_ms
         self._replay = _Replay(lag_ms, self._outbox.now_us)
@@ -507,3 +509,13 @@ class StateSync:
         self._fetching.pause(0)
         self._apply_scheduler.schedule()
         return own_length
+
+    def _note_only_witness_replaced(self, checkpoint: Checkpoint) -> None:
+        """Record a succession that no witness is left to state. Only a ``Replace`` hands over from
+        one sole witness to another. A trusted checkpoint may have skipped other handovers.
+        """
+        match self._checkpoints.signers_of(checkpoint.number), checkpoint.witnesses:
+            case (old,), (new,) if (
+                self.trusted is None and self._replica.is_closed(old) and old != new
+            ):
+                self._replica.roster.add_retired((), [Replace(old, new)])

@@ -67,15 +67,19 @@ async def linked(
     async with AsyncExitStack() as stack:
         desks: list[Desk] = []
         for key in keys:
-            name = GENESIS.names[key.peer_id]
+            name = _address_of(key.peer_id)
             opened = desk(
                 key,
                 genesis,
                 transport=network.transport(name),
-                bootstrap=[GENESIS.names[other.peer.peer_id] for other in desks],
+                bootstrap=[_address_of(other.peer.peer_id) for other in desks],
                 alone=True,
                 seed=len(desks),
             )
             desks.append(await stack.enter_async_context(opened))
         await until(lambda: all_linked([other.peer for other in desks]), "all linked")
         yield desks
+
+
+def _address_of(key: gb.PeerId) -> str:
+    return GENESIS.names.get(key, f"peer-{key.hex()[:8]}")

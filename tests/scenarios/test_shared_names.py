@@ -1,12 +1,18 @@
 """Names and key successions in simulated networks: every peer has them, and keeps them."""
 
 import pytest
+from support.trio_peers import keypair
 
 import gossipbook as gb
+from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.sim import Cluster
 
 SIDES = "buy", "sell"
 GUEST = gb.Keypair.from_seed(b"g" * 32).peer_id
+
+
+def long(*values):
+    return [pytest.param(value, marks=pytest.mark.long) for value in values]
 
 
 def network(peers=5, witnesses=4, *, checkpoint_every=24, seed=0):
@@ -66,7 +72,7 @@ def test_name_holds_once_two_of_four_witnesses_approve():
     assert names_of(cluster, GUEST) == {"Abby"}
 
 
-@pytest.mark.parametrize("checkpoint_every", [1, 2, 8, 9, 24])
+@pytest.mark.parametrize("checkpoint_every", [2, 24, *long(1, 8, 9)])
 def test_newcomer_to_an_idle_network_gets_the_roster(checkpoint_every):
     cluster = network(checkpoint_every=checkpoint_every)
     approve(cluster, [0, 1], gb.Name(cluster.peers[4].peer_id, "erin"))
@@ -79,3 +85,152 @@ def test_newcomer_to_an_idle_network_gets_the_roster(checkpoint_every):
     number = peer.replica.sealed.number
     cluster.run_for(10)
     assert peer.replica.sealed.number == number, "the repetitions must end"
+
+
+def test_network_without_a_roster_signs_nothing_unasked():
+    cluster = network()
+    prune(cluster)
+    peer = newcomer(cluster)
+    assert list(peer.replica.logs) == [cluster.peers[0].peer_id]
+
+
+@pytest.mark.parametrize("checkpoint_every", [24, *long(1)])
+def test_roster_survives_pruning_and_a_restart_of_every_peer(checkpoint_every):
+    cluster = network(checkpoint_every=checkpoint_every)
+    approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
+    old, new = replace_key(cluster, 4, range(3))
+    approve(cluster, [2], gb.Name(new, "erin"))
+    prune(cluster)
+    for peer in cluster.peers:
+        cluster.crash(peer.index)
+    for peer in cluster.peers:
+        cluster.restart(peer.index)
+        assert (peer.all_names, peer.keys_of(old)) == ({GUEST: "gina"}, (new, old))
+    cluster.run_for(5)
+    approve(cluster, [3], gb.Name(new, "erin"))
+    assert names_of(cluster, old) == {"erin"}, "a proposal survives too"
+
+
+@pytest.mark.parametrize("store", ["kept", "lost"])
+@pytest.mark.parametrize("checkpoint_every", [24, *long(2)])
+def test_witness_that_was_away_catches_up_on_the_roster(store, checkpoint_every):
+    cluster = network(checkpoint_every=checkpoint_every)
+    approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
+    cluster.crash(3)
+    approve(cluster, [0, 1], gb.Name(GUEST, "Abby"))
+    prune(cluster)
+    cluster.restart(3, store, rejoin=store == "lost")
+    cluster.run_for(10)
+    assert names_of(cluster, GUEST) == {"Abby"}
+
+
+def test_witness_with_another_proposal_still_backs_the_present_name():
+    cluster = network()
+    approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
+    for index in range(3):
+        approve(cluster, [index], gb.Name(GUEST, f"idea{index}"))
+    approve(cluster, [2], gb.Name(GUEST, "gina"))  # withdraws its proposal
+    prune(cluster)
+    peer = newcomer(cluster)
+    assert peer.all_names == {GUEST: "gina"}
+    proposals = peer.replica.roster.proposals(peer.membership)
+    assert sorted(change.name for change, _, _ in proposals) == ["idea0", "idea1"]
+
+
+def test_statements_of_a_witness_cannot_push_the_roster_behind_a_checkpoint():
+    cluster = network()
+    approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
+    prune(cluster)
+    number = cluster.peers[0].replica.sealed.number
+    while cluster.peers[0].replica.checkpoints[0].number <= number:
+        approve(cluster, [3] * 12, gb.Name(GUEST, "noise"))
+    assert newcomer(cluster).all_names == {GUEST: "gina"}
+
+
+def test_statements_displace_no_pending_approval():
+    cluster = network(checkpoint_every=1_000)
+    approve(cluster, [0], gb.Remove(GUEST))
+    approve(cluster, [0], gb.ListMarket(gb.Market("JAM")))
+    for number in range(2 * MAX_APPROVALS):
+        cluster.approve(0, gb.Name(keypair(number).peer_id, f"m{number}"))
+    approve(cluster, [0], gb.ListMarket(gb.Market("HAM")))
+    peer = cluster.peers[4]
+    assert [change for change, _, _ in peer.membership.proposals] == [gb.Remove(GUEST)]
+    assert [listing.market.symbol for listing in peer.listings] == ["JAM", "HAM"]
+
+
+def test_only_witness_must_hand_over_the_roster_before_it_is_replaced():
+    cluster = network(peers=2, witnesses=1)
+    old = cluster.peers[0].peer_id
+    approve(cluster, [0], gb.Name(old, "alice"))
+    prune(cluster)
+    with pytest.raises(gb.UsageError, match="First admit the new key as a witness"):
+        cluster.approve(0, gb.Replace(old, GUEST))
+    heir = newcomer(cluster)
+    approve(cluster, [0], gb.Admit(heir.peer_id, witness=True))
+    approve(cluster, [0], gb.Replace(old, heir.peer_id))
+    cluster.crash(0)
+    prune(cluster, 1)
+    assert newcomer(cluster).all_names == {old: "alice", heir.peer_id: "alice"}
+
+
+def test_successor_of_the_only_witness_knows_whom_it_succeeds():
+    cluster = network(peers=3, witnesses=1)
+    prune(cluster)
+    cluster.crash(2)
+    cluster.restart_with_new_key(2)
+    old, new = cluster.peers[0].peer_id, cluster.peers[2].peer_id
+    cluster.partition([0, 1], [2])
+    approve(cluster, [0], gb.Replace(old, new), force=True)
+    cluster.crash(0)
+    cluster.heal()
+    cluster.run_for(20)
+    prune(cluster, 1)
+    assert newcomer(cluster).keys_of(old) == (new, old)
+
+
+def test_successor_stated_by_hand_can_be_corrected_and_withdrawn():
+    cluster = network()
+    first, second, peer = cluster.peers[0].peer_id, cluster.peers[1].peer_id, cluster.peers[4]
+    approve(cluster, range(3), gb.Remove(GUEST))
+    for change, keys in [
+        (gb.Replace(GUEST, first), (first, GUEST)),
+        (gb.Replace(GUEST, second), (second, GUEST)),
+        (gb.Remove(GUEST), (GUEST,)),
+    ]:
+        approve(cluster, [0, 1], change)
+        assert peer.keys_of(GUEST) == keys
+        with pytest.raises(gb.UsageError, match="would change nothing"):
+            cluster.approve(2, change)
+
+
+def test_approval_that_contradicts_the_roster_is_refused():
+    cluster = network()
+    old, new = replace_key(cluster, 4, range(3))
+    approve(cluster, [0, 1], gb.Name(old, "erin"))
+    approve(cluster, range(3), gb.Remove(new))
+    for change, message in [
+        (gb.Replace(old, GUEST), "would change nothing"),
+        (gb.Replace(new, old), "not the reverse"),
+        (gb.Name(GUEST, "ERIN"), "erin is the name of"),
+        (gb.Name(GUEST, "a b"), "is not allowed"),
+        (gb.Name(b"short", "gina"), "is not a public key"),
+    ]:
+        with pytest.raises(gb.UsageError, match=message):
+            cluster.approve(0, change)
+
+
+def test_continuation_with_new_witnesses_keeps_the_roster():
+    """Of the new witnesses only one has a store, and one witness alone may lie."""
+    cluster = network()
+    old, new = replace_key(cluster, 4, range(3))
+    approve(cluster, [0, 1], gb.Name(old, "erin"))
+    for peer in cluster.peers:
+        cluster.leave(peer.index)
+    following = cluster.continue_network(0, words=[cluster.last_word(1), cluster.last_word(2)])
+    cluster.restart(0)
+    for index in (1, 2, 3):
+        cluster.restart(index, "lost", following)
+    cluster.run_for(10)
+    prune(cluster)
+    assert names_of(cluster, new) == {"erin"} and newcomer(cluster).keys_of(old) == (new, old)

@@ -54,7 +54,8 @@ def continue_with(
 
     Stop the peer of STORE first. TERMS is a network file, or a TOML file as for `gossipbook
     genesis`. It defines the new markets, members and witnesses, which are unchanged without TERMS.
-    Orders, order ids and positions carry over. So do the funds and trading hours that TERMS omits.
+    Orders, order ids, positions, names and key successions carry over. So do the funds and trading
+    hours that TERMS omits.
     """
     new, path = None, Path("next.network")
     if terms is not None and Path(terms).suffix == ".toml":

@@ -10,7 +10,8 @@ import json
 import logging
 import re
 import sys
-from collections.abc import Mapping
+import threading
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from logging.handlers import WatchedFileHandler
 
@@ -53,30 +54,49 @@ def reopen() -> None:
                 handler.release()
 
 
-def name_peers(names: Mapping[gb.PeerId, str]) -> None:
-    """Make the text formatter show these member names in front of abbreviated peer ids."""
+def name_peers(read_names: Callable[[], Mapping[gb.PeerId, str]]) -> None:
+    """Make the text formatter show the current member names in front of abbreviated peer ids.
+    ``read_names`` is called only in this thread.
+    """
     for handler in logging.getLogger("gossipbook").handlers:
         if isinstance(handler.formatter, TextLines):
-            handler.formatter.names = names
+            handler.formatter.follow_names(read_names)
 
 
 class TextLines(logging.Formatter):
     """A human-readable format that escapes control characters, so peers cannot forge log lines."""
 
-    names: Mapping[gb.PeerId, str] = {}
+    def __init__(self) -> None:
+        super().__init__()
+        self._names: Mapping[gb.PeerId, str] = {}
+        self._by_digits: dict[str, str | None] = {}
+        self.follow_names(dict)
+
+    def follow_names(self, read_names: Callable[[], Mapping[gb.PeerId, str]]) -> None:
+        self._read_names, self._thread = read_names, threading.get_ident()
+        self._update_names()
 
     def format(self, record: logging.LogRecord) -> str:
         time = datetime.fromtimestamp(record.created).isoformat(" ", "milliseconds")
         level = record.levelname.replace("WARNING", "WARN")
         name = record.name.removeprefix("gossipbook.")
+        if threading.get_ident() == self._thread:
+            self._update_names()
         text = re.sub(r"\b[0-9a-f]{8}\b", self._name, printable(record.getMessage()))
         line = f"{time} {level:<5} {name}: {text}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
     def _name(self, digits: re.Match[str]) -> str:
         """Return an abbreviated peer id, preceded by the member's name if exactly one matches."""
-        known = [name for key, name in self.names.items() if short(key) == digits[0]]
-        return f"{known[0]} ({digits[0]})" if len(known) == 1 else digits[0]
+        name = self._by_digits.get(digits[0])
+        return digits[0] if name is None else f"{name} ({digits[0]})"
+
+    def _update_names(self) -> None:
+        if (names := self._read_names()) is not self._names:
+            by_digits: dict[str, str | None] = {}
+            for key, name in names.items():
+                by_digits[short(key)] = None if short(key) in by_digits else name
+            self._names, self._by_digits = names, by_digits
 
 
 class JsonLines(logging.Formatter):

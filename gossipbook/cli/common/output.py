@@ -88,11 +88,12 @@ class Names:
 
     def peer(self, peer_id: gb.PeerId) -> str:
         """Return the member's name, or the abbreviated peer id."""
-        return self._peer.names.get(peer_id, peer_id.hex()[:8])
+        return self._peer.all_names.get(peer_id, peer_id.hex()[:8])
 
     def key(self, peer_id: gb.PeerId) -> str:
         """Return an unambiguous identifier: the member's name, or the full peer id."""
-        return self._peer.names.get(peer_id, peer_id.hex())
+        is_latest = self._peer.keys_of(peer_id)[0] == peer_id  # a name means the latest key
+        return self._peer.all_names.get(peer_id, peer_id.hex()) if is_latest else peer_id.hex()
 
     def order(self, order_id: gb.OrderId) -> str:
         """Return an order's display name: #3 for our third log entry, #3.2 for its 2nd command."""

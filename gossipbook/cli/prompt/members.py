@@ -3,7 +3,7 @@
 A change is displayed as the command that approves it, so that other witnesses can copy it.
 """
 
-import re
+from collections.abc import Mapping
 from typing import TypeAlias
 
 import trio
@@ -13,11 +13,13 @@ from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
 from gossipbook.cli.common.terms import changes_terms, describe_changes, with_names
 from gossipbook.encoding import encode
 from gossipbook.gossip.events import LAST_RESORT, can_recover, is_merely_unlinked
-from gossipbook.identity import is_valid_peer_id
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.directory import find_member
 from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
+from gossipbook.replica.roster import RosterProposal
+from gossipbook.replica.statements import Kind
 from gossipbook.services.json_fields import Fields, pick, stall_fields
 
 SEALED_WITHIN_S = 3.0  # usually a fraction of a second
@@ -25,7 +27,7 @@ POLL_S = 0.02
 
 NOT_FINAL_YET = "approved; the approval counts once it is final: see `members`"
 
-Change: TypeAlias = MemberChange | gb.ListMarket
+Change: TypeAlias = MemberChange | gb.Name | gb.ListMarket
 
 
 def answer_members(peer: PeerView) -> Answer:
@@ -38,7 +40,8 @@ def answer_members(peer: PeerView) -> Answer:
         decides, is_linked, state = key in witnesses, key in linked, states.get(key)
         link = "this peer" if key == peer.peer_id else "linked" if is_linked else ""
         rows.append((names.peer(key), "yes" if decides else "", link, key.hex()))
-        identity = {"peer_id": key.hex(), "name": peer.names.get(key)}
+        identity: Fields = {"peer_id": key.hex(), "name": peer.all_names.get(key)}
+        identity["earlier_keys"] = [earlier.hex() for earlier in peer.keys_of(key)[1:]]
         flags = {"decides": decides, "linked": is_linked}
         members.append({**identity, **flags, **(witness_fields(state) if state else {})})
     write = "everybody may trade"
@@ -54,7 +57,7 @@ def answer_members(peer: PeerView) -> Answer:
         for witness in states.values()
         if is_merely_unlinked(witness)
     ]
-    lines += [*not_voting(peer), *describe_stall(peer)]
+    lines += [*not_voting(peer), *describe_stall(peer), *describe_roster_gaps(peer)]
     changes = list[Fields]()
     for change, approved_by, missing in pending(peer):
         command, approving = as_command(change, peer), ", ".join(map(names.peer, approved_by))
@@ -64,8 +67,8 @@ def answer_members(peer: PeerView) -> Answer:
         terms = list[str]()
         if isinstance(change, gb.ListMarket):
             reason = peer.why_pending(Listing(change.market, approved_by, missing))
-            changes[-1]["reason"] = reason = with_names(reason, peer.names)
-            if terms := describe_changes(peer.genesis, change.market, peer.names):
+            changes[-1]["reason"] = reason = with_names(reason, peer.all_names)
+            if terms := describe_changes(peer.genesis, change.market, peer.all_names):
                 changes[-1]["terms"] = terms
             if not missing or missing + len(approved_by) != membership.quorum:
                 text = f"`{command}`: approved by {approving}; pending: {reason}"
@@ -74,6 +77,27 @@ def answer_members(peer: PeerView) -> Answer:
     fields: Fields = {"members": members, "everybody_writes": writers is None, "needed": needed}
     fields["stall"] = stall_fields(peer)
     return Answer(lines, {**fields, "can_recover": can_all_recover(peer), "changes": changes})
+
+
+def describe_roster_gaps(peer: PeerView) -> list[Line]:
+    """Describe where this peer's names differ from the shared ones, and the retired keys whose
+    successors are unknown.
+    """
+    common, names = common_names(peer), Names(peer)
+    lines = [
+        Line(f"{name} is {common[key]} at other peers; `name {name} {common[key]}` adopts that")
+        for key, name in peer.names.items()
+        if common.get(key, name) != name and not peer.replica.is_retired(key)
+    ]
+    if unstated := peer.replica.unstated_keys():
+        key = names.key(unstated[0])
+        others = f" (and {len(unstated) - 1:,} more)" * (len(unstated) > 1)
+        text = (
+            f"it is unknown whether the retired key {key}{others} has a successor; witnesses "
+            f"state it with `replace-key {key} NEW`, or that it has none with `remove {key}`"
+        )
+        lines.append(Line(text))
+    return lines
 
 
 def not_voting(peer: PeerView) -> list[Line]:
@@ -144,19 +168,55 @@ def _rights(membership: gb.Membership) -> dict[str, frozenset[gb.PeerId]]:
 def pending(peer: PeerView) -> list[tuple[Change, tuple[gb.PeerId, ...], int]]:
     """Return each pending change, its approvers, and the number of missing approvals."""
     listings = [(gb.ListMarket(market), keys, missing) for market, keys, missing in peer.listings]
-    return [*peer.membership.proposals, *listings]
+    return [*peer.membership.proposals, *listings, *roster_proposals(peer)]
+
+
+def roster_proposals(peer: PeerView) -> list[RosterProposal]:
+    """Return the pending names and successions, except the names that `admit` commands include."""
+    admitted = [
+        change.key for change, _, _ in peer.membership.proposals if type(change) is gb.Admit
+    ]
+    proposals = peer.replica.roster.proposals(peer.membership)
+    included = {gb.Name(key, name) for key in admitted if (name := name_to_admit(peer, key))}
+    return [proposal for proposal in proposals if proposal.change not in included]
+
+
+def name_to_admit(peer: PeerView, key: gb.PeerId) -> str | None:
+    """Return the name that a witness has given or proposed along with a key's admission."""
+    roster = peer.replica.roster
+    if held := roster.claim(Kind.NAME, key).value:
+        return held.decode()
+    for change, approved_by, _ in peer.membership.proposals:
+        if isinstance(change, gb.Admit) and change.key == key:
+            return roster.proposed_name(key, approved_by)
+    return None
+
+
+def common_names(peer: PeerView) -> Mapping[gb.PeerId, str]:
+    """Return the names that all peers have: those of the genesis, and the shared ones."""
+    return peer.replica.roster.directory.names(peer.genesis.names)
+
+
+def common_key(peer: PeerView, key: gb.PeerId) -> str:
+    """Return a text that means this key at every peer: a name, or the full key."""
+    is_latest = peer.keys_of(key)[0] == key
+    return common_names(peer).get(key, key.hex()) if is_latest else key.hex()
 
 
 def as_command(change: Change, peer: PeerView) -> str:
     """Return the prompt command that approves this change."""
-    names, genesis = Names(peer), peer.genesis
+    genesis = peer.genesis
     match change:
         case gb.Admit(key, witness):
-            return f"admit {names.key(key)} {'witness' if witness else 'no-witness'}"
+            name = None if key in genesis.names else name_to_admit(peer, key)
+            who = common_key(peer, key) if name is None else f"{key.hex()} as {name}"
+            return f"admit {who} {'witness' if witness else 'no-witness'}"
         case gb.Remove(key):
-            return f"remove {names.key(key)}"
+            return f"remove {common_key(peer, key)}"
         case gb.Replace(old, new):
-            return f"replace-key {names.key(old)} {names.key(new)}"
+            return f"replace-key {common_key(peer, old)} {common_key(peer, new)}"
+        case gb.Name(key, name):
+            return f"name {common_key(peer, key)} {name}"
         case gb.ListMarket(market) if changes_terms(genesis, market):
             return f"list {market.symbol} pending {listing_id(market)}"
         case gb.ListMarket(market):
@@ -187,48 +247,37 @@ def known_keys(peer: PeerView) -> list[gb.PeerId]:
 
 def find_key(peer: PeerView, text: str) -> gb.PeerId:
     """Resolve a member's name, a prefix (8 or more digits) of a known key, or any full key."""
-    typed, names = text.lower(), peer.names
-    found = [key for key, name in names.items() if name.lower() == typed]
-    if not found and re.fullmatch("[0-9a-f]{8,64}", typed):
-        found = [key for key in known_keys(peer) if key.hex().startswith(typed)]
-        if not found and len(typed) == 64 and is_valid_peer_id(key := bytes.fromhex(typed)):
-            found = [gb.PeerId(key)]
-    if len(found) == 1:
-        return found[0]
-    raise gb.UsageError(
-        f"unknown key {text[:64]!r}; write a name that `members` shows, or the 64 hex digits "
-        "that `gossipbook keygen FILE` printed"
-    )
+    keys = [*known_keys(peer), *peer.replica.logs]
+    return find_member(text, names=peer.all_names, keys_of=peer.keys_of, known_keys=keys)
 
 
 def require_not_retired(peer: PeerView, key: gb.PeerId) -> None:
-    """Raise UsageError if ``key`` is retired.
-
-    After a key replacement, the member's name may still refer to the retired key.
-    """
+    """Raise UsageError if ``key`` is retired."""
     if peer.replica.is_closed(key):
-        name = peer.names.get(key)
-        rename = f", or pass the name on with `name NEW-KEY {name}`" if name else ""
-        raise gb.UsageError(
-            f"the key of {Names(peer).peer(key)} is retired; if it was replaced, use the new key, "
-            f"which `members` shows{rename}"
-        )
+        names, latest = Names(peer), peer.keys_of(key)[0]
+        remedy = "if it was replaced, use the new key, which `members` shows"
+        if latest != key:
+            remedy = f"write {names.key(latest)} for the member's latest key"
+        raise gb.UsageError(f"the key of {names.peer(key)} is retired; {remedy}")
 
 
-async def approve(peer: gb.Peer, change: MemberChange, *, force: bool = False) -> Answer:
-    """Approve a membership change, and report how many more approvals it needs.
+async def approve(peer: gb.Peer, change: MemberChange | gb.Name, *, force: bool = False) -> Answer:
+    """Approve a membership change or a name, and report how many more approvals it needs.
 
     Raises the errors of ``Peer.approve``.
     """
-    change = decode_change(encode_change(change, peer.genesis))  # normalize it as all witnesses do
+    if not isinstance(change, gb.Name):
+        change = decode_change(encode_change(change, peer.genesis))  # as all witnesses do
     command = as_command(change, peer)
     await peer.approve(change, force=force)
     is_sealed = await wait_until_sealed(peer)
-    missing = sum(missing for same, _, missing in peer.membership.proposals if same == change)
+    proposals = [*peer.membership.proposals, *peer.replica.roster.proposals(peer.membership)]
+    missing = next((missing for same, _, missing in proposals if same == change), 0)
     text = "approved, and done"
     if not is_sealed:
         text = NOT_FINAL_YET
     elif missing:
+        command = as_command(change, peer)  # an admission has its name only now
         text = more_needed(missing, command)
     return Answer([Line(text)], {"change": command, "done": is_sealed and not missing})
 

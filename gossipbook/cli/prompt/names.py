@@ -1,4 +1,4 @@
-"""Local names for members that the genesis does not name, persisted in ``STORE.names``.
+"""Member names that are local to one peer, persisted in ``STORE.names``.
 
 The file is TOML, with the same ``[members]`` table as a network's description::
 
@@ -15,6 +15,7 @@ from pathlib import Path
 import gossipbook as gb
 from gossipbook.cli.common.genesis_toml import peer_id, read_table
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.directory import with_suffix
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -38,9 +39,15 @@ def assign_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
     written.
     """
     named = validate_names({name: key})
+    for other, known in peer.all_names.items():
+        is_free = other in peer.keys_of(key) or peer.replica.is_retired(other)
+        if known.lower() == name.lower() and not is_free:
+            raise gb.UsageError(f"{name} is the name of {other.hex()}; choose another")
+    if peer.all_names.get(key) == name:
+        return
     for old, known in peer.names.items():
-        if known.lower() == name.lower() and old != key and peer.replica.is_closed(old):
-            named |= validate_names({f"{known[:23]}.{old.hex()[:8]}": old})
+        if known.lower() == name.lower() and old != key and peer.replica.is_retired(old):
+            named |= validate_names({with_suffix(known, old): old})
     require_free(peer, named)
     if store:
         write_names(store, read_names(store) | named)

@@ -5,6 +5,7 @@ from datetime import datetime
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, table
 from gossipbook.cli.prompt.ledger_page import with_page_hints
+from gossipbook.identity import short
 from gossipbook.services.json_fields import fill_fields, position_fields
 
 POSITION_COLUMNS = {
@@ -25,7 +26,8 @@ def answer_position(
     positions = [position_fields(peer, listed, author, final=final) for listed in symbols]
     rows = [[position[key] for key in POSITION_COLUMNS.values()] for position in positions]
     lines = table(list(POSITION_COLUMNS), rows)
-    return Answer(lines, {"positions": positions} if symbol is None else positions[0])
+    answer = Answer(lines, {"positions": positions} if symbol is None else positions[0])
+    return _with_other_keys(answer, peer, author or peer.peer_id)
 
 
 async def answer_fills(
@@ -60,4 +62,17 @@ async def answer_fills(
     lines = with_page_hints(
         lines, peer, symbol, page, count=count, is_first=start is None and after is None
     )
-    return Answer(lines, {"fills": fills, "next": page.next})
+    return _with_other_keys(Answer(lines, {"fills": fills, "next": page.next}), peer, author)
+
+
+def _with_other_keys(answer: Answer, peer: gb.Peer, author: gb.PeerId) -> Answer:
+    """Add a warning to an answer about one key, if its member has others."""
+    others = [key for key in peer.keys_of(author) if key != author]
+    if not others:
+        return answer
+    text = (
+        f"this covers only the key {short(author)}, not {', '.join(map(short, others))}; "
+        f"`gossipbook trades STORE --member {Names(peer).peer(author)}` covers all of them"
+    )
+    fields = {**answer.fields, "other_keys": [key.hex() for key in others]}
+    return Answer([*answer.lines, Line(text, "bad")], fields)

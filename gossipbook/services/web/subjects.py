@@ -125,7 +125,7 @@ class PeerSubject(Subject):
         return trio.current_time() + min([PEER_S, *ahead_s])
 
     def _name_of(self, peer_id: PeerId) -> str:
-        return self._peer.names.get(peer_id, short(peer_id))
+        return self._peer.all_names.get(peer_id, short(peer_id))
 
 
 def describe(peer: Peer) -> Fields:

@@ -166,7 +166,9 @@ def test_traceback_is_logged(as_json: bool, tmp_path: Path) -> None:
 def test_text_line_shows_member_name_before_peer_id() -> None:
     configure("info", as_json=False, file=None)
     key = gb.PeerId(bytes.fromhex("a1b2c3d4" * 8))
-    name_peers({key: "dave"})
+    names = [{}]
+    name_peers(lambda: names[-1])
+    names.append({key: "dave"})
     (handler,) = logging.getLogger("gossipbook").handlers
     line = handler.format(record("a1b2c3d4 is linked; a1b2c3d40 and a1b2c3d5 are not"))
     assert line.endswith(" dave (a1b2c3d4) is linked; a1b2c3d40 and a1b2c3d5 are not")

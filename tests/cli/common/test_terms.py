@@ -16,7 +16,6 @@ from support.virtual_time import run_in_virtual_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.prompt.names import load_names
 
 HEIR = keypair(4)
 ROUND = gb.Market("R1", funds={None: gb.Funds(5, 500), BOB.peer_id: gb.Funds(2, 100)})
@@ -99,7 +98,7 @@ async def test_invalid_terms_are_refused_with_remedy_and_not_signed() -> None:
         "list R1 cash 0.5": "cash 0.5 for R1 is not a multiple",
         "list R1 cash -1": "is not a number",
         "list R1 member bob": "`member` needs an amount",
-        "list R1 member dave cash 1": "unknown key 'dave'",
+        "list R1 member dave cash 1": "unknown member 'dave'",
         "list R1 clear hours": "use any of funds, opens, closes",
         "list R1 pending 1234": "no listing '1234' of R1 is pending",
         "list R1 pending 1234 cash 5": "remove the other options",
@@ -205,21 +204,15 @@ async def test_listing_proposed_by_api_can_be_approved_at_the_prompt() -> None:
 
 
 @virtual_time
-async def test_replacement_key_inherits_name_and_funds(tmp_path: Path) -> None:
-    store = str(tmp_path / "alice.db")
+async def test_replacement_key_inherits_name_and_funds() -> None:
     async with desk(ALICE, CLASS) as alice:
-        alice.session.store = store
         await alice.do(f"replace-key bob {HEIR.peer_id.hex()}")
-        for line in ("funds bob", "list R1 member bob cash 1"):
-            with pytest.raises(gb.UsageError, match="pass the name on with `name NEW-KEY bob`"):
+        old = BOB.peer_id.hex()
+        for line in (f"funds {old}", f"list R1 member {old} cash 1"):
+            with pytest.raises(gb.UsageError, match="write bob for the member's latest key"):
                 await alice.do(line)
-        await alice.do(f"name {HEIR.peer_id.hex()[:8]} bob")
         await alice.do("list R1 member bob cash 150")
         assert alice.peer.available("R1", HEIR.peer_id) == gb.Funds(2, 150)
-    async with desk(ALICE, CLASS) as restarted:
-        load_names(restarted.peer, store)
-        assert restarted.peer.names[HEIR.peer_id] == "bob"
-        assert restarted.peer.names[BOB.peer_id] == f"bob.{BOB.peer_id.hex()[:8]}"
 
 
 @virtual_time

@@ -98,9 +98,9 @@ async def test_replace_key_swaps_lost_key_for_new_one() -> None:
     ("line", "words"),
     [
         ("admit", "Missing argument 'KEY'"),
-        ("admit dave", "unknown key 'dave'; write a name that `members` shows, or the 64"),
-        ("admit ca93ac17", "unknown key 'ca93ac17'"),
-        (f"admit {'00' * 32}", "unknown key"),
+        ("admit dave", "unknown member 'dave'; write a name (alice, bob, carol), or the 64"),
+        ("admit ca93ac17", "unknown member 'ca93ac17'"),
+        (f"admit {'00' * 32}", "unknown member"),
         ("admit bob", "to admit 8139770e as a witness would change nothing"),
         (f"remove {DAVE_KEY}", "would change nothing; `membership` lists the members"),
         (f"replace-key {DAVE_KEY} bob", "would change nothing"),

@@ -1,0 +1,53 @@
+"""The prompt's approvals that concern the roster: shared names, and successions of keys."""
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line, Names
+from gossipbook.cli.prompt.members import approve, as_command, common_names
+from gossipbook.cli.prompt.names import assign_name
+
+NO_FUNDS_PASS = (
+    "the old key was retired already, so no funds pass: the keys are joined only for names and "
+    "settlement"
+)
+
+
+async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -> Answer:
+    """Approve an admission together with a name. If either is refused, neither is signed."""
+    naming = gb.Name(change.key, name)
+    peer._approval(change, force=force)
+    await peer.approve(naming)
+    lines, fields = await approve(peer, change, force=force)
+    if fields["done"] and common_names(peer).get(change.key) != name:
+        text = f"the name needs more witnesses, who type `{as_command(naming, peer)}`"
+        lines = [*lines, Line(text, "bad")]
+    return Answer(lines, fields)
+
+
+async def name_member(peer: gb.Peer, store: str, key: gb.PeerId, name: str) -> Answer:
+    """Name a member at this peer. A witness also approves the name for everybody."""
+    assign_name(peer, store, key, name)
+    named, fields = f"{key.hex()} is {name}", {"peer_id": key.hex(), "name": name, "done": False}
+    obstacle = peer.submit_obstacle
+    if peer.peer_id not in peer.membership.witnesses:
+        obstacle = "only witnesses name a member for everybody"
+    if obstacle is None:
+        try:
+            lines, shared = await approve(peer, gb.Name(key, name))
+            return Answer([Line(named), *lines], fields | shared)
+        except gb.UsageError as error:
+            obstacle = str(error)
+    return Answer([Line(named), Line(f"at this peer only: {obstacle}", "dim")], fields)
+
+
+async def approve_replacement(peer: gb.Peer, change: gb.Replace, *, force: bool) -> Answer:
+    """Approve the replacement of a key, or state the successor of one that is already retired."""
+    old, new, replica = change.old, change.new, peer.replica
+    if old == new and (earlier := peer.keys_of(new)[1:]):
+        raise gb.UsageError(
+            f"{Names(peer).peer(new)} has this key already: it has replaced {earlier[0].hex()}"
+        )
+    is_statement = peer.membership.is_made(change, replica.is_closed, replica.has_estate)
+    lines, fields = await approve(peer, change, force=force)
+    if is_statement:
+        return Answer([*lines, Line(NO_FUNDS_PASS, "loud")], {**fields, "passes_funds": False})
+    return Answer(lines, fields)
