@@ -17,17 +17,16 @@ The server runs asyncio in its own thread, so the peer keeps trading if the serv
     streams.py      delivery to one reader
     channels.py     fan-out to readers <--publish-- subjects.py, feed.py
     static.py       the files in page/
+    dependencies.py the check of the installed packages
 
-Needs the extra ``web`` (msgspec, starlette, uvicorn, wsproto).
+Needs the extra ``web`` (anyio, msgspec, starlette, uvicorn, wsproto).
 """
 
-from importlib.util import find_spec
+from gossipbook.services.web.dependencies import find_missing
 
-if missing := [
-    name for name in ("starlette", "uvicorn", "wsproto", "msgspec") if find_spec(name) is None
-]:
+if (missing := find_missing()) is not None:
     raise ImportError(
-        f"gossipbook.services.web needs {missing[0]}; in a checkout of gossipbook, run: "
+        f"gossipbook.services.web needs {missing}; in a checkout of gossipbook, run: "
         "pip install '.[web]'"
     )
 
