@@ -83,6 +83,9 @@ class _Schemas:
         (schema,), components = msgspec.json.schema_components(
             [kind], schema_hook=schema_hook, ref_template="#/components/schemas/{name}"
         )
+        for component in components.values():
+            for field in component.get("properties", {}).values():
+                field.pop("default", None)  # openapi-typescript would make the field required
         self.components |= components
         return schema
 
