@@ -6,8 +6,8 @@ describes the API for users.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager
 from functools import cached_property, partial, wraps
 from itertools import groupby
 from operator import attrgetter
@@ -187,8 +187,8 @@ class Api:
 
     async def candles(self, query: requests.CandlesQuery) -> list[Candle]:
         """The newest candles, oldest first. A candle that may be incomplete is omitted."""
-        await self._check_market(query.market)
-        async with self._channels.open(query.market, query.interval) as channel:
+        await self._check_markets([query.market])
+        with self._channels.open(query.market, query.interval) as channel:
             await channel.has_started.wait()
             subject = channel.subject
             if not isinstance(subject, MarketSubject) or subject.feed is None:
@@ -200,33 +200,20 @@ class Api:
 
         The schema describes the JSON in the `data` of each event.
         """
-        return EventStream(self._follow(await self._channel_keys(query)))
+        return EventStream(await self._follow(query))
 
     async def _serve_socket(self, socket: WebSocket) -> None:
         """Serve the stream over a WebSocket. An error before the handshake is an HTTP response."""
-        keys = await self._channel_keys(decode_query(socket.query_params, requests.StreamQuery))
-        async with self._follow(keys) as reader:
+        query = decode_query(socket.query_params, requests.StreamQuery)
+        with await self._follow(query) as reader:
             await send_over(socket, reader)
 
-    async def _channel_keys(self, query: requests.StreamQuery) -> list[tuple[str, ...]]:
-        """Return the keys of the channels that a stream request subscribes to: the channel for the
-        peer's status, then one for each requested market.
-        """
+    async def _follow(self, query: requests.StreamQuery) -> AbstractContextManager[Reader]:
+        """Return the context of a stream request's reader. Raises UnknownMarket."""
         markets = list(dict.fromkeys(query.market or ()))
-        for market in markets:
-            await self._check_market(market)
-        return [(), *((market, query.candles) for market in markets)]
+        await self._check_markets(markets)
+        return self._channels.follow(markets, query.candles)
 
-    async def _check_market(self, market: str) -> None:
-        """Raise UnknownMarket unless the market exists."""
-        await self._call_in_peer_thread(lambda: self._peer.genesis.market_index(market))
-
-    @asynccontextmanager
-    async def _follow(self, keys: list[tuple[str, ...]]) -> AsyncIterator[Reader]:
-        reader = Reader()
-        async with AsyncExitStack() as stack:
-            for key in keys:
-                channel = await stack.enter_async_context(self._channels.open(*key))
-                stack.callback(channel.leave, reader)
-                channel.join(reader, self._portal)
-            yield reader
+    async def _check_markets(self, markets: Sequence[str]) -> None:
+        """Raise UnknownMarket unless all these markets exist."""
+        await self._call_in_peer_thread(lambda: [*map(self._peer.genesis.market_index, markets)])

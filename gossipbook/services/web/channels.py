@@ -14,9 +14,12 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import AsyncIterator, Callable, Hashable
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
 
 from anyio.from_thread import BlockingPortal
 
@@ -27,35 +30,56 @@ from gossipbook.services.web.subjects import MarketSubject, PeerSubject, Subject
 
 MAX_QUEUED = 256
 """The capacity of a reader's queue, in messages: about ten seconds of a busy market."""
+QUEUED_PER_MARKET = 4
+"""The additional capacity for each market after the first. One seal can change all markets."""
+SNAPSHOTS_AHEAD = 16
+"""The maximum number of first snapshots that are prepared for a reader and not yet sent."""
+BATCH_BYTES = 65_536
+"""A batch of messages ends at this size, because it is copied for each reader."""
 LINGER_S = 15.0
+POLL_S = 0.25
+MAX_POLLS_PER_S = 200
+"""The limit for all channels together, so that a thousand idle markets do not occupy the peer."""
 
 log = logging.getLogger("gossipbook.web")
 
 
-class Reader:
-    """The queue of stream messages for one client. The peer's status is always delivered first."""
+class _Message(NamedTuple):
+    text: str
+    is_first_snapshot: bool
 
-    def __init__(self) -> None:
-        self._queue: asyncio.Queue[str | None] = asyncio.Queue(MAX_QUEUED)
+
+class Reader:
+    """The queue of stream messages for one client. The peer's status is always delivered first.
+
+    Each of the ``joins`` adds the reader to one market's channel. They are called as the client
+    reads, so the snapshots of many markets arrive at the client's own pace.
+    """
+
+    def __init__(self, joins: Sequence[Callable[[Reader], None]] = ()) -> None:
+        capacity = MAX_QUEUED + QUEUED_PER_MARKET * max(0, len(joins) - 1)
+        self._queue: asyncio.Queue[_Message | None] = asyncio.Queue(capacity)
         self.has_lagged = asyncio.Event()
         """Set when the queue overflows."""
         self._first: str | None = None
         self._has_started = asyncio.Event()
+        self._joins = iter(joins)
 
     def begin(self, text: str) -> None:
         """Set the peer status message, which is delivered before any queued market messages."""
         self._first = text
         self._has_started.set()
 
-    def enqueue(self, text: str) -> None:
+    def enqueue(self, text: str, *, is_first_snapshot: bool = False) -> None:
         if self._queue.full():
             self.has_lagged.set()
         if not self.has_lagged.is_set():
-            self._queue.put_nowait(text)
+            self._queue.put_nowait(_Message(text, is_first_snapshot))
 
     def end(self) -> None:
         """End the stream once the queued messages have been delivered."""
         self._has_started.set()
+        self._joins = iter(())
         if self._queue.full():
             self.has_lagged.set()
         else:
@@ -63,19 +87,32 @@ class Reader:
 
     async def messages(self) -> AsyncIterator[list[str]]:
         """Yield the queued messages in batches, as they become available."""
+        self._join_markets(SNAPSHOTS_AHEAD)
         await self._has_started.wait()
         if self._first is None:
             return
         yield [self._first]
         while True:
-            ready = [await self._queue.get()]
-            while not self._queue.empty():
-                ready.append(self._queue.get_nowait())
-            texts = [text for text in ready if text is not None]
-            if texts:
-                yield texts
-            if len(texts) < len(ready):
+            batch, is_last = await self._next_batch()
+            if batch:
+                yield [message.text for message in batch]
+            if is_last:
                 return
+            self._join_markets(sum(message.is_first_snapshot for message in batch))
+
+    async def _next_batch(self) -> tuple[list[_Message], bool]:
+        """Wait for messages. Return them, and whether the stream ends after them."""
+        batch, size_bytes = [], 0
+        while (message := await self._queue.get()) is not None:
+            batch.append(message)
+            size_bytes += len(message.text)
+            if self._queue.empty() or size_bytes >= BATCH_BYTES:
+                return batch, False
+        return batch, True
+
+    def _join_markets(self, count: int) -> None:
+        for join in islice(self._joins, count):
+            join(self)
 
 
 class Channel:
@@ -90,12 +127,10 @@ class Channel:
         self._readers: dict[Reader, None] = {}
         self._has_ended = False
 
-    def publish(self, message: Fields | None, is_snapshot: bool) -> None:
+    def publish(self, message: Fields, is_snapshot: bool) -> None:
         """Send a change message to the existing readers, or a snapshot to the new readers. After
         the snapshot, the new readers receive all changes too.
         """
-        if message is None:
-            return
         readers = self._new_readers if is_snapshot else self._readers
         if readers:
             text = json.dumps(message, separators=(",", ":"))
@@ -103,7 +138,7 @@ class Channel:
                 if is_snapshot and isinstance(self.subject, PeerSubject):
                     reader.begin(text)
                 else:
-                    reader.enqueue(text)
+                    reader.enqueue(text, is_first_snapshot=is_snapshot)
         if is_snapshot:
             self.has_started.set()
             self._readers |= self._new_readers
@@ -142,16 +177,29 @@ class Channels:
         self._channels: dict[Hashable, Channel] = {}
         self._is_closed = False
 
-    @asynccontextmanager
-    async def open(self, *key: str) -> AsyncIterator[Channel]:
-        """Keep the channel with this key open for the duration of an ``async with`` block.
+    @contextmanager
+    def follow(self, markets: Sequence[str], candle: str) -> Iterator[Reader]:
+        """Return a reader of the peer's status and these markets, for a ``with`` block."""
+        with ExitStack() as stack:
+
+            def join(key: tuple[str, ...], reader: Reader) -> None:
+                channel = stack.enter_context(self.open(*key))
+                stack.callback(channel.leave, reader)
+                channel.join(reader, self._portal)
+
+            reader = Reader([partial(join, (market, candle)) for market in markets])
+            join((), reader)
+            yield reader
+
+    @contextmanager
+    def open(self, *key: str) -> Iterator[Channel]:
+        """Keep the channel with this key open for the duration of a ``with`` block.
 
         The key is empty for the peer's status channel, or else a market and a candle interval.
         """
         channel = self._channels.get(key)
         if channel is None:
-            subject = MarketSubject(self._peer, *key) if key else PeerSubject(self._peer)
-            channel = self._channels[key] = Channel(subject)
+            channel = self._channels[key] = Channel(self._subject(key))
             if self._is_closed:
                 self._drop(key, channel)
             else:
@@ -164,6 +212,15 @@ class Channels:
             if not channel.users:
                 asyncio.get_running_loop().call_later(LINGER_S, self._end_if_unused, key, channel)
 
+    def _subject(self, key: tuple[str, ...]) -> Subject:
+        if not key:
+            return PeerSubject(self._peer)
+        market, candle = key
+        return MarketSubject(self._peer, market, candle, poll_s=self._poll_s)
+
+    def _poll_s(self) -> float:
+        return max(POLL_S, len(self._channels) / MAX_POLLS_PER_S)
+
     def _start(self, key: Hashable, channel: Channel) -> None:
         loop = asyncio.get_running_loop()
 
@@ -172,7 +229,8 @@ class Channels:
                 loop.call_soon_threadsafe(function, *arguments)
 
         def publish(message: Fields | None, is_snapshot: bool) -> None:
-            in_loop(channel.publish, message, is_snapshot)
+            if message is not None:
+                in_loop(channel.publish, message, is_snapshot)
 
         def on_done(running: Future[None]) -> None:
             try:

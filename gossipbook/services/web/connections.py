@@ -20,6 +20,10 @@ from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
 from uvicorn.server import ServerState
 
 MAX_CONNECTIONS = 256
+MAX_HEAD_BYTES = 131_072
+"""The limit for a request's URL and headers. A stream's URL may name 1,024 markets, each with 32
+percent-encoded characters.
+"""
 REQUEST_S = 10.0
 """A connection is closed if the headers of its next request are not complete within this time."""
 UNREAD_S = 30.0
@@ -48,7 +52,7 @@ class Server:
             lifespan="off",
             interface="asgi3",
             proxy_headers=False,
-            h11_max_incomplete_event_size=16_384,
+            h11_max_incomplete_event_size=MAX_HEAD_BYTES,
         )
         self._config.load()
         self._config.loaded_app = app  # without the tracing that a low log level adds

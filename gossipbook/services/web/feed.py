@@ -58,7 +58,7 @@ class MarketFeed:
         self._touched: dict[OrderId, None] = {}
         self._not_final: dict[OrderId, None] = {}
         self._available: Fields | None = None
-        self._idle_engine: MatchingEngine | None = None
+        self._book_version: tuple[MatchingEngine, int | None] | None = None
         self._seal = 0
         self._units = peer.replica.market(market).revision.market
         self._missed: list[MissedOrders] = []
@@ -86,7 +86,7 @@ class MarketFeed:
         The update may predate the feed, so trades that the candles already hold are not added
         again.
         """
-        self._idle_engine = None
+        self._book_version = None
         if update.forgotten is not None:
             for event in (*update.undone, *update.events):
                 self._touch(event)
@@ -162,17 +162,21 @@ class MarketFeed:
     def _read_book_and_funds(self) -> tuple[Prices, Prices, Fields | None]:
         """Return the bids, the asks and the peer's available funds.
 
-        Reading a closed market is slow, because each read has to skip all the expired orders in the
-        book. A closed market is therefore read again only after an update, or after a checkpoint
-        has replaced its matching engine.
+        A stream may poll a thousand idle markets. So the book is read again only after an update
+        or an expiry, or after a checkpoint has replaced its matching engine. The funds are also
+        read after a seal.
         """
         peer, market = self._peer, self._market
-        if self._idle_engine is peer.replica.market(market).engine:
+        engine = peer.replica.market(market).engine
+        version = engine, engine.next_expiry(peer.running.local_ms)
+        if version != self._book_version:
+            self._book_version = version
+            bids, asks = map(prices, peer.depth(market, LEVELS))
+        elif self._seal != peer.replica.sealed.number:
+            bids, asks = self._bids, self._asks
+        else:
             return self._bids, self._asks, self._available
-        bids, asks = map(prices, peer.depth(market, LEVELS))
-        funds, engine = peer.available(market), peer.replica.market(market).engine
-        is_closed = 0 < engine.market.closes_ms <= peer.running.local_ms
-        self._idle_engine = engine if is_closed and not (bids or asks) else None
+        funds = peer.available(market)
         return bids, asks, None if funds is None else funds_fields(funds)
 
     def _changed_candles(self) -> list[Candle]:
@@ -221,7 +225,7 @@ class MarketFeed:
         """
         orders = []
         for order_id in order_ids:
-            order = self._peer.order(order_id)
+            order = self._peer.replica.queries.order(order_id)  # `peer.order` visits all markets
             self._not_final.pop(order_id, None)
             if order is not None:
                 orders.append(order_fields(self._peer, order_id, order))

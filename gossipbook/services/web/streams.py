@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractContextManager
 from typing import Any
 
 from starlette.types import Receive, Scope, Send
@@ -29,7 +29,7 @@ class EventStream:
 
     media_type = "text/event-stream"
 
-    def __init__(self, following: AbstractAsyncContextManager[Reader]) -> None:
+    def __init__(self, following: AbstractContextManager[Reader]) -> None:
         self._following = following
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -51,7 +51,7 @@ class EventStream:
             while (await receive())["type"] != "http.disconnect":
                 pass
 
-        async with self._following as reader:
+        with self._following as reader:
             headers = [
                 (b"content-type", f"{self.media_type}; charset=utf-8".encode()),
                 (b"x-accel-buffering", b"no"),  # disables nginx's buffering

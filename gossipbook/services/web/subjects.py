@@ -27,10 +27,6 @@ from gossipbook.services.json_fields import (
 )
 from gossipbook.services.web.feed import MarketFeed
 
-POLL_S = 0.25
-"""The longest time between reads of the book. Polling is needed because an order's expiry produces
-no update.
-"""
 PAUSE_S = 0.1
 """The minimum interval between change messages. The first change is sent at once."""
 PEER_S = 1.0
@@ -60,10 +56,17 @@ class Subject(ABC):
 
 
 class MarketSubject(Subject):
-    """The messages about one market, with candles of one interval."""
+    """The messages about one market, with candles of one interval.
 
-    def __init__(self, peer: Peer, market: str, candle: str) -> None:
+    ``poll_s`` returns the time between polls. Polling finds the changes that produce no update,
+    such as a listing of new funds.
+    """
+
+    def __init__(
+        self, peer: Peer, market: str, candle: str, *, poll_s: Callable[[], float]
+    ) -> None:
         super().__init__(peer)
+        self._poll_s = poll_s
         self._market, self._candle = market, candle
         self.feed: MarketFeed | None = None
 
@@ -78,11 +81,13 @@ class MarketSubject(Subject):
             self.feed = feed = MarketFeed(self._peer, self._market, self._candle)
             self.publish_snapshot()
             while True:
-                with trio.move_on_after(POLL_S):
+                with trio.move_on_after(self._poll_s()):
                     if (update := await anext(updates, None)) is None:
                         return
                     feed.note(update)
-                self._publish(feed.changes(), False)
+                if (changes := feed.changes()) is None:
+                    continue
+                self._publish(changes, False)
                 with trio.move_on_after(PAUSE_S):
                     async for update in updates:
                         feed.note(update)
