@@ -10,8 +10,10 @@ from contextlib import suppress
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
-from gossipbook.replica.listing import Listing, decode_listing, encode_listing
+from gossipbook.replica.listing import Listing, ListMarket, decode_listing, encode_listing
+from gossipbook.replica.market_change import MarketChange, describe_term
 from gossipbook.replica.market_table import MAX_PENDING
+from gossipbook.replica.own_listings import merged, position_after
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.revising import why_unfit
 
@@ -23,6 +25,32 @@ def approval_of(market: Market, replica: Replica) -> bytes:
     if (obstacle := replica.table.obstacle(market) or _why_unfit(market, replica)) is not None:
         raise UsageError(obstacle)
     return encode_listing(market, replica.genesis)
+
+
+def require_can_follow(change: ListMarket, expected: Market, replica: Replica) -> None:
+    """Raise UsageError if a listing would not be in force after the witness's pending ones, which
+    result in the market ``expected``.
+
+    An approval can only state a difference from the current market. So it cannot set a term back to
+    its current value, as when it reopens a market whose halt is pending.
+    """
+    present = replica.genesis.market(expected.symbol)
+    difference = MarketChange.between(present, change.applied_to(replica.genesis))
+    refusal = f"cannot list {present.symbol} like this while an earlier listing of it is pending"
+    remedy = "wait until the earlier one has taken effect"
+    try:
+        result = merged(difference, expected)
+    except UsageError as error:
+        raise UsageError(f"{refusal}: {error}, or force this approval") from None
+    wanted = change.market.amending(result, clear=change.clear)
+    for term in MarketChange.between(result, wanted).values:
+        if term not in ("tick_size", "lot_size", "self_trade"):  # these have defaults
+            raise UsageError(f"{refusal}, which changes {describe_term(term)}; {remedy}")
+
+
+def is_pending(market: Market, replica: Replica) -> bool:
+    """Return whether any witness has a sealed approval of exactly this market."""
+    return any(approval.market == market for approval in replica.table.approvals)
 
 
 def require_room(
@@ -51,10 +79,27 @@ def pending_listings(replica: Replica) -> list[Listing]:
     membership = replica.sealed.membership
     listings = replica.table.pending(membership.quorum)
     if replica.is_upgraded:
-        return listings
+        return [listing for listing in listings if not _is_made(listing.market, replica)]
     markets = {listing.market for listing in listings}
     legacy = replica.sealed.legacy_listings.pending(membership.witnesses, membership.quorum)
     return [listing for listing in legacy if listing.market not in markets] + listings
+
+
+def _is_made(market: Market, replica: Replica) -> bool:
+    """Return whether the approvals of a market are void, and a revision has made their change. A
+    witness leaves such an approval behind if the others renew theirs first.
+    """
+    table, revisions = replica.table, replica.genesis.revisions
+    for _, approved, base in table.approvals:
+        if approved != market:
+            continue
+        if base is None or table.obstacle(market, base) is None:
+            return False
+        change = MarketChange.between(base, market)
+        later = revisions[position_after(base, revisions) :]
+        if all(change.lacking_in(known) for known in later if known.symbol == market.symbol):
+            return False
+    return True
 
 
 def why_pending(listing: Listing, replica: Replica) -> str:

@@ -1,0 +1,68 @@
+"""Renews a witness's approvals of market changes after another revision of the market.
+
+``replica/own_listings.py`` decides which changes are still open. All of them are renewed after each
+revision, not only the next one: signing one listing drops the witness's void approvals of that
+market from the replicated state, which is their only record after pruning.
+"""
+
+from gossipbook.genesis import Market
+from gossipbook.gossip.events import ListingOverruled
+from gossipbook.gossip.interface import Submit
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.identity import PeerId
+from gossipbook.replica.listing import encode_listing
+from gossipbook.replica.own_listings import OwnListings
+from gossipbook.replica.replica import Replica
+from gossipbook.signing.own_log import OwnLog
+
+RETRY_US = 1_000_000
+"""The pause before renewals that the store or the clock has refused are submitted again."""
+
+
+class Renewals:
+    """Submits the renewed approvals, and reports the changes that another listing has overruled."""
+
+    def __init__(self, *, own_id: PeerId, replica: Replica, outbox: Outbox, own: OwnLog) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._outbox = outbox
+        self._own = own
+        self._listings = OwnListings(replica, own_id)
+        self._checked_at: tuple[int, int, int] | None = None
+        self._submitted: list[Market] = []
+        self._retry_us = 0
+
+    def expected(self, symbol: str) -> Market | None:
+        """Return a market as it will be if all of this witness's approvals take effect; None if it
+        is neither listed nor approved.
+        """
+        return self._listings.expected(symbol, self._own.waiting_approvals)
+
+    def after_step(self) -> None:
+        """Follow new seals and own entries, and submit the renewals that they require."""
+        replica, now_us = self._replica, self._outbox.now_us
+        if self._own_id not in replica.sealed.membership.witnesses:
+            return
+        self._listings.read_log()
+        own_length = replica.head(self._own_id).length
+        position = replica.sealed.number, len(replica.genesis.revisions), own_length
+        is_retry = bool(self._submitted) and now_us >= self._retry_us
+        if (position == self._checked_at and not is_retry) or not self._is_log_complete:
+            return
+        self._checked_at = position
+        self._listings.follow_revisions()
+        markets = self._listings.renewals()
+        for market, reason in self._listings.take_overruled():
+            self._outbox.emit(ListingOverruled(market, reason))
+        self._submitted, self._retry_us = markets, now_us + RETRY_US
+        for market in markets:
+            token = -self._outbox.next_token()  # no caller waits for the answer
+            self._own.submit(Submit(token, (), encode_listing(market, replica.genesis)), now_us)
+
+    @property
+    def _is_log_complete(self) -> bool:
+        """Whether our log has every approval that we have submitted. Otherwise, a renewal could
+        follow a later change of the same term, and supersede it.
+        """
+        own = self._own
+        return own.is_recovered and own.guard.is_granted and not own.waiting_approvals
