@@ -30,7 +30,7 @@ class Aggregate(ABC, Generic[Change]):
 
     @abstractmethod
     def take_back(self, event: Event) -> None:
-        """Roll back a previously added event, which a late order has invalidated."""
+        """Roll back a previously added event, which a replay has invalidated."""
 
     @abstractmethod
     def changes(self) -> Change | None:

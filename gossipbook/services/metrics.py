@@ -349,7 +349,7 @@ _READING_GAUGES = {
 _COUNTERS = {
     "busted_trades": "Trades rolled back, counted only while the peer has subscribers.",
     "applied_commands": "Commands applied to the books, including replays after a rollback.",
-    "undone_commands": "Commands rolled back because an earlier command arrived late.",
+    "undone_commands": "Commands rolled back in order to be replayed.",
     "gossip.novel_entries": "New entries received.",
     "gossip.novel_bytes": "Bytes of new entries received.",
     "gossip.duplicate_entries": "Duplicate entries received.",

@@ -5,7 +5,7 @@ from reference.authors import TestAuthor
 from reference.replay import naive_replay
 from support.repetition import repeated
 
-from gossipbook.book.events import Cancelled, Event
+from gossipbook.book.events import Cancelled, Event, Trade
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Funds, Genesis, Market
 from gossipbook.log.seal import Seal, SealedLog
@@ -126,6 +126,7 @@ class Scenario:
         received: set[Event] = set()
         for update in self.updates:
             assert received >= {*update.undone}
+            assert {*update.reasons} == {e.id for e in update.undone if isinstance(e, Trade)}
             received = received - {*update.undone} | {*update.events}
         assert sorted(expiries(received)) == expired_by(latest, self.now_ms)
         received_final = [event for update in self.updates for event in update.final]

@@ -17,6 +17,7 @@ from gossipbook.book.commands import OrderId
 from gossipbook.book.events import Event, Trade
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import PriceLevel
+from gossipbook.book.rollbacks import EXPLANATIONS
 from gossipbook.genesis import time_at
 from gossipbook.market_data.windows import Candle, Candles
 from gossipbook.peer_view import PeerView
@@ -53,7 +54,7 @@ class MarketFeed:
         self._bids: Prices = {}
         self._asks: Prices = {}
         self._trades: dict[str, Trade] = {}
-        self._busted: list[str] = []
+        self._busted: list[Fields] = []
         self._final: list[str] = []
         self._touched: dict[OrderId, None] = {}
         self._not_final: dict[OrderId, None] = {}
@@ -99,7 +100,10 @@ class MarketFeed:
                 if event in self._candles:
                     self._candles.take_back(event)
                 self._trades.pop(event.id, None)
-                self._busted.append(event.id)
+                reason = update.reasons[event.id]
+                self._busted.append(
+                    {"id": event.id, "reason": reason, "text": EXPLANATIONS[reason]}
+                )
         for event in update.events:
             self._touch(event)
             if isinstance(event, Trade):
@@ -116,7 +120,8 @@ class MarketFeed:
         found = {
             "bids": differences(self._bids, bids),
             "asks": differences(self._asks, asks),
-            "busted": self._busted,
+            "busted": [rollback["id"] for rollback in self._busted],
+            "reasons": self._busted,
             "trades": self._trade_fields(self._trades.values()),
             "final": self._final,
             "candles": self._changed_candles(),

@@ -283,6 +283,14 @@ class SnapshotMessage(TypedDict):
     available: Balance | None
 
 
+class Rollback(TypedDict):
+    """Why the trade `id` was rolled back: a `reason` such as "expired", and a `text` for people."""
+
+    id: str
+    reason: str
+    text: str
+
+
 class ChangeMessage(TypedDict):
     """A stream message with a market's changes since the message with the previous `number`."""
 
@@ -292,6 +300,7 @@ class ChangeMessage(TypedDict):
     bids: NotRequired[list[Level]]
     asks: NotRequired[list[Level]]
     busted: NotRequired[list[str]]
+    reasons: NotRequired[list[Rollback]]
     trades: NotRequired[list[Trade]]
     final: NotRequired[list[str]]
     candles: NotRequired[list[Candle]]

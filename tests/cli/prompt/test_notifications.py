@@ -46,12 +46,13 @@ def accepted(order: gb.OrderId) -> gb.Accepted:
 
 
 def update(undone: list[gb.Event], events: list[gb.Event]) -> gb.Update:
-    return gb.Update("ONE", 0, tuple(undone), tuple(events))
+    reasons = {event.id: "expired" for event in undone if isinstance(event, gb.Trade)}
+    return gb.Update("ONE", 0, tuple(undone), tuple(events), reasons=reasons)
 
 
 # ------------------------------------------------------------------ the markets
 
-BUSTED = "was rolled back: an earlier order arrived late"
+BUSTED = "was rolled back: an order expired before the trade became final"
 TOO_LATE = gb.Rejected(CANCEL, "already-filled")
 
 

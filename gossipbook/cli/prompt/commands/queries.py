@@ -175,7 +175,7 @@ async def trades(session: SessionState, count: int, market: str | None) -> Answe
     """List the latest trades, newest last.
 
     COUNT is 10 by default. The time is the taker's signed timestamp. Until a trade is final, it may
-    be busted (rolled back) if an earlier order arrives late; see the threat model.
+    be busted (rolled back), for example if an earlier order arrives late, or an order expires.
     """
     names, symbol = session.names, market or session.market
     trades, total = session.peer.trades(symbol, last=count), session.trade_count(symbol)

@@ -38,13 +38,15 @@ export class Rollbacks {
   }
 
   // Apply a snapshot or change of any market.
-  follow({ type, market, trades = [], busted = [], final = [] }) {
+  follow({ type, market, trades = [], busted = [], reasons = [], final = [] }) {
     const own = trades.filter((trade) => trade.own_side);
     if (type === "change" && !own.length && !busted.length && !final.length) return;
     const watched = this.#load("tentative").filter((trade) => trade.market === market);
     // A replay can keep a trade's id and change its quantity, which rolls the old one back.
     const replaced = new Set([...busted, ...own.map(({ id }) => id)]);
-    this.#rollBack(watched.filter((trade) => replaced.has(trade.id) && !includes(own, trade)));
+    const gone = watched.filter((trade) => replaced.has(trade.id) && !includes(own, trade));
+    const texts = new Map(reasons.map(({ id, text }) => [id, text]));
+    this.#rollBack(gone.map((trade) => ({ ...trade, why: texts.get(trade.id) })));
     this.#drop("rolled back", own);
     const ended = new Set([...replaced, ...final]);
     this.#save("tentative", [
@@ -79,9 +81,10 @@ export class Rollbacks {
     fill($("#rollbacks ul"), this.#shown.toReversed(), {
       key: ({ id, price, quantity }) => `${id} ${price} ${quantity}`,
       create: () => make("li"),
-      show: (item, { own_side: side, quantity, market, price, time }) => {
+      show: (item, { own_side: side, quantity, market, price, time, why }) => {
         const what = `${grouped(quantity)} ${market} at ${grouped(price)}`;
-        write(item, `You did not ${side} ${what} (${moment(time)})`);
+        // The reason is unknown if the page was not connected at the time.
+        write(item, `You did not ${side} ${what} (${moment(time)})${why ? `: ${why}` : ""}`);
       },
     });
   }
