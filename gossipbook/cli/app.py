@@ -1,7 +1,8 @@
 """The `gossipbook` command.
 
 Exit status: 0 for success; 1 if a check or command failed, with details on stderr; 2 for invalid
-arguments or files; 130 after Ctrl-C.
+arguments or files, and for a lasting failure of the environment; 75 for a temporary one, such as a
+full disk; 130 after Ctrl-C.
 """
 
 import gc
@@ -18,21 +19,36 @@ from gossipbook.cli.commands.demo import demo, simulate
 from gossipbook.cli.commands.genesis import genesis
 from gossipbook.cli.commands.peer import peer
 from gossipbook.cli.commands.replay import replay
-from gossipbook.cli.commands.store import audit, keygen, members, record
+from gossipbook.cli.commands.store import audit, backup, keygen, members, record
 from gossipbook.cli.commands.trades import trades
+from gossipbook.cli.common.start_failure import PermanentFailure, TransientFailure
 from gossipbook.errors import StoreError, UsageError
+from gossipbook.storage.environment import condition_of, explain, is_transient
 
 
 class Commands(click.Group):
-    """A command group that reports UsageError and StoreError as click's usage errors."""
+    """A command group that reports the library's errors and the environment's failures in a
+    sentence, and never with status 1, which may mean corruption.
+    """
 
     def invoke(self, context: click.Context) -> Any:
         try:
             return super().invoke(context)
+        except BrokenPipeError:
+            raise  # click exits quietly
+        except (OSError, MemoryError) as error:
+            cause = explain(error) if condition_of(error) else str(error)
+            raise _failure(error, cause) from None
         except (UsageError, StoreError) as error:
+            if isinstance(error, StoreError) and condition_of(error):
+                raise _failure(error, str(error)) from None
             name = context.invoked_subcommand or ""
             command = click.Context(self.commands[name], context, name)
             raise click.UsageError(str(error), command) from None
+
+
+def _failure(error: Exception, message: str) -> click.ClickException:
+    return TransientFailure(message) if is_transient(error) else PermanentFailure(message)
 
 
 @click.group(cls=Commands, context_settings={"help_option_names": ["-h", "--help"]})
@@ -51,6 +67,7 @@ def gossipbook() -> None:
 for command in (
     ask,
     audit,
+    backup,
     continue_with,
     demo,
     genesis,

@@ -9,6 +9,7 @@ import trio
 from gossipbook.errors import PeerClosed, StoreError
 from gossipbook.gossip import interface as gossip
 from gossipbook.ledger.tree import Reference, block_id
+from gossipbook.storage.environment import BUSY, condition_of, explain
 from gossipbook.storage.interface import LedgerStore
 
 log = logging.getLogger("gossipbook.storage")
@@ -69,7 +70,7 @@ class LedgerIo:
             data = await self._store.get(read.id)
             self._failures.pop("read", None)
         except (StoreError, OSError) as error:
-            self._log_failure("read", f"the ledger cannot be read: {error}")
+            self._log_failure("read", "the ledger cannot be read", error)
         if data is not None and block_id(data) != read.id:
             data = None
             if read.id not in self._corrupt:
@@ -83,8 +84,7 @@ class LedgerIo:
             await self._store.put(write.blocks, drop_before_ms=write.horizon_ms)
             self._failures.pop("write", None)
         except (StoreError, OSError) as error:
-            failure = f"the ledger cannot be written, so nothing is pruned: {error}"
-            self._log_failure("write", failure)
+            self._log_failure("write", "the ledger cannot be written, so nothing is pruned", error)
         self._give(gossip.BlocksWritten(is_durable="write" not in self._failures))
         self._notice_repairs()
 
@@ -106,7 +106,13 @@ class LedgerIo:
         self.damage.append(damage)
         log.warning("%s; what is lost is fetched again from other peers", damage)
 
-    def _log_failure(self, operation: str, failure: str) -> None:
-        if failure != self._failures.get(operation):
-            self._failures[operation] = failure
-            log.error("%s; check the disk", failure)
+    def _log_failure(self, operation: str, effect: str, error: Exception) -> None:
+        condition = condition_of(error)
+        if condition is BUSY:
+            level, cause = logging.WARNING, f"{BUSY.cause}; the peer resumes when that has finished"
+        else:
+            is_explained = condition is not None and condition.remedy in str(error)
+            level, cause = logging.ERROR, str(error) if is_explained else explain(error)
+        if cause != self._failures.get(operation):
+            self._failures[operation] = cause
+            log.log(level, "%s: %s", effect, cause)

@@ -24,6 +24,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.replica.roster import Roster
 from gossipbook.replica.stored import StoredState, Write
+from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute
@@ -176,4 +177,4 @@ def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredStat
                 )
             yield file, file.load(), genesis
     except (sqlite3.Error, OSError) as error:
-        raise StoreError(f"{path} cannot be written: {error}; check the disk") from error
+        raise StoreError(f"{path} cannot be written: {explain(error)}") from error

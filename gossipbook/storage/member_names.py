@@ -39,11 +39,14 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
 
 def load_member_names(store: Path) -> dict[PeerId, str]:
     """Return the cached member names by public key. Corrupt lines are skipped, and an unreadable
-    file gives an empty result.
+    file gives an empty result and a warning.
     """
     try:
         text = _path(store).read_text("ascii", errors="replace")
-    except OSError:
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        log.warning("%s cannot be read, so members' names are missing: %s", _path(store), error)
         return {}
     return {PeerId(bytes.fromhex(key)): name for key, name in _LINE.findall(text)}
 

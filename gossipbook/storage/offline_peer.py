@@ -1,40 +1,41 @@
-"""Read-only access to the store of a stopped peer.
+"""Read-only access to a store.
 
 Opening an SQLite file can change it, and a corrupt file must stay as it was found. The store is
-therefore locked, and a copy is read. ``open_ledger`` skips the copy if opening would change
-nothing.
+therefore read from a snapshot (``sqlite/snapshot.py``). That writes nothing next to the store and
+takes no lock, so the files may be read-only, and their peer may be running.
 
 An archive (the history kept by ``keep="all"``) is read from the earliest checkpoint that has no gap
 after it.
 """
 
-import os
-import shutil
+import sqlite3
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from time import time
 
 from gossipbook.continuation.migration import first_checkpoint
-from gossipbook.errors import StoreError
+from gossipbook.errors import EncodingError, StoreError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.events import Finality, WitnessStatus
 from gossipbook.identity import PeerId
-from gossipbook.ledger.tree import Reference, block_id
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import Reference, block_id, decode_block
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, restored
+from gossipbook.storage.environment import condition_of, explain
 from gossipbook.storage.sqlite.archive import earlier_copies, read_bases
 from gossipbook.storage.sqlite.database import LogFile
-from gossipbook.storage.sqlite.files import WAL_VERSIONS, absolute, header_versions, lock, unlock
+from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
+from gossipbook.storage.sqlite.snapshot import needs_recovery, temporary_copy, unchanged
 
 
 class StoredPeer(PeerView):
@@ -123,10 +124,36 @@ class StoredPeer(PeerView):
 
 @dataclass(frozen=True, slots=True)
 class StoredLedger:
-    """A stopped peer's recent history and ledger file, usable while its store is locked."""
+    """A stopped peer's recent history and ledger file."""
 
     peer: StoredPeer
     file: LedgerFile
+    newest_block: bytes | None = None
+    """The newest block that the ledger file had when the store was read."""
+
+    @property
+    def mismatch(self) -> str | None:
+        """A warning if the ledger file has trades that the store does not know, or else None.
+        Blocks are found through the store, so those trades cannot be read.
+        """
+        if self.newest_block is None:
+            return None
+        try:
+            rows = Rows.decode(decode_block(self.newest_block)[1])
+        except EncodingError:
+            return None
+        replica, symbol, known = self.peer.replica, rows.market.symbol, 0
+        if any(market.symbol == symbol for market in replica.genesis.markets):
+            ledger = replica.queries.ledger(symbol) if replica.has_witnesses else None
+            parts = () if ledger is None else ledger.segments or ledger.roots
+            known = parts[-1].span.end if parts else 0
+        if rows.first + rows.count <= known:
+            return None
+        return (
+            f"the store is older than {self.file.path}: it leads to {known:,} final trades of "
+            f"{symbol}, but there are at least {rows.first + rows.count:,}. Let its peer catch up "
+            "with another, or restore both files from the same backup"
+        )
 
     def load(self, reference: Reference) -> bytes | None:
         """Return a ledger block after verifying its hash; None if it is absent or corrupt. Raises
@@ -139,40 +166,48 @@ class StoredLedger:
 
 
 def read_store(path: str | Path) -> StoredPeer:
-    """Load a stopped peer from its store, without changing the store.
+    """Load a peer from its store, with the archived history, and without changing the store.
 
-    Raises StoreError if the file is missing, in use, or not a store.
+    Raises StoreError if the file is missing, cannot be read, or is not a store.
     """
-    with open_whole_store(path) as (peer, _):
-        return peer
+    path = existing_store(path)
+    with _snapshot(path) as (file, genesis):
+        return _with_archive(StoredPeer(genesis, file.peer_id, file.read()), file, path)
 
 
 @contextmanager
 def open_whole_store(path: str | Path) -> Iterator[tuple[StoredPeer, StoredLedger]]:
-    """Lock a store for the ``with`` block, and yield the stopped peer and its ledger. The peer
-    includes the archived history. The store is not modified. Raises the same errors as
-    ``read_store``.
-    """
-    path = _existing(path)
-    with _opened_copy(path) as (file, genesis), _ledger_file(path) as blocks:
-        recent = StoredPeer(genesis, file.peer_id, file.read())
-        yield _with_archive(recent, file, path), StoredLedger(recent, blocks)
+    """Yield the result of ``read_store``, and the store's ledger. Raises the same errors."""
+    path = existing_store(path)
+    with closing(LedgerFile(ledger_path(path), repairs=False)) as blocks:
+        with _snapshot(path) as (file, genesis):
+            ledger = _read_ledger(file, genesis, blocks)
+            peer = _with_archive(ledger.peer, file, path)
+        yield peer, ledger
 
 
 @contextmanager
 def open_ledger(path: str | Path) -> Iterator[StoredLedger]:
-    """Lock a store for the ``with`` block, and yield its ledger, without replaying an archive. The
-    store is not modified. Raises the same errors as ``read_store``.
+    """Yield a store's ledger, without replaying an archive. The store is not modified. Raises the
+    same errors as ``read_store``.
     """
-    path = _existing(path)
-    with _opened_unchanged(path) as (file, genesis), _ledger_file(path) as blocks:
-        yield StoredLedger(StoredPeer(genesis, file.peer_id, file.read()), blocks)
+    path = existing_store(path)
+    with closing(LedgerFile(ledger_path(path), repairs=False)) as blocks:
+        with _snapshot(path) as (file, genesis):
+            ledger = _read_ledger(file, genesis, blocks)
+        yield ledger
 
 
-def _existing(path: str | Path) -> Path:
+def existing_store(path: str | Path) -> Path:
+    """Return the absolute path of a store. Raises StoreError if there is none."""
     if not Path(path).is_file():
         raise StoreError(f"there is no store at {path}")
     return absolute(Path(path))
+
+
+def _read_ledger(file: LogFile, genesis: Genesis, blocks: LedgerFile) -> StoredLedger:
+    newest_block = blocks.newest()  # first, because a running peer adds more
+    return StoredLedger(StoredPeer(genesis, file.peer_id, file.read()), blocks, newest_block)
 
 
 def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:
@@ -236,9 +271,13 @@ def _first_checkpoint(genesis: Genesis, path: Path) -> Checkpoint | None:
     """
     assert genesis.continues is not None
     for copy in reversed(earlier_copies(path, genesis.first_seal)):
-        with suppress(StoreError), _opened_copy(copy) as (file, before):
-            if before.network_id == genesis.continues.networks[0]:
-                return first_checkpoint(before, file.read(), file.peer_id, genesis)
+        try:
+            with _snapshot(copy) as (file, before):
+                if before.network_id == genesis.continues.networks[0]:
+                    return first_checkpoint(before, file.read(), file.peer_id, genesis)
+        except StoreError as error:
+            if condition_of(error) is not None:
+                raise
     return None
 
 
@@ -262,60 +301,29 @@ def _sealed_part(peer: StoredPeer) -> StoredPeer:
 
 
 @contextmanager
-def _opened_copy(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
-    """Lock a store, and open a temporary copy of it."""
-    lock_file = lock(path)
+def _snapshot(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
+    """Open a store for reading: in place, or a temporary copy if SQLite has to recover it."""
     try:
-        with _temporary_folder(path.parent) as folder:
-            copy = absolute(Path(folder, "store"))
-            for suffix in ("", "-wal"):
-                if Path(f"{path}{suffix}").exists():
-                    shutil.copyfile(f"{path}{suffix}", f"{copy}{suffix}")
-            try:
-                genesis, peer_id = owner_of(copy)
-                with closing(LogFile(copy, genesis, peer_id)) as file:
-                    yield file, genesis
-            except StoreError as error:
-                raise StoreError(str(error).replace(str(copy), str(path))) from error
-    finally:
-        unlock(lock_file)
+        if needs_recovery(path):
+            with temporary_copy(path) as copy, open_copy(copy, path) as opened:
+                yield opened
+            return
+        with unchanged(path):
+            genesis, peer_id = owner_of(path, immutable=True)
+            with closing(LogFile(path, genesis, peer_id, immutable=True)) as file:
+                yield file, genesis
+    except (OSError, sqlite3.Error) as error:
+        raise StoreError(f"{path} cannot be read: {explain(error)}") from error
 
 
 @contextmanager
-def _opened_unchanged(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
-    """Lock and open a store. Open a copy instead if SQLite would recover or repair the file."""
-    lock_file = lock(path)
+def open_copy(copy: Path, original: Path) -> Iterator[tuple[LogFile, Genesis]]:
+    """Open a private copy of a store. Errors name the original."""
     try:
-        is_clean = not Path(f"{path}-wal").exists() and header_versions(path) == WAL_VERSIONS
-        owner = owner_of(path) if is_clean and os.access(path, os.W_OK) else None
-    finally:
-        unlock(lock_file)
-    if owner is None:
-        with _opened_copy(path) as opened:
-            yield opened
-    else:
-        with closing(LogFile(path, *owner)) as file:
-            yield file, owner[0]
-
-
-@contextmanager
-def _ledger_file(store: Path) -> Iterator[LedgerFile]:
-    """Open the ledger of a locked store. Open a copy instead if SQLite would roll back a write."""
-    path = ledger_path(store)
-    with ExitStack() as stack:
-        if path.exists() and Path(f"{path}-journal").exists():
-            copy = Path(stack.enter_context(_temporary_folder(store.parent)), path.name)
-            for suffix in ("", "-journal"):
-                shutil.copyfile(f"{path}{suffix}", f"{copy}{suffix}")
-            path = copy
-        yield stack.enter_context(closing(LedgerFile(path, repairs=False)))
-
-
-def _temporary_folder(fallback: Path) -> TemporaryDirectory[str]:
-    """Create a temporary folder. It is created under ``fallback`` if the system has no temporary
-    directory, as in some containers.
-    """
-    try:
-        return TemporaryDirectory(prefix="gossipbook-")
-    except FileNotFoundError:
-        return TemporaryDirectory(prefix="gossipbook-", dir=fallback)
+        genesis, peer_id = owner_of(copy)
+        with closing(LogFile(copy, genesis, peer_id)) as file:
+            yield file, genesis
+    except StoreError as error:
+        if condition_of(error) is not None:  # which concerns the place of the copy
+            raise
+        raise StoreError(str(error).replace(str(copy), str(original))) from error

@@ -1,13 +1,15 @@
-"""The subcommands for a peer's files: `keygen`, `audit`, `members` and `record`."""
+"""The subcommands for a peer's files: `keygen`, `audit`, `backup`, `members` and `record`."""
 
 import json
 import os
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import click
 
 import gossipbook as gb
-from gossipbook.cli.common.output import print_lines
+from gossipbook.cli.common.output import Line, print_lines, printable
 from gossipbook.cli.common.progress import progress
 from gossipbook.cli.common.store_report import (
     beginning_fields,
@@ -19,7 +21,9 @@ from gossipbook.cli.common.store_report import (
 from gossipbook.cli.ledger.audit import audit_ledger
 from gossipbook.cli.prompt.members import answer_members
 from gossipbook.storage.audit import audit_store, is_complete
-from gossipbook.storage.offline_peer import StoredPeer, open_whole_store, read_store
+from gossipbook.storage.backup import CorruptStore, back_up
+from gossipbook.storage.environment import explain
+from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_store, read_store
 from gossipbook.storage.tape import write_tape
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
@@ -53,7 +57,7 @@ def audit(store: str, as_json: bool) -> None:
     its contents.
 
     Exits with 1, listing each problem, if the store is corrupt or archived entries cannot be
-    verified. The store is not modified. Its peer must be stopped.
+    verified. The store is not modified. It may be read-only, and its peer may be running.
     """
     with open_whole_store(store) as (peer, stored_ledger):
         ledger = audit_ledger(stored_ledger)
@@ -92,6 +96,31 @@ def members(store: str, as_json: bool) -> None:
         click.echo(json.dumps({"store": store, **fields}))
     else:
         print_lines(lines)
+
+
+# ---------------------------------------------------------------- backups
+
+
+@click.command()
+@click.argument("store", type=STORE)
+@click.argument("folder", type=click.Path(path_type=Path))
+def backup(store: str, folder: Path) -> None:
+    """Copy a STORE with its ledger, names and archives into a new FOLDER, and verify the ledger.
+
+    The peer may be running. The copy holds every final trade that the store has at this moment. A
+    peer that is started from the copy signs nothing until another peer has confirmed its log.
+
+    Exits with 1 if the store or its ledger is corrupt.
+    """
+    try:
+        with open_ledger(back_up(Path(store), folder)) as stored_ledger:
+            ledger = audit_ledger(stored_ledger)
+    except CorruptStore as error:
+        raise click.ClickException(printable(f"no backup was made: {error}")) from None
+    print_lines(map(Line, [f"{store} is backed up in {folder}", *ledger.lines()]))
+    if ledger.problems:
+        print_lines(Line(f"DAMAGED: {problem}") for problem in ledger.problems)
+        raise click.ClickException(f"the backup is incomplete. {ledger.verdict()}")
 
 
 # ---------------------------------------------------------------- tapes
@@ -139,14 +168,21 @@ def _record(peer: StoredPeer, output: str) -> None:
     entries = [entry for entry in peer.replica.merged_entries() if entry.id not in held]
     seals, first = peer.final_seals, peer.replica.checkpoints[0]
     unfinished = f"{output}.unfinished"
-    with open(unfinished, "wb") as file:
-        checkpoint = first if first.number else None
-        write_tape(
-            file, peer.genesis, entries, seals=seals, checkpoint=checkpoint, book_root=peer.root
-        )
-        file.flush()
-        os.fsync(file.fileno())
-    os.replace(unfinished, output)
+    checkpoint = first if first.number else None
+    try:
+        with open(unfinished, "wb") as file:
+            write_tape(
+                file, peer.genesis, entries, seals=seals, checkpoint=checkpoint, book_root=peer.root
+            )
+            file.flush()
+            os.fsync(file.fileno())
+        os.replace(unfinished, output)
+    except OSError as error:
+        with suppress(OSError):
+            os.unlink(unfinished)
+        raise gb.StoreError(
+            f"{output} cannot be written: {explain(error)}, or name another file with --output"
+        ) from error
     click.echo(f"{output}: {len(entries):,} entries, {os.path.getsize(output):,} bytes")
     if held:
         click.echo(f"entries left out because they are dated in the future: {len(held):,}")

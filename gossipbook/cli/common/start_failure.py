@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import click
 
 from gossipbook.errors import StoreError, UsageError
-from gossipbook.storage.sqlite.files import is_transient
+from gossipbook.storage.environment import is_transient
 
 
 class PermanentFailure(click.ClickException):

@@ -69,6 +69,8 @@ class LedgerAudit:
 
     markets: list[MarketAudit]
     file_damage: list[str]
+    mismatch: str | None = None
+    """A warning that the ledger file is newer than the store."""
 
     @property
     def problems(self) -> list[str]:
@@ -79,7 +81,11 @@ class LedgerAudit:
             return None
         is_complete = not any(market.absent or market.corrupt for market in self.markets)
         markets = [market.fields() for market in self.markets]
-        return {"sound": not self.problems, "complete": is_complete, "markets": markets}
+        return {
+            "sound": not self.problems,
+            "complete": is_complete and self.mismatch is None,
+            "markets": markets,
+        }
 
     def lines(self) -> list[str]:
         """Return the summary, followed by the ranges of trades that are absent but not corrupt."""
@@ -97,6 +103,10 @@ class LedgerAudit:
                 f"{describe_gap(symbol, span)}: dropped by retention, or not fetched yet"
                 for span in _joined(market.absent)
             ]
+        if any(market.absent for market in self.markets):
+            lines.append("If the ledger file comes from a backup, it may be older than the store.")
+        if self.mismatch is not None:
+            lines.append(f"warning: {self.mismatch}")
         return lines
 
     def verdict(self) -> str:
@@ -128,7 +138,7 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
         audit.trade_count += sum(span.end - span.first for span, _ in audit.snapshot.segments)
         audit.amounts.clear()
         markets.append(audit)
-    return LedgerAudit(markets, [*ledger.file.damage])
+    return LedgerAudit(markets, [*ledger.file.damage], ledger.mismatch)
 
 
 def _walk(audit: MarketAudit, ledger: StoredLedger) -> None:

@@ -23,7 +23,12 @@ from gossipbook.identity import PeerId
 from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import restore_entry
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.storage.sqlite.files import READ_ERRORS, WAL_VERSIONS, connect_exclusively
+from gossipbook.storage.sqlite.files import (
+    READ_ERRORS,
+    WAL_VERSIONS,
+    connect_exclusively,
+    ignoring_damage,
+)
 from gossipbook.storage.sqlite.reader import Reader
 from gossipbook.storage.sqlite.salvage import Row, salvage_entries, salvage_rows
 from gossipbook.storage.sqlite.schema import (
@@ -36,6 +41,7 @@ from gossipbook.storage.sqlite.schema import (
 )
 
 _COPY_SUFFIX = re.compile(r"(\.(until|damaged)-\d+(-\d+)?)+$")
+_UNTIL_SUFFIX = r"\.until-(\d+)(?:-\d+)?"
 
 
 # ---------------------------------------------------------------- files
@@ -50,11 +56,15 @@ def base_path(store: Path, genesis: Genesis, number: int) -> Path:
 
 def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoint]:
     """Return the checkpoints in the valid ``STORE.base-*`` files, oldest first. The archive can be
-    replayed from these checkpoints.
+    replayed from these checkpoints. Raises OSError and sqlite3.Error if a file cannot be read.
     """
     bases = []
     for _, path in _numbered_siblings(store, rf"\.base-(\d+)-{genesis.network_id.hex()[:8]}"):
-        with suppress(StoreError, *READ_ERRORS), closing(connect_exclusively(path)) as connection:
+        with (
+            suppress(StoreError),
+            ignoring_damage(),
+            closing(connect_exclusively(path, immutable=True)) as connection,
+        ):
             loaded = Reader(connection, path, genesis, peer_id).read_all(WAL_VERSIONS)
             if loaded.checkpoint is not None:
                 bases.append(loaded.checkpoint)
@@ -65,8 +75,15 @@ def earlier_copies(store: Path, number: int) -> list[Path]:
     """Return the store's ``.until-N`` copies whose history ends at or before seal ``number``,
     oldest first.
     """
-    copies = _numbered_siblings(store, r"\.until-(\d+)(?:-\d+)?")
+    copies = _numbered_siblings(store, _UNTIL_SUFFIX)
     return [path for last, path in copies if last <= number and path != store]
+
+
+def archive_files(store: Path) -> list[Path]:
+    """Return the store's ``.base-*`` and ``.until-N`` files, of all networks. Raises OSError."""
+    suffixes = (r"\.base-(\d+)-[0-9a-f]{8}", _UNTIL_SUFFIX)
+    found = [path for suffix in suffixes for _, path in _numbered_siblings(store, suffix)]
+    return [path for path in found if path != store]
 
 
 def copy_path(store: Path, connection: sqlite3.Connection, number: int) -> Path:
@@ -96,7 +113,7 @@ def _is_contained(copy: Path, connection: sqlite3.Connection) -> bool:
                 for query, lookup in lookups.items()
                 for row in earlier.execute(query)
             )
-    except READ_ERRORS:
+    except (OSError, *READ_ERRORS):
         return False
 
 
@@ -112,10 +129,7 @@ def _numbered_siblings(store: Path, suffix: str) -> list[tuple[int, Path]]:
     pattern captures.
     """
     pattern = re.compile(re.escape(_original(store).name) + suffix)
-    try:
-        paths = list(store.parent.iterdir())
-    except OSError:
-        return []
+    paths = store.parent.iterdir()
     return sorted(
         (int(found[1]), path) for path in paths if (found := pattern.fullmatch(path.name))
     )

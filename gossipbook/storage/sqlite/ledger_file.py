@@ -6,27 +6,51 @@ network and survives a continuation, because a block is used only if a checkpoin
 block's hash.
 
 The file is created by the first write. A corrupt file is copied to ``STORE.ledger.damaged-N``, and
-replaced by a file with every intact block (``ledger_salvage.py``).
+replaced by a file with every intact block (``ledger_salvage.py``). A file that another program has
+rewritten, as with another page size or journal mode, is used as it is.
+
+SQLite cannot tell whose journal lies next to a file. If a copy of the ledger is restored after a
+crash, it would roll the old file's write back in the copy, and cut the copy to the old file's size.
+A journal is therefore applied only to a file that is not intact without it.
 """
 
 import errno
+import logging
 import os
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing, suppress
-from functools import cache, partial
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import trio
 
 from gossipbook.errors import StoreError
 from gossipbook.ledger.tree import LedgerBlock, block_id
-from gossipbook.storage.sqlite.files import READ_ERRORS, connect, is_damage, rename, set_aside
+from gossipbook.storage.environment import condition_of, explain
+from gossipbook.storage.sqlite.files import (
+    JOURNAL_VERSIONS,
+    READ_ERRORS,
+    WAL_VERSIONS,
+    Access,
+    connect,
+    has_content,
+    has_schema,
+    header_versions,
+    ignoring_damage,
+    integrity_problem,
+    is_damage,
+    remove,
+    rename,
+    require_own_log,
+    set_aside,
+)
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
+from gossipbook.storage.sqlite.snapshot import temporary_copy
 from gossipbook.storage.sqlite.worker import Worker
-from gossipbook.util.disk import sync_folder
+from gossipbook.util.disk import sync_descriptor, sync_folder
 
 APPLICATION_ID = 0x67626C31
 LEDGER_VERSION = 1
@@ -42,16 +66,29 @@ PRAGMA user_version = {LEDGER_VERSION};
 COMMIT;
 """
 
-_CONSTANT_HEADER = {
-    16: PAGE_BYTES.to_bytes(2, "big") + b"\1\1\0",  # a rollback journal, and no reserved bytes
+_USUAL_HEADER = {
+    16: PAGE_BYTES.to_bytes(2, "big") + JOURNAL_VERSIONS + b"\0",  # no reserved bytes
     52: bytes(4),  # no auto-vacuum
-    60: LEDGER_VERSION.to_bytes(4, "big") + bytes(4) + APPLICATION_ID.to_bytes(4, "big"),
+    64: bytes(4),
 }
-"""The bytes that a ledger's SQLite header must have, by offset. With other values SQLite would
-refuse every write, or overwrite pages in use.
+"""The bytes in the SQLite header of a ledger that we have created, by offset. If corruption changes
+them, SQLite overwrites pages in use, so a file with other values is checked before it is used.
 """
 
+OWNER_WAIT_S = 0.25
+"""How long a peer waits for another program's lock. It is short because the peer's reads queue
+behind a waiting write, and the peer repeats a write anyway.
+"""
+
+READER_WAIT_S = 10.0
+"""How long a command waits for a peer's write."""
+
+_NEEDS_ROLLBACK = (sqlite3.SQLITE_READONLY_ROLLBACK, sqlite3.SQLITE_CANTOPEN)
+"""The errors of a reader that finds the journal of an interrupted write."""
+
 T = TypeVar("T")
+
+log = logging.getLogger("gossipbook.storage")
 
 
 def ledger_path(store: Path) -> Path:
@@ -60,9 +97,10 @@ def ledger_path(store: Path) -> Path:
 
 
 class LedgerFile:
-    """Blocking access to a ledger file. With ``repairs=False``, corruption is only reported.
+    """Blocking access to a ledger file. With ``repairs=False``, the file is only read, also while
+    its peer runs, and corruption is only reported.
 
-    Its methods raise StoreError if the disk fails.
+    Its methods raise StoreError if the disk or the environment fails.
     """
 
     def __init__(self, path: Path, *, repairs: bool = True) -> None:
@@ -71,7 +109,9 @@ class LedgerFile:
         """Descriptions of the corruption found so far."""
         self._repairs = repairs
         self._connection: sqlite3.Connection | None = None
+        self._resources = ExitStack()
         self._is_checked = False
+        self._is_journal_checked = False
         self._is_expected = False  # whether a missing file means lost data
         self._copy: Path | None = None  # the backup of the corrupt file, until a repair succeeds
 
@@ -81,6 +121,7 @@ class LedgerFile:
             with suppress(sqlite3.Error):
                 self._connection.close()
             self._connection = None
+        self._resources.close()
 
     def expect(self) -> None:
         """Mark the file as required, so that its absence is reported in ``damage``."""
@@ -103,12 +144,21 @@ class LedgerFile:
         if self._exists() or blocks:
             self._run(partial(self._put, blocks, drop_before_ms))
 
+    def newest(self) -> bytes | None:
+        """Return an intact block with the latest time, or None if there is none."""
+        return self._run(_newest) if self._exists() else None
+
+    def copy_to(self, target: Path) -> None:
+        """Write a consistent copy of the file, unless it is missing or ``damage`` is found."""
+        if self._exists():
+            self._run(partial(_copy, target))
+
     def _exists(self) -> bool:
         try:
             if self.path.exists():
                 return True
         except OSError as error:
-            raise StoreError(f"{self.path}: {error}") from error
+            raise self._failure(error) from error
         self.close()
         if self._is_expected:
             self._is_expected = False
@@ -123,9 +173,7 @@ class LedgerFile:
                 raise _malformed(f"block {id.hex()[:16]} does not match its hash")
             return data
         if not self._is_checked:  # a corrupt index hides blocks without any error
-            (verdict,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
-            if verdict != b"ok":
-                raise _malformed(verdict.decode(errors="replace"))
+            _check_integrity(connection)
             self._is_checked = True
         return None
 
@@ -153,16 +201,56 @@ class LedgerFile:
             return work(self._open())
         except (*READ_ERRORS, sqlite3.Error, OSError) as error:
             self.close()  # which rolls back
-            raise StoreError(f"{self.path}: {error}") from error
+            raise self._failure(error) from error
+
+    def _failure(self, error: Exception) -> StoreError:
+        return StoreError(f"{self.path}: {explain(error) if condition_of(error) else error}")
 
     def _open(self) -> sqlite3.Connection:
         if self._connection is None:
-            if not self.path.exists():
-                self._replace(())
-            self._is_expected = True
-            self._connection = _connect(self.path)
-            _check_format(self._connection, self.path, is_owner=self._repairs)
+            self._connection = self._open_to_write() if self._repairs else self._open_to_read()
         return self._connection
+
+    def _open_to_write(self) -> sqlite3.Connection:
+        if not self.path.exists():
+            self._replace(())
+        self._is_expected = True
+        require_own_log(self.path)
+        # Only once: after a failed write of our own, the file may look intact and not be durable.
+        if not self._is_journal_checked and self._has_needless_journal():
+            with open(self.path, "rb+") as file:
+                sync_descriptor(file.fileno())
+            _journal_of(self.path).unlink()
+            sync_folder(self.path.parent)
+        self._is_journal_checked = True
+        return _connect_checked(self.path, "write", OWNER_WAIT_S)
+
+    def _open_to_read(self) -> sqlite3.Connection:
+        require_own_log(self.path)
+        if header_versions(self.path) != WAL_VERSIONS:  # else even a reader creates files
+            try:
+                return _connect_checked(self.path, "read", READER_WAIT_S)
+            except sqlite3.OperationalError as error:
+                if error.sqlite_errorcode not in _NEEDS_ROLLBACK:
+                    raise
+        copy = self._resources.enter_context(temporary_copy(self.path))
+        if self._has_needless_journal(copy):
+            _journal_of(copy).unlink()
+        return _connect_checked(copy, "write", 0)
+
+    def _has_needless_journal(self, copy: Path | None = None) -> bool:
+        """Return whether the file, or its ``copy``, has a journal but is intact without it. Warn if
+        so. The interrupted write then was complete, had not begun, or was to another file.
+        """
+        path = copy or self.path
+        if not (_is_hot(_journal_of(path)) and _is_intact(path)):
+            return False
+        log.warning(
+            "%s is not applied, because the ledger is intact without it; it was left by a crash, "
+            "and may belong to a file that has been replaced since",
+            _journal_of(self.path),
+        )
+        return True
 
     def _repair(self, problem: str) -> None:
         """Back up the corrupt ledger file, and replace it with a new one that holds its intact
@@ -186,15 +274,14 @@ class LedgerFile:
         """Write a ledger with these blocks under a temporary name, and rename it."""
         fresh = Path(f"{self.path}.new")
         try:
-            _remove(fresh)
+            remove(fresh)
             with closing(_connect(fresh)) as connection:
                 connection.executescript(SCHEMA)
                 _write(connection, blocks, 0)
-            _journal_of(self.path).unlink(missing_ok=True)  # it would be applied to the new file
             rename(fresh, self.path)
         except (sqlite3.Error, OSError):
             with suppress(OSError):
-                _remove(fresh)
+                remove(fresh)
             raise
 
 
@@ -262,8 +349,23 @@ def _write(
     connection.execute("COMMIT")
 
 
-def _connect(path: Path) -> sqlite3.Connection:
-    connection = connect(path, check_same_thread=False)
+def _newest(connection: sqlite3.Connection) -> bytes | None:
+    rows = connection.execute("SELECT id, data FROM blocks ORDER BY time_ms DESC LIMIT 1")
+    return next((data for id, data in rows.fetchall() if _is_block(id, data)), None)
+
+
+def _copy(target: Path, connection: sqlite3.Connection) -> None:
+    with closing(_connect(target)) as copy:
+        # Take the lock first: ``backup`` would wait for it forever.
+        connection.execute("BEGIN")
+        connection.execute("SELECT 1 FROM blocks LIMIT 1").fetchall()
+        connection.backup(copy)
+        connection.execute("COMMIT")
+        copy.execute("PRAGMA journal_mode = DELETE")
+
+
+def _connect(path: Path, access: Access = "write", wait_s: float = 0) -> sqlite3.Connection:
+    connection = connect(path, check_same_thread=False, access=access, wait_s=wait_s)
     try:
         connection.text_factory = bytes  # a corrupt type byte must not become a decoding error
         for setting in (
@@ -279,42 +381,63 @@ def _connect(path: Path) -> sqlite3.Connection:
     return connection
 
 
-def _check_format(connection: sqlite3.Connection, path: Path, *, is_owner: bool) -> None:
-    """Raise sqlite3.DatabaseError unless the file has a ledger's header and schema. The file size
-    is checked only if ``is_owner`` is true, because otherwise another process may be writing to the
-    file.
-    """
-    schema = _schema_of(connection)  # first, since reading rolls an interrupted write back
+def _connect_checked(path: Path, access: Access, wait_s: float) -> sqlite3.Connection:
+    """Connect to a file. Raises sqlite3.DatabaseError unless it has a ledger's format."""
+    # On a connection of its own, because reading the header drops this process's locks on the file.
+    with closing(_connect(path, access, wait_s)) as connection:
+        _check_format(connection, path)
+    return _connect(path, access, wait_s)
+
+
+def _check_format(connection: sqlite3.Connection, path: Path) -> None:
+    connection.execute("BEGIN")  # so that no other process changes the size
+    is_ledger = has_schema(connection, SCHEMA)  # first, since reading rolls back a crashed write
+    application, version, page_count = (
+        connection.execute(f"PRAGMA {name}").fetchone()[0]
+        for name in ("application_id", "user_version", "page_count")
+    )
+    size_bytes = path.stat().st_size
+    connection.execute("COMMIT")
     with open(path, "rb") as file:
         header = file.read(100)
-    if any(not header.startswith(value, at) for at, value in _CONSTANT_HEADER.items()):
+    is_marked = (application, version) in ((APPLICATION_ID, LEDGER_VERSION), (0, 0))  # 0: a dump
+    if not is_marked or header[18:20] not in (JOURNAL_VERSIONS, WAL_VERSIONS):
         raise _malformed("its header is not that of a ledger")
-    if schema != _expected_schema():
+    if not is_ledger:
         raise _malformed("its schema is not that of a ledger")
-    (page_count,) = connection.execute("PRAGMA page_count").fetchone()
-    if is_owner and page_count * PAGE_BYTES != path.stat().st_size:
-        raise _malformed("the file size does not match the header")
+    is_usual = all(header.startswith(value, at) for at, value in _USUAL_HEADER.items())
+    if not is_usual or page_count * PAGE_BYTES != size_bytes:
+        _check_integrity(connection)
 
 
-def _schema_of(connection: sqlite3.Connection) -> list[Any]:
-    return connection.execute("SELECT * FROM sqlite_master ORDER BY name").fetchall()
+def _check_integrity(connection: sqlite3.Connection) -> None:
+    if problem := integrity_problem(connection):
+        raise _malformed(problem)
 
 
-@cache
-def _expected_schema() -> list[Any]:
-    with closing(connect(":memory:")) as connection:
-        connection.text_factory = bytes
-        connection.executescript(SCHEMA)
-        return _schema_of(connection)
+def _is_intact(path: Path) -> bool:
+    """Return whether the file, without its journal, has a sound structure and only valid blocks."""
+    with ignoring_damage(), closing(_connect(path, "immutable")) as connection:
+        _check_format(connection, path)
+        _check_integrity(connection)
+        return all(_is_block(*row) for row in connection.execute("SELECT id, data FROM blocks"))
+    return False
+
+
+def _is_block(id: object, data: object) -> bool:
+    return type(data) is bytes and block_id(data) == id
+
+
+def _is_hot(journal: Path) -> bool:
+    """Return whether SQLite would roll back from this journal, whose header it writes last."""
+    if not has_content(journal):
+        return False
+    with open(journal, "rb") as file:
+        return file.read(1) != b"\0"
 
 
 def _journal_of(path: Path) -> Path:
     return Path(f"{path}-journal")
-
-
-def _remove(path: Path) -> None:
-    for file in (_journal_of(path), path):
-        file.unlink(missing_ok=True)
 
 
 def _malformed(reason: str) -> sqlite3.DatabaseError:

@@ -6,10 +6,9 @@ two corrupt pages are looked up by key. Rows are unverified, and may be duplicat
 
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from typing import Any
 
-from gossipbook.storage.sqlite.files import READ_ERRORS, is_damage
+from gossipbook.storage.sqlite.files import ignoring_damage
 
 Row = Sequence[Any]
 
@@ -22,13 +21,11 @@ more than 100.
 def salvage_rows(connection: sqlite3.Connection, table: str) -> Iterator[Row]:
     """Yield the readable rows of a table that has row ids."""
     last = 0
-    try:
+    with ignoring_damage():
         for row in connection.execute(f"SELECT rowid, * FROM {table} ORDER BY rowid"):
             last = row[0]
             yield row[1:]
         return
-    except READ_ERRORS as error:
-        _require_damage(error)
     yield from _until_damage(connection, f"SELECT * FROM {table} ORDER BY rowid DESC")
     pages = sum(count for (count,) in _until_damage(connection, "PRAGMA page_count"))
     for rowid in range(last + 1, min(last + pages * ROWS_PER_PAGE, 1 << 63)):
@@ -39,11 +36,9 @@ def salvage_entries(connection: sqlite3.Connection, expected: Mapping[int, range
     """Yield the readable rows of ``entries``. ``expected`` has, for each author, the sequence
     numbers to look up individually.
     """
-    try:
+    with ignoring_damage():
         yield from connection.execute("SELECT * FROM entries")
         return
-    except READ_ERRORS as error:
-        _require_damage(error)
     yield from _until_damage(connection, "SELECT * FROM entries ORDER BY author DESC, seq DESC")
     # A row in an interior page is reached through the page to its left, or the one to its right.
     from_left = "SELECT * FROM entries WHERE author = ? AND seq = ?"
@@ -55,13 +50,5 @@ def salvage_entries(connection: sqlite3.Connection, expected: Mapping[int, range
 
 
 def _until_damage(connection: sqlite3.Connection, query: str, *values: int) -> Iterator[Row]:
-    with suppress(*READ_ERRORS):
+    with ignoring_damage():
         yield from connection.execute(query, values)
-
-
-def _require_damage(error: Exception) -> None:
-    """Re-raise the error unless it indicates corruption. Rows must not count as lost after a mere
-    disk error, because they may become readable again.
-    """
-    if not is_damage(error):
-        raise error

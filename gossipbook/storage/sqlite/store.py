@@ -19,11 +19,10 @@ that number until the file has been read.
 
 from __future__ import annotations
 
-import errno
 import logging
 import os
 import sqlite3
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
@@ -38,6 +37,7 @@ from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import StoredState, Write
+from gossipbook.storage.environment import NO_ROOM, condition_of, explain
 from gossipbook.storage.member_names import save_names
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute
@@ -114,12 +114,22 @@ class OpenSqliteStore:
         self._worker = worker
         self._written_checkpoint: Checkpoint | None = None  # of the latest write, if any
         self._is_durable = True  # whether all readable data is on disk
+        self.before_write: Callable[[], Awaitable[None]] | None = None
+        """A function that may delay each write, or raise WriteRolledBack."""
         self.stored = StoredState()
         self.ledger = SqliteLedger(LedgerFile(ledger_path(self._path)))
 
     def open(self) -> None:
         """Open and load the file. This is a blocking call."""
+        is_ledger_alone = os.path.exists(self.ledger.file.path) and not os.path.exists(self._path)
         self._file = self._log_file()
+        if is_ledger_alone:
+            log.warning(
+                "%s has no store: its trades cannot be read until this peer has caught up with "
+                "another. If there is none, restore %s from the same backup",
+                self.ledger.file.path,
+                self._path,
+            )
         try:
             self.stored = self._file.load()
         except OtherNetwork as error:
@@ -134,7 +144,7 @@ class OpenSqliteStore:
             self._file.make_durable()
             prunes_archive = not self._keep_all and self._file.has_archive()
         except sqlite3.Error as error:
-            raise StoreError(f"{self._path} cannot be synced: {error}; check the disk") from error
+            raise StoreError(f"{self._path} cannot be synced: {explain(error)}") from error
         if _references_blocks(self.stored.checkpoint):
             self.ledger.file.expect()
         if prunes_archive:
@@ -173,7 +183,7 @@ class OpenSqliteStore:
                 file.go_on(self.genesis, moved.write)
             except (sqlite3.Error, OSError) as error:
                 raise StoreError(
-                    f"{self._path} cannot be migrated to the next network: {error}; check the disk"
+                    f"{self._path} cannot be migrated to the next network: {explain(error)}"
                 ) from error
         log.warning(
             "%s was migrated to the continuation of %r; its previous content is kept in a copy",
@@ -193,6 +203,8 @@ class OpenSqliteStore:
 
     async def write(self, write: Write) -> None:
         """Persist the write durably. Raises WriteRolledBack or WriteUndecided."""
+        if self.before_write is not None:
+            await self.before_write()
         if _references_blocks(write.checkpoint):
             # After state sync, create the file so that the next start does not report it missing.
             with suppress(StoreError):
@@ -285,7 +297,7 @@ def _references_blocks(checkpoint: Checkpoint | None) -> bool:
 
 
 def _remedy(error: Exception) -> str:
-    code = getattr(error, "sqlite_errorcode", 0)
-    if code == sqlite3.SQLITE_FULL or getattr(error, "errno", 0) == errno.ENOSPC:
+    condition = condition_of(error)
+    if condition is NO_ROOM:
         return "make room on the disk and submit again"
-    return "check the disk and submit again"
+    return f"{condition.remedy if condition else 'check the disk'} and submit again"

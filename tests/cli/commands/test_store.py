@@ -81,7 +81,7 @@ def test_audit_passes_intact_store_without_modifying_it(
         assert peer_id.hex()[:8] in result.output
     peer = written[1]
     assert peer.root.hex() in result.output and peer.frontier_root.hex() in result.output
-    assert store.read_bytes() == before and os.listdir(store.parent) == ["peer.db", "peer.db.lock"]
+    assert store.read_bytes() == before and os.listdir(store.parent) == ["peer.db"]
 
 
 def test_audit_json_matches_peer_state(store: Path, written: tuple[Path, gb.Peer]) -> None:

@@ -165,8 +165,6 @@ def test_blocks_are_loaded_only_as_their_trades_are_needed(
         next(stream)
         assert loaded == [(0, 4), (0, 2), (0, 1)]
         assert len(list(stream)) == 4 and loaded[3:] == [(2, 3)]
-        with pytest.raises(gb.StoreError, match="in use"):
-            gb.last_word(store, keypair(1))
 
 
 @pytest.mark.long
@@ -335,7 +333,7 @@ async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> N
     calls = [[], ["--net"], ["--json", "--member", CAROL.hex()], ["--market", "tea", "--start", 2]]
     stopped = [run("trades", store, *options).stdout for options in calls]
     async with gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer:
-        assert "in use by another peer" in (await run_in_thread("trades", store)).stderr
+        assert (await run_in_thread("trades", store)).stdout == stopped[0]
         async with control_socket.answer_clients(peer, str(store)):
             running = [(await run_in_thread("trades", store, *options)).stdout for options in calls]
             assert "has not caught up" in (await run_in_thread("trades", store)).stderr

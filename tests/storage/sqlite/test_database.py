@@ -543,7 +543,7 @@ FULL = sqlite3.OperationalError("database or disk is full")
         ("files.shutil.copyfileobj", NO_SPACE),
         ("files.sync_folder", NO_SPACE),
         ("database.LogFile._create", FULL),
-        ("database.LogFile.append", FULL),
+        ("database.LogFile._append", FULL),
         ("files.os.replace", NO_SPACE),
     ],
 )

@@ -57,6 +57,6 @@ def test_symbolic_link_shares_lock_and_write_ahead_log_with_its_target(tmp_path:
     (tmp_path / "to_running.db").symlink_to(store.path)
     (tmp_path / "to_crashed.db").symlink_to(store.found_after(tmp_path / "crashed.db"))
     with pytest.raises(gb.StoreError, match="in use by another peer"):
-        read_store(tmp_path / "to_running.db")
+        opened(tmp_path / "to_running.db")
     store.close()
     assert len(read_store(tmp_path / "to_crashed.db").loaded.entries) == 3

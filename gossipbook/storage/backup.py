@@ -1,0 +1,90 @@
+"""Backups: a consistent copy of a store and its companion files, also while the peer runs.
+
+The store is copied before the ledger. A peer writes a ledger block before it prunes that block's
+trades from the store, so each final trade is in at least one of the two copies.
+
+The copies need no write-ahead log or journal. The folder gets its name only when it is complete.
+"""
+
+import os
+import shutil
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+from tempfile import mkdtemp
+
+from gossipbook.errors import StoreError
+from gossipbook.storage.environment import explain
+from gossipbook.storage.offline_peer import existing_store, open_copy
+from gossipbook.storage.sqlite.archive import archive_files
+from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
+from gossipbook.storage.sqlite.snapshot import copy_database
+from gossipbook.util.disk import sync_descriptor, sync_folder
+
+
+class CorruptStore(StoreError):
+    """The store or its ledger file is corrupt."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(f"{problem}; start or restart its peer, which repairs it, and try again")
+
+
+def back_up(store: Path, folder: Path) -> Path:
+    """Create ``folder``, readable only by this user, with a backup of the store. Return the path of
+    the store's copy. Raises StoreError, and then leaves nothing behind.
+    """
+    original = existing_store(store)
+    if os.path.lexists(folder):
+        raise StoreError(f"{folder} exists; name a new folder for each backup")
+    try:
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        unfinished = Path(mkdtemp(prefix=f"{folder.name}.unfinished-", dir=folder.parent))
+        try:
+            copy = unfinished.absolute() / original.name
+            _copy_store(original, copy)
+            _copy_ledger(original, copy)
+            _copy_companions(store, original, copy)
+            _sync(unfinished)
+            os.rename(unfinished, folder)
+        except BaseException:
+            shutil.rmtree(unfinished, ignore_errors=True)
+            raise
+        sync_folder(folder.parent)
+    except (OSError, sqlite3.Error) as error:
+        raise StoreError(f"{store} cannot be copied to {folder}: {explain(error)}") from error
+    return folder / original.name
+
+
+def _copy_store(store: Path, copy: Path) -> None:
+    copy_database(store, copy)
+    with open_copy(copy, store) as (file, _):
+        stored = file.read()
+        if not stored.damage:
+            file.turn_into_backup(stored)
+    if stored.damage:
+        raise CorruptStore(f"{store} is corrupt ({stored.damage[0]})")
+    Path(f"{copy}.lock").unlink(missing_ok=True)
+
+
+def _copy_ledger(store: Path, copy: Path) -> None:
+    with closing(LedgerFile(ledger_path(store), repairs=False)) as ledger:
+        ledger.copy_to(ledger_path(copy))
+    if ledger.damage:
+        raise CorruptStore(ledger.damage[0])
+
+
+def _copy_companions(given: Path, store: Path, copy: Path) -> None:
+    """Copy the archives and the names. A peer never changes these files in place."""
+    for path in archive_files(store):
+        shutil.copyfile(path, copy.with_name(path.name))
+    # The prompt keeps its names next to the path that it was given, even if that is a link.
+    for path in (Path(f"{store}.members"), Path(f"{store}.names"), Path(f"{given}.names")):
+        with suppress(FileNotFoundError):
+            shutil.copyfile(path, f"{copy}{path.suffix}")
+
+
+def _sync(folder: Path) -> None:
+    for path in folder.iterdir():
+        with open(path, "rb+") as file:
+            sync_descriptor(file.fileno())
+    sync_folder(folder)
