@@ -6,8 +6,11 @@ bounds those numbers by what other peers report. With m as its own latest seal::
     case               reports needed                                         votes from
     several witnesses  a quorum of others, with complete votes, have <= m     m + 3
     unanimous quorum   all others have <= m                                   m + 3
-    sole witness       a member has <= m, and no link delivers a later seal   m + 1
+    sole witness       a member has <= m, and no peer delivers a later seal   m + 1
     new network        q - 1 others have no seal, and no link delivers one    1
+
+With ``rejoin``, a sole witness also waits for the members that are not linked. They, and the links
+that claim a later seal, have ``CLAIM_TIMEOUT_US`` to deliver one.
 
 A first start looks exactly like a lost store, so the last row is a guess, which ``rejoin`` forbids.
 ``docs/design/consensus.md`` has the proof and its assumptions.

@@ -25,6 +25,7 @@ class LengthClaims:
         self._lengths: dict[PeerId, int] = {}  # a claim outlasts its link
         self._refuted: dict[PeerId, None] = {}
         self._rounds_expired = 0
+        self._is_waiting = False
 
     @property
     def length(self) -> int:
@@ -53,10 +54,28 @@ class LengthClaims:
             self._lengths[peer_id] = held
             self._refute([peer_id])
 
+    def wait(self, now_us: int, *, progress: int) -> int:
+        """Record that claims keep us waiting, and return for how long their round has run.
+
+        A round whose claims were withdrawn still ends at its deadline. A claim that arrives after
+        that starts the next round.
+        """
+        if not self._is_waiting and self.timer.wait(now_us, progress=progress) >= self.timeout_us:
+            self._start_next_round()
+        self._is_waiting = True
+        return self.timer.wait(now_us, progress=progress)
+
+    def stop_waiting(self) -> None:
+        """Record that no claim keeps us waiting any more."""
+        self._is_waiting = False
+
     def expire(self) -> None:
         """Discard the claims of this round."""
         self._refute(self._lengths)
         self._lengths = {}
+        self._start_next_round()
+
+    def _start_next_round(self) -> None:
         self._rounds_expired += 1
         self.timer.reset()
 

@@ -183,3 +183,54 @@ def test_plain_members_that_report_a_second_process_do_not_stop_votes():
     club.peers[1].place(ORDER, deadline=10)
     with pytest.raises(gb.OwnHeadUnconfirmed, match="another process"):
         club.submit(0, ORDER)
+
+
+AUTHOR, HOLDER, *LIARS = range(3, 8)
+"""Plain members, beside three witnesses."""
+
+
+def club_whose_author_lost_an_entry(*lies):
+    """Restart the author without an entry that only the holder has, who is offline. Each lie
+    rewrites what one liar reports to the author.
+    """
+    club = Club(8, witnesses=3)
+    club.run_for(3)
+    club.partition({AUTHOR, HOLDER})
+    club.submit(AUTHOR, ORDER)
+    club.run_for(1)
+    club.leave(HOLDER)
+    club.heal()
+    for liar, lie in zip(LIARS, lies, strict=False):
+        club.lie(liar, YourHead, lambda head, to, lie=lie: lie(head, to) if to == AUTHOR else head)
+    club.leave(AUTHOR)
+    club.peers[AUTHOR].store.roll_back(0)
+    club._start(club.peers[AUTHOR], [0, 1, 2, *LIARS], rejoin=True)
+    return club
+
+
+def check_author_waits_for_slow_holder(club, seconds):
+    """Link the holder to the author. It claims the lost entry, and delivers it ``seconds`` late."""
+    club.withhold(HOLDER, News)
+    club.partition({AUTHOR, HOLDER}, {AUTHOR, 0, 1, 2, *LIARS})
+    club._start(club.peers[HOLDER], [AUTHOR])
+    club.run_for(0.5)
+    assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=seconds) is None
+    club.lie(HOLDER, News, lambda news, recipient: news)
+    assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=10)
+    assert club.peers[AUTHOR].replica.head(club.peers[AUTHOR].peer_id).length == 1
+
+
+def test_reports_of_a_second_process_do_not_use_up_the_time_of_a_true_claim():
+    club = club_whose_author_lost_an_entry(*[lambda head, recipient: KeyInUse()] * 3)
+    assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=25) is None
+    check_author_waits_for_slow_holder(club, 18)  # the holder's answer ends the dispute
+
+
+def test_withdrawn_claim_does_not_use_up_the_time_of_a_much_later_one():
+    club = club_whose_author_lost_an_entry(overstated)
+    club.withhold(LIARS[0], News)
+    club.run_for(2)
+    club.lie(LIARS[0], News, lambda news, recipient: news)  # it now admits what it holds
+    assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=5) is not None
+    club.run_for(25)
+    check_author_waits_for_slow_holder(club, 4)
