@@ -19,10 +19,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, print_lines, printable
-from gossipbook.cli.prompt.session import Session
-
-MAX_LINE_BYTES = 65_536
-"""The maximum length of an input line. A longer line is refused, and no part of it is run."""
+from gossipbook.cli.prompt.session import LINE_TOO_LONG, MAX_LINE_BYTES, Session
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -62,10 +59,7 @@ class Pipe:
             try:
                 try:
                     if line is None:
-                        raise gb.UsageError(
-                            f"this line has more than {MAX_LINE_BYTES:,} bytes, and was not "
-                            "run; split it into several commands"
-                        )
+                        raise gb.UsageError(LINE_TOO_LONG)
                     answer = await session.answer(line)
                 except gb.GossipbookError as error:
                     self.failures += 1
@@ -104,7 +98,7 @@ async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
         for line in lines:
             yield _text_of(line.removeprefix(mark))
             mark = b""
-        rest = rest[: MAX_LINE_BYTES + 1]
+        rest = rest[: len(mark) + MAX_LINE_BYTES + 1]
     if rest:
         yield _text_of(rest.removeprefix(mark))
 

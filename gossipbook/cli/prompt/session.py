@@ -9,6 +9,14 @@ from gossipbook.cli.prompt.arguments import as_options, join_times, without_dash
 from gossipbook.cli.prompt.commands import ALIASES, prompt
 from gossipbook.cli.prompt.state import SessionState
 
+MAX_LINE_BYTES = 65_536
+"""The maximum length of a command from a pipe or the control socket, without its line break."""
+
+LINE_TOO_LONG = (
+    f"the command is too long and was not run: it has more than {MAX_LINE_BYTES:,} bytes; split it "
+    "into several commands"
+)
+
 
 class Session(SessionState):
     """One user's prompt session at one peer. It runs one command at a time."""

@@ -152,7 +152,7 @@ async def test_overlong_line_is_refused_with_line_number(
 
     pipe = Pipe(None)
     await pipe.answer(None, lines())  # type: ignore[arg-type]
-    assert pipe.failures == 1 and "line 1: this line has more than" in capsys.readouterr().err
+    assert pipe.failures == 1 and "line 1: the command is too long" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("length", ["1m", "60s", 60, 60.0, timedelta(minutes=1)])

@@ -294,3 +294,28 @@ async def test_silent_or_flooding_client_is_dropped(
         with client_of(store) as deaf:  # never reads the answer
             deaf.sendall(b"help\n" * 100)
         await until(lambda: peer.can_submit, "the peer can still submit")
+
+
+# ------------------------------------------------------------------ long commands
+
+TOO_LONG = "the command is too long and was not run: it has more than 65,536 bytes; split it"
+
+
+@real_time
+async def test_ask_refuses_command_beyond_the_limit_in_bytes(store: Path) -> None:
+    async with serving(store):
+        assert (await call(store, "#" + "x" * 65_535)).exit_code == 0
+        for words in ["#" + "x" * 65_536], ["#" + "é" * 32_768], ["cancel", *["#1"] * 100_000]:
+            refused = await call(store, *words)
+            assert refused.exit_code == 1 and TOO_LONG in refused.stderr
+            assert "again" not in refused.stderr
+
+
+@real_time
+async def test_peer_answers_that_a_line_is_too_long_and_runs_no_part_of_it(store: Path) -> None:
+    async with serving(store) as peer:
+        for ending in b"\n", b"":
+            with client_of(store) as client, client.makefile("rb") as replies:
+                await trio.to_thread.run_sync(client.sendall, b"buy 1 50".ljust(65_537) + ending)
+                assert TOO_LONG.encode() in await trio.to_thread.run_sync(replies.readline)
+        assert peer.entry_count == 0

@@ -6,6 +6,7 @@ import json
 import os
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -100,3 +101,11 @@ async def test_overlong_line_is_discarded() -> None:
         lines = [line async for line in read_lines(reader)]
     os.close(reader)
     assert lines == [None], "it is refused"
+
+
+@pytest.mark.parametrize("mark", [b"", b"\xef\xbb\xbf"])
+@real_time
+async def test_no_part_of_an_overlong_first_line_is_run(mark: bytes, tmp_path: Path) -> None:
+    (tmp_path / "script").write_bytes(mark + b"buy 1 50".ljust(200_000))
+    with open(tmp_path / "script") as script:
+        assert [line async for line in read_lines(script.fileno())] == [None]
