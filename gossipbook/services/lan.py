@@ -13,7 +13,8 @@ zeroconf runs its own threads, which pass each address to trio's thread::
 
 An announcement has the type ``_gossipbook._tcp.local.``, the peer's port and listening addresses,
 and a TXT record with ``network`` (the first 16 bytes of the network id, in hex), ``peer`` (the peer
-id, in hex), and ``address`` if the peer advertises a specific address.
+id, in hex), and ``address`` if the peer advertises a specific address. An IPv6 link-local
+address is dialled in the zone of the interface at which its announcement arrived.
 
 Needs the extra ``lan`` (zeroconf).
 """
@@ -33,7 +34,16 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
-from gossipbook.transport.address import HostPort, is_loopback, parse, parse_ip
+from gossipbook.transport.address import (
+    HostPort,
+    host_of,
+    in_zone,
+    is_loopback,
+    needs_zone,
+    parse,
+    parse_ip,
+    zone_of,
+)
 
 try:
     import ifaddr
@@ -93,13 +103,18 @@ async def announce_and_find(
 
 
 def _check_interfaces(interfaces: Sequence[str] | None) -> None:
-    own = [str(interface.ip) for interface in own_interfaces()]
+    own = [str(interface).partition("/")[0] for interface in own_interfaces()]
     for address in interfaces or ():
-        if address not in own:
+        if not any(_selects([address], host) for host in own):
             raise UsageError(
                 f"this machine has no interface with the address {address!r}; it has "
                 f"{', '.join(own)}"
             )
+
+
+def _selects(interfaces: Sequence[str], host: str) -> bool:
+    """Return whether ``interfaces`` has this local address, with its zone or without."""
+    return host in interfaces or host.partition("%")[0] in interfaces
 
 
 class _Discovery(ServiceListener):
@@ -117,6 +132,7 @@ class _Discovery(ServiceListener):
         self._peer = peer
         self._network = network_label(genesis)
         self._token = token
+        self._interfaces = interfaces
         self._allows_loopback = any(is_loopback(address) for address in interfaces or ())
         self._zeroconf = Zeroconf(InterfaceChoice.All if interfaces is None else list(interfaces))
         try:
@@ -161,9 +177,17 @@ class _Discovery(ServiceListener):
         found = None if info is None else decode(info, self._network, own_interfaces())
         if found is None or found.peer_id == self._peer.peer_id:
             return
-        if self._is_usable(found.address):
+        assert info is not None
+        address = in_own_zone(found.address, info, own_zones(self._interfaces))
+        if address is None:
+            log.warning(
+                "cannot tell at which interface %s announced the link-local address %s; join it "
+                "with the zone, as in [fe80::1%%eth0]:7000, or select one interface",
+                *(short(found.peer_id), found.address),
+            )
+        elif self._is_usable(address):
             with suppress(trio.RunFinishedError):  # trio has just exited
-                self._token.run_sync_soon(self._dial, found)
+                self._token.run_sync_soon(self._dial, Found(found.peer_id, address))
 
     def update_service(self, zc: Zeroconf, type_: str, name: str) -> None:
         """Handle a changed announcement like a new one."""
@@ -223,23 +247,38 @@ def announcement(
 
 def _addresses_of(where: HostPort, interfaces: Sequence[str] | None) -> list[str]:
     if parse_ip(where.host) is not None and not where.is_wildcard:
-        return [where.host]
+        return [where.host.partition("%")[0]]
     if interfaces is not None:
-        own = [ip_address(address) for address in interfaces]
-    else:
-        own = [interface.ip for interface in own_interfaces() if not interface.ip.is_loopback]
+        own = [ip_address(address.partition("%")[0]) for address in interfaces]
+    else:  # multicast is then over IPv4, which does not tell the receiver a zone
+        own = [interface.ip for interface in own_interfaces()]
+        own = [ip for ip in own if not (ip.is_loopback or needs_zone(str(ip)))]
     over_4 = [str(ip) for ip in own if ip.version == 4]
-    over_6 = [str(ip) for ip in own if ip.version == 6 and not ip.is_link_local]
+    over_6 = [str(ip) for ip in own if ip.version == 6]
     return over_4 if where.host == "0.0.0.0" else over_4 + over_6
 
 
 def own_interfaces() -> list[Interface]:
-    """Return this machine's IP addresses, each with its subnet."""
+    """Return this machine's IP addresses, each with its zone and its subnet."""
     return [
-        ip_interface(f"{ip.ip if ip.is_IPv4 else ip.ip[0]}/{ip.network_prefix}")
+        ip_interface(f"{_host_of(ip)}/{ip.network_prefix}")
         for adapter in ifaddr.get_adapters()
         for ip in adapter.ips
     ]
+
+
+def own_zones(interfaces: Sequence[str] | None) -> set[str]:
+    """Return the zones of the selected interfaces that have an IPv6 link-local address."""
+    zones: set[str] = set()
+    for adapter in ifaddr.get_adapters():
+        hosts = [_host_of(ip) for ip in adapter.ips]
+        if interfaces is None or any(_selects(interfaces, host) for host in hosts):
+            zones.update(filter(None, map(zone_of, hosts)))
+    return zones
+
+
+def _host_of(ip: ifaddr.IP) -> str:
+    return ip.ip if isinstance(ip.ip, str) else host_of((ip.ip[0], 0, *ip.ip[1:]))
 
 
 def decode(info: ServiceInfo, network: str, own: Sequence[Interface]) -> Found | None:
@@ -257,6 +296,23 @@ def decode(info: ServiceInfo, network: str, own: Sequence[Interface]) -> Found |
         return None
     address = properties.get("address") or _nearest(info.parsed_addresses(), info.port or 0, own)
     return Found(peer_id, address) if len(peer_id) == 32 and _is_address(address) else None
+
+
+def in_own_zone(address: str, info: ServiceInfo, zones: set[str]) -> str | None:
+    """Return an announced address with our zone in place of the sender's, or None if it needs a
+    zone that cannot be determined.
+
+    Only multicast over IPv6 tells at which interface an announcement arrived. Otherwise the zone is
+    the only one of ``zones``, or the one that has the same name as the sender's.
+    """
+    where = parse(address)
+    scoped = [host.partition("%") for host in info.parsed_scoped_addresses()]
+    arrivals = {zone_of(host_of((ip, 0, 0, int(at)))) for ip, _, at in scoped if at.isdecimal()}
+    candidates = arrivals or zones
+    if len(candidates) > 1:
+        candidates = candidates & {zone_of(where.host)}
+    host = in_zone(where.host, min(candidates, default=""))
+    return None if host is None else str(HostPort(host, where.port))
 
 
 def _nearest(ips: Sequence[str], port: int, own: Sequence[Interface]) -> str:

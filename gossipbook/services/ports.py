@@ -5,7 +5,7 @@ import socket
 from contextlib import ExitStack
 
 from gossipbook.errors import UsageError
-from gossipbook.transport.address import HostPort
+from gossipbook.transport.address import HostPort, explain_zone_error
 from gossipbook.util.descriptors import FORK_GUARD, close_on_fork
 
 PORT_TRIES = 10
@@ -31,7 +31,8 @@ def listen(service: str, where: HostPort, *, backlog: int) -> list[socket.socket
         except (OSError, ValueError) as error:
             tries_left -= 1
             if not tries_left or getattr(error, "errno", None) != errno.EADDRINUSE:
-                raise UsageError(f"{service} at {where}: {_explain(error)}") from None
+                problem = explain_zone_error(where.host, error) or _explain(error)
+                raise UsageError(f"{service} at {where}: {problem}") from None
 
 
 def bound_address(host: str, listeners: list[socket.socket]) -> HostPort:

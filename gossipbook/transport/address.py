@@ -2,14 +2,19 @@
 
 This module parses addresses, classifies their scope, validates the address that a peer advertises,
 and groups remote hosts for rate limiting. It never uses DNS.
+
+An IPv6 link-local address can be dialled only with its *zone*, the interface through which it is
+reached: ``[fe80::1%eth0]:7000``. A zone means nothing on another machine, so an address that
+arrives from one takes the zone of the connection that brought it.
 """
 
 from __future__ import annotations
 
 import re
+import socket
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from gossipbook.errors import UsageError
 from gossipbook.gossip.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
@@ -17,13 +22,15 @@ from gossipbook.gossip.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
 _LEGACY_IPV4 = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")
 """Legacy IPv4 notations that resolvers accept: "127.1", "2130706433", "0x7f.1"."""
 
+_NEEDS_ZONE = ip_network("fe80::/10")
+
 _SCOPES = {
     ip_network("10.0.0.0/8"): "private",  # RFC 1918
     ip_network("172.16.0.0/12"): "private",
     ip_network("192.168.0.0/16"): "private",
     ip_network("100.64.0.0/10"): "carrier-grade NAT",  # RFC 6598, which some VPNs use, too
     ip_network("169.254.0.0/16"): "link-local",
-    ip_network("fe80::/10"): "link-local",
+    _NEEDS_ZONE: "link-local",
     ip_network("fc00::/7"): "unique local",  # RFC 4193
 }
 
@@ -58,9 +65,8 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
         host = host[1:-1]
         is_valid_host = isinstance(parse_ip(host), IPv6Address)
     else:
-        is_valid_host = ":" not in host and not any(
-            ord(char) < 33 or char.isspace() or char in "[]/@" for char in host
-        )
+        is_valid_host = ":" not in host
+    is_valid_host &= not any(ord(char) < 33 or char.isspace() or char in "[]/@" for char in host)
     is_port = port_text.isascii() and port_text.isdigit() and len(port_text) <= 5
     # Surrogates stand for non-UTF-8 bytes in argv.
     is_unicode = not re.search(r"[\ud800-\udfff]", text)
@@ -82,7 +88,8 @@ def dial_address_of(claim: bytes, seen_host: str) -> bytes | None:
 
     If the claim has no host (":7000"), ``seen_host`` is used. ``seen_host`` also replaces a private
     host if the peer connects from the Internet, because the peer's router may forward the port.
-    Return None if the claim is malformed, or is a loopback address of another machine.
+    A link-local host takes the zone of ``seen_host``, and is replaced too if there is none. Return
+    None if the claim is malformed, or is a loopback address of another machine.
     """
     try:
         parsed = parse(claim.decode())
@@ -94,7 +101,28 @@ def dial_address_of(claim: bytes, seen_host: str) -> bytes | None:
         return None
     elif scope_of_host(parsed.host) != PUBLIC == scope_of_host(seen_host):
         parsed = HostPort(seen_host, parsed.port)
+    elif not is_loopback(seen_host):
+        parsed = HostPort(in_zone(parsed.host, zone_of(seen_host)) or seen_host, parsed.port)
     return str(parsed).encode()
+
+
+def without_zone(address: bytes) -> bytes:
+    """Return "HOST:PORT" as it is sent to another machine."""
+    return re.sub(rb"%[^\]]*(?=\])", b"", address)
+
+
+def localize(address: bytes, scope: str) -> bytes:
+    """Return a "HOST:PORT" that another machine has sent over a link of this scope, with our zone
+    in place of the sender's. Return b"" if it needs a zone, and the link has none.
+    """
+    try:
+        parsed = parse(address.decode())
+    except (UsageError, UnicodeDecodeError):
+        return address  # dialling it reports the cause
+    if ":" not in parsed.host:
+        return address
+    host = in_zone(parsed.host, zone_of(scope))
+    return b"" if host is None else str(HostPort(host, parsed.port)).encode()
 
 
 @lru_cache(maxsize=4_096)
@@ -111,7 +139,7 @@ def scope_of(address: bytes) -> str:
 
 def scope_of_host(host: str) -> str:
     """Return the kind of network from which a host is reachable, such as loopback or a private
-    range. Host names count as public.
+    range. Host names count as public. Each zone is a scope of its own: "link-local%eth0".
     """
     if is_loopback(host):
         return LOOPBACK
@@ -120,7 +148,56 @@ def scope_of_host(host: str) -> str:
         number = number.ipv4_mapped or number
     if number is None:
         return PUBLIC
+    if needs_zone(host) and zone_of(host):
+        return f"link-local%{zone_of(host)}"
     return next((scope for network, scope in _SCOPES.items() if number in network), PUBLIC)
+
+
+def host_of(socket_address: tuple[Any, ...]) -> str:
+    """Return the host of a socket address, with its zone. The zone is the interface's name where
+    the platform allows it, because the index may differ after a reboot.
+    """
+    host: str = socket_address[0]
+    if len(socket_address) < 4 or not socket_address[3] or not needs_zone(host):
+        return host
+    try:
+        numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
+        return parse(f"[{socket.getnameinfo(socket_address, numeric)[0]}]:1").host
+    except (OSError, UnicodeError, UsageError):  # a name that an address cannot contain
+        return f"{host}%{socket_address[3]}"
+
+
+def needs_zone(host: str) -> bool:
+    """Return whether the host is an IPv6 link-local address, with or without its zone."""
+    number = parse_ip(host)
+    return isinstance(number, IPv6Address) and number in _NEEDS_ZONE
+
+
+def zone_of(text: str) -> str:
+    """Return the zone of a host or a scope; empty if it has none."""
+    return text.partition("%")[2]
+
+
+def in_zone(host: str, zone: str) -> str | None:
+    """Return the host with ``zone`` in place of its own, or without any if it needs none. Return
+    None if it needs one, and ``zone`` is empty.
+    """
+    bare = host.partition("%")[0] if ":" in host else host
+    if not needs_zone(bare):
+        return bare
+    return f"{bare}%{zone}" if zone else None
+
+
+def explain_zone_error(host: str, error: Exception) -> str | None:
+    """Return the cause and the remedy if the host's zone made listening or dialling fail."""
+    if not needs_zone(host):
+        return None
+    remedy = f"name an interface of this machine, as in [{in_zone(host, 'eth0')}]"
+    if not zone_of(host):
+        return f"a link-local address needs a zone; {remedy}"
+    if isinstance(error, socket.gaierror):
+        return f"the zone {zone_of(host)!r} is unknown; {remedy}"
+    return None
 
 
 def source_of(host: str) -> str:

@@ -6,9 +6,10 @@ from support.protocol_driver import Peer, key, outputs_of, sent_messages
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
+from gossipbook.gossip.scopes import Scopes
 from gossipbook.protocol.messages import Peers, Ping
 from gossipbook.randomness import SeededRandom
-from gossipbook.transport.address import dial_address_of, scope_of
+from gossipbook.transport.address import dial_address_of, localize, scope_of, without_zone
 
 OWN, WITNESS = key(1).peer_id, key(2).peer_id
 HOUR_US = 3_600_000_000
@@ -80,7 +81,7 @@ def test_private_advertised_host_is_replaced_by_observed_public_ip():
 
 def scoped_peer():
     peer = Peer(config=GossipConfig(peers_sample=16))
-    peer.protocol._peering._scope_of = scope_of
+    peer.protocol._peering.scopes = Scopes(scope_of)
     return peer
 
 
@@ -110,3 +111,48 @@ def test_address_received_from_outside_its_network_scope_is_ignored(scope):
     peer.handle(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
     peer.receive(1, Peers(tuple(ALL_PEERS)))
     assert {*peer.protocol.address_book.addresses_by_peer.values()} == in_scope(scope)
+
+
+# ------------------------------------------------------------------ zones
+
+ZONED = Scopes(scope_of, without_zone, localize)
+
+
+@pytest.mark.parametrize(
+    ("scope", "expected"),
+    [
+        ("link-local%eth0", {b"[fe80::1]:1", b"[2001:db8::3]:1"}),
+        ("link-local%wlan0", {b"[fe80::2]:1", b"[2001:db8::3]:1"}),
+        ("link-local", {b"[2001:db8::3]:1"}),
+        ("", {b"[2001:db8::3]:1"}),
+        ("loopback", {b"[fe80::1%eth0]:1", b"[fe80::2%wlan0]:1", b"[2001:db8::3%eth0]:1"}),
+    ],
+)
+def test_link_local_address_is_shared_only_in_its_zone_and_without_it(scope, expected):
+    peer = Peer()
+    peer.protocol._peering.scopes = ZONED
+    for at, address in enumerate(
+        [b"[fe80::1%eth0]:1", b"[fe80::2%wlan0]:1", b"[2001:db8::3%eth0]:1"]
+    ):
+        peer.handle(Learn(address, key(9 + at).peer_id))
+    (sent,) = sent_messages(peer.handle(LinkUp(1, WITNESS, None, False, scope=scope)), Peers)
+    assert {address for _, address in sent.peers} == expected
+
+
+@pytest.mark.parametrize(
+    ("scope", "expected"),
+    [
+        ("link-local%eth0", {b"[fe80::1%eth0]:1", b"[fe80::2%eth0]:1"}),
+        ("link-local", set()),
+        ("private", set()),
+        ("", set()),
+        ("loopback", {b"[fe80::1]:1", b"[fe80::2%wlan0]:1"}),
+    ],
+)
+def test_received_link_local_address_takes_the_zone_of_its_link(scope, expected):
+    peer = Peer()
+    peer.protocol._peering.scopes = ZONED
+    peer.handle(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
+    sent = (key(9).peer_id, b"[fe80::1]:1"), (key(10).peer_id, b"[fe80::2%wlan0]:1")
+    peer.receive(1, Peers(sent))
+    assert {*peer.protocol.address_book.addresses_by_peer.values()} == expected

@@ -269,3 +269,23 @@ def service_info(addresses: list[str] | None = None, **changed: str | None) -> S
         properties={name: value for name, value in properties.items() if value is not None},
         parsed_addresses=addresses or ["192.168.1.9"],
     )
+
+
+@pytest.mark.parametrize(
+    ("address", "arrived_at", "zones", "expected"),
+    [
+        ("[fe80::9%far0]:7000", None, {"eth0"}, "[fe80::9%eth0]:7000"),
+        ("[fe80::9%eth1]:7000", None, {"eth0", "eth1"}, "[fe80::9%eth1]:7000"),
+        ("[fe80::9%far0]:7000", None, {"eth0", "eth1"}, None),
+        ("[fe80::9%far0]:7000", None, set(), None),
+        ("[fe80::9%eth1]:7000", 99999, {"eth0", "eth1"}, "[fe80::9%99999]:7000"),
+        ("192.168.1.9:7000", None, set(), "192.168.1.9:7000"),
+    ],
+)
+def test_announced_link_local_address_is_dialled_in_a_zone_of_this_machine(
+    address: str, arrived_at: int | None, zones: set[str], expected: str | None
+) -> None:
+    """Only multicast over IPv6 gives the index of the receiving interface."""
+    info = ServiceInfo(lan.SERVICE_TYPE, f"somebody.{lan.SERVICE_TYPE}", interface_index=arrived_at)
+    info.addresses = [ip_interface("fe80::9").ip.packed]
+    assert lan.in_own_zone(address, info, zones) == expected

@@ -75,7 +75,8 @@ async def serve(
         thread = threading.Thread(target=supervisor.run, name="gossipbook web", daemon=True)
         thread.start()
         try:
-            yield f"http://{bound_address(host, listeners)}/#token={quote(token, safe='')}"
+            authority = str(bound_address(host, listeners)).replace("%", "%25")  # of a zone
+            yield f"http://{authority}/#token={quote(token, safe='')}"
         except BaseException as error:  # raised below, outside the portal, which would wrap it
             failure = error
         with trio.CancelScope(shield=True):
