@@ -34,7 +34,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar, ove
 
 import trio
 
-from gossipbook.errors import PeerClosed, UsageError, WriteUndecided
+from gossipbook.errors import GossipbookError, PeerClosed, UsageError, WriteUndecided
 from gossipbook.identity import short
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.peer import peer as on_trio
@@ -57,6 +57,12 @@ P = ParamSpec("P")
 T = TypeVar("T")
 TrioMethod: TypeAlias = Callable[Concatenate[on_trio.Peer, P], T]
 Awaited: TypeAlias = Callable[Concatenate["Peer", P], Coroutine[Any, Any, T]]
+Subscribing: TypeAlias = Callable[[], AbstractAsyncContextManager[TrioSubscription[T]]]
+
+_ORDINARY_ERRORS = (GossipbookError, StopAsyncIteration)
+"""The errors that programs handle and continue after. A cancelled task gets its cancellation
+instead, because asyncio delivers that only once.
+"""
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -253,9 +259,33 @@ async def _in_worker(function: Callable[..., T], *arguments: Any) -> T:
                 await asyncio.wait([calling])
             except asyncio.CancelledError as error:
                 cancelled = error
-    if cancelled is not None and calling.exception() is None:
+    failure = calling.exception()
+    if cancelled is not None and (failure is None or isinstance(failure, _ORDINARY_ERRORS)):
         raise cancelled
     return calling.result()
+
+
+class _Call:
+    """One call from asyncio, which runs in trio's thread."""
+
+    def __init__(self, function: Callable[[on_trio.Peer], Any]) -> None:
+        self._function = function
+        self.error: Exception | None = None
+        """The ordinary error, if any. The portal would raise it in place of a cancellation."""
+        self.has_caller = True
+        """Whether the caller still waits. Otherwise the call must not start: trio starts tasks in
+        any order, so it could take effect after the caller's next call.
+        """
+
+    async def run(self, peer: on_trio.Peer) -> Any:
+        if not self.has_caller:
+            return None
+        try:
+            result = self._function(peer)
+            return await result if isawaitable(result) else result
+        except _ORDINARY_ERRORS as error:
+            self.error = error
+            return None
 
 
 @overload
@@ -289,7 +319,9 @@ def _subscribed(
     def subscribe(self: Peer, /, *arguments: P.args, **options: P.kwargs) -> Subscription[T]:
         if isinstance(aggregate := options.get("aggregate"), Aggregate):
             options["aggregate"] = _AggregateProxy(aggregate)
-        return Subscription(self, method(self._peer, *arguments, **options))
+        subscribing = partial(method, self._peer, *arguments, **options)
+        subscribing()  # raises TypeError now, and does nothing else until it is entered
+        return Subscription(self, subscribing, may_wait=options.get("since") is not None)
 
     return wraps(method)(subscribe)
 
@@ -389,14 +421,18 @@ class Peer:
         It also runs functions that need the trio peer, such as ``gossipbook.wait_until_equal``.
         """
         supervisor = self._supervisor
-        if supervisor is None:
-            return await self._call_unsupervised(function)
+        call = _Call(function if supervisor is None else partial(supervisor.call, function))
         try:
-            return await self._call_unsupervised(partial(supervisor.call, function))
+            result = await self._call_unsupervised(call.run)
+            if call.error is not None:
+                raise call.error
+            return result
         except Exception as error:
-            if error is supervisor.failure:
+            if supervisor is not None and error is supervisor.failure:
                 supervisor.failure_was_raised = True
             raise
+        finally:
+            call.has_caller = False
 
     async def _call_unsupervised(self, function: Callable[[on_trio.Peer], Any]) -> Any:
         """Call ``function(peer)`` in trio's thread, even if the peer has failed."""
@@ -423,21 +459,28 @@ class Subscription(Generic[T]):
     ``async with peer.subscribe("TEA") as updates``, it starts immediately and ends with the block.
 
     Cancelling a read loses no items, so ``await asyncio.wait_for(anext(updates), 1)`` can be
-    retried.
+    retried, also if it is the first.
     """
 
-    def __init__(
-        self, peer: Peer, subscribing: AbstractAsyncContextManager[TrioSubscription[T]]
-    ) -> None:
+    def __init__(self, peer: Peer, subscribing: Subscribing[T], *, may_wait: bool = False) -> None:
         self._peer = peer
-        self._feed = _Feed(subscribing)
+        self._new_feed = partial(_Feed, subscribing, may_wait=may_wait)
+        self._feed: _Feed[T] = self._new_feed()
+        self._is_in_use = False
         self.final_position: int | None = None
         """A cursor into final history, pointing just past the last update that was read. Pass it as
         ``since=`` to resume, as with ``gossipbook.Subscription``.
         """
 
     async def __aenter__(self) -> Subscription[T]:
-        await self._peer.call(self._feed.begin)
+        try:
+            await self._peer.call(self._feed.begin)
+        except BaseException:
+            if not (self._is_in_use or sys.is_finalizing()):  # `__aexit__` will not be called
+                self._feed.end_soon()
+                self._feed = self._new_feed()
+            raise
+        self._is_in_use = True
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -452,8 +495,9 @@ class Subscription(Generic[T]):
         return self
 
     async def __anext__(self) -> T:
+        self._is_in_use = True
         while True:
-            if not self._feed.fetched:
+            while not self._feed.fetched:
                 await self._peer.call(self._feed.fetch)
             item, self.final_position = self._feed.fetched.popleft()
             result: T | None = item() if isinstance(item, partial) else item
@@ -462,22 +506,35 @@ class Subscription(Generic[T]):
 
 
 class _Feed(Generic[T]):
-    """The trio side of a subscription. All methods except ``end_soon`` run in trio's thread."""
+    """The trio side of a subscription. All methods except ``end_soon`` run in trio's thread.
 
-    def __init__(self, subscribing: AbstractAsyncContextManager[TrioSubscription[T]]) -> None:
+    A reader that is cancelled twice does not wait for its call, so calls can overlap.
+    """
+
+    def __init__(self, subscribing: Subscribing[T], *, may_wait: bool) -> None:
         self.fetched: deque[tuple[Any, int | None]] = deque()
         """The items that the reader has not consumed yet, each with its ``final_position``."""
         self._subscribing, self._stack = subscribing, AsyncExitStack()
+        self._may_wait = may_wait
+        self._lock = trio.Lock()
         self._items: TrioSubscription[T] | None = None
         self._is_over = False
         self._trio_token: trio.lowlevel.TrioToken | None = None
 
     async def begin(self, _: object = None) -> TrioSubscription[T]:
-        if self._items is None:
-            self._trio_token = trio.lowlevel.current_trio_token()
-            self._items = await self._stack.enter_async_context(self._subscribing)
-            if self._is_over:  # the reader was cancelled twice and is gone
-                await self._stack.aclose()
+        """Subscribe, unless that is done. A cancelled read must not miss later items, so only a
+        subscription that waits for its ``since`` position can be cancelled while it starts.
+        """
+        if self._items is not None:
+            return self._items
+        self._trio_token = trio.lowlevel.current_trio_token()
+        with trio.CancelScope(shield=not self._may_wait):
+            async with self._lock:
+                if self._items is None:
+                    self._items = await self._stack.enter_async_context(self._subscribing())
+        if self._is_over:  # the reader is gone
+            await self._stack.aclose()
+        assert self._items is not None
         return self._items
 
     async def fetch(self, _: object) -> None:
@@ -485,10 +542,11 @@ class _Feed(Generic[T]):
         cannot lose them.
         """
         items = await self.begin()
-        item: T | None = await anext(items)
-        while item is not None:
-            self.fetched.append((item, items.final_position))
-            item = None if isinstance(item, partial) else items.read_nowait()
+        async with self._lock:
+            item: T | None = None if self.fetched else await anext(items)
+            while item is not None:
+                self.fetched.append((item, items.final_position))
+                item = None if isinstance(item, partial) else items.read_nowait()
 
     async def end(self, _: object = None) -> None:
         self._is_over = True
