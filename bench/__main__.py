@@ -27,6 +27,7 @@ from bench.figure import save_figure
 from bench.rows import Rows, Run, archive_codes, execute_runs
 from bench.scenario import ScenarioError
 from bench.show import measures_of, print_table, view_of
+from gossipbook.util.terminal import escape_controls, escaping_output
 
 RESULTS = Path(__file__).resolve().parent / "results"
 _report = partial(print, "   ", file=sys.stderr, flush=True)
@@ -38,7 +39,7 @@ def main(arguments: list[str] | None = None) -> None:
     try:
         sys.exit(not options.act(options))
     except ScenarioError as error:
-        sys.exit(f"bench: {error}")
+        sys.exit(escape_controls(f"bench: {error}"))
     except ModuleNotFoundError as error:  # matplotlib, or distributed
         sys.exit(f"bench: {error}; pip install -e '.[bench,dask]'")
     except BrokenPipeError:  # the reader of the pipe, such as `head`, has exited
@@ -253,4 +254,5 @@ def parser() -> argparse.ArgumentParser:
 
 
 if __name__ == "__main__":
-    main()
+    with escaping_output():
+        main()

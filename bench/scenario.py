@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from difflib import get_close_matches
@@ -27,6 +26,9 @@ from importlib import import_module
 from itertools import product
 from pathlib import Path
 from typing import Any
+
+from gossipbook.errors import UsageError
+from gossipbook.util.toml import read_table
 
 FOLDER = Path(__file__).resolve().parent / "scenarios"
 WORLDS = Path(__file__).resolve().parent / "worlds"
@@ -91,15 +93,13 @@ def load(name: str, *, small: bool = False) -> Scenario:
     """Load a built-in scenario or a ``.toml`` file. Raises ScenarioError if it is invalid."""
     path = Path(name) if name.endswith(".toml") else FOLDER / f"{name}.toml"
     try:
-        return _read(path, tomllib.loads(path.read_text(encoding="utf-8-sig")), small=small)
+        return _read(path, read_table(path), small=small)
     except FileNotFoundError:
         raise ScenarioError(
             f"unknown scenario {name!r}{_suggestion(name, names())}; use a .toml file, or one of "
             f"{', '.join(names())}"
         ) from None
-    except UnicodeDecodeError:
-        raise ScenarioError(f"{path}: invalid encoding; save the file as UTF-8") from None
-    except (tomllib.TOMLDecodeError, ScenarioError) as error:
+    except (OSError, UsageError, ScenarioError) as error:
         raise ScenarioError(f"{path}: {error}") from None
 
 
@@ -131,7 +131,7 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     seeds, show = document.pop("seeds", 3), document.pop("show", {})
     cases, sweep = document.pop("cases", [{}]), flat(document.pop("sweep", {}))
     own = path.parent / document.pop("python") if "python" in document else None
-    if own is not None and not own.exists():
+    if own is not None and not own.is_file():
         raise ScenarioError(f"python = {own.name!r}: no such file in the scenario's directory")
     for name, values in sweep.items():
         if not isinstance(values, list) or not values:

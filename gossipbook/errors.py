@@ -196,4 +196,12 @@ _FILE_KINDS = {
     b"gossipbook network ": "a network file",
     b"gossipbook tape ": "a tape",
     b"SQLite format 3\0": "a store",
+    b"\x1f\x8b": "a gzip file",
+    b"BZh91AY&SY": "a bzip2 file",
+    b"\xfd7zXZ\0": "an xz file",
+    b"\x28\xb5\x2f\xfd": "a Zstandard file",
+    b"7z\xbc\xaf": "a 7z archive",
+    b"PK\x03\x04": "a zip archive or a spreadsheet",
+    b"\xd0\xcf\x11\xe0": "an Office document",
+    b"PAR1\x15": "a Parquet file",
 }

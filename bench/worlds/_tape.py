@@ -24,7 +24,6 @@ engines agree. Two million messages take about 2 GB of memory.
 import gc
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
-from pathlib import Path
 from struct import Struct
 from time import perf_counter
 
@@ -38,6 +37,7 @@ from gossipbook.identity import PeerId
 
 HEADER = Struct("<QII")  # magic, version, records
 MAGIC = 0x4D4542575F303031
+MAX_TAPE_BYTES = 512 << 20  # 13 million messages, which take about 13 GB to replay
 NEW, CANCEL, MODIFY = range(3)
 AUTHOR = PeerId(bytes(32))
 
@@ -52,7 +52,7 @@ def play(path: str) -> Measures:
     SHA-256 of the resulting report lines.
     """
     try:
-        records = read_tape(Path(path).read_bytes())
+        records = read_tape(_read_limited(path))
     except (OSError, ValueError) as error:
         raise UsageError(f"tape = {path!r}: {error}") from None
     instructions = list(to_instructions(records))
@@ -67,6 +67,17 @@ def play(path: str) -> Measures:
     for number, line in enumerate(report_lines(engine, records)):
         stream.update(f"\n{line}".encode() if number else line.encode())
     return {"messages_per_s": rate, "reports_sha256": stream.hexdigest()}
+
+
+def _read_limited(path: str) -> bytes:
+    with open(path, "rb") as file:
+        data = file.read(HEADER.size)
+        magic, _, count = HEADER.unpack(data.ljust(HEADER.size))
+        if magic != MAGIC:
+            return data
+        if count * RECORD.size > MAX_TAPE_BYTES:
+            raise ValueError(f"the tape exceeds the limit of {MAX_TAPE_BYTES:,} bytes; shorten it")
+        return data + file.read(count * RECORD.size + 1)
 
 
 def read_tape(data: bytes) -> list[Record]:

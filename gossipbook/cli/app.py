@@ -6,8 +6,6 @@ full disk; 130 after Ctrl-C.
 """
 
 import gc
-import sys
-from io import TextIOWrapper
 from typing import Any
 
 import click
@@ -24,12 +22,18 @@ from gossipbook.cli.commands.trades import trades
 from gossipbook.cli.common.start_failure import PermanentFailure, TransientFailure
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.storage.environment import condition_of, explain, is_transient
+from gossipbook.util.terminal import escaping_output
 
 
 class Commands(click.Group):
     """A command group that reports the library's errors and the environment's failures in a
     sentence, and never with status 1, which may mean corruption.
     """
+
+    def main(self, *args: Any, **kwargs: Any) -> Any:
+        """Run a command, with the control characters in all of its output escaped."""
+        with escaping_output():
+            return super().main(*args, **kwargs)
 
     def invoke(self, context: click.Context) -> Any:
         try:
@@ -60,8 +64,6 @@ def gossipbook() -> None:
     `peer` connects to other machines.
     """
     gc.set_threshold(50_000, 20, 100)  # most objects are long-lived, so collect rarely
-    if isinstance(sys.stdout, TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # stdout may not support Unicode
 
 
 for command in (

@@ -15,6 +15,7 @@ from pathlib import Path
 from gossipbook.identity import PeerId
 
 _LINE = re.compile(r"^([0-9a-f]{64}) ([A-Za-z0-9_.-]{1,32})\n", re.MULTILINE)
+_MAX_FILE_BYTES = 16 << 20  # 65,536 members take 6.4 MB
 
 log = logging.getLogger("gossipbook.storage")
 
@@ -42,7 +43,8 @@ def load_member_names(store: Path) -> dict[PeerId, str]:
     file gives an empty result and a warning.
     """
     try:
-        text = _path(store).read_text("ascii", errors="replace")
+        with open(_path(store), encoding="ascii", errors="replace") as file:
+            text = file.read(_MAX_FILE_BYTES)
     except FileNotFoundError:
         return {}
     except OSError as error:

@@ -1,39 +1,121 @@
-"""Reads text and CSV files in the encodings and dialects that editors and spreadsheets write."""
+"""Reads text and CSV files in the encodings and dialects that editors and spreadsheets write.
 
+A file is checked against its limits while it is still bytes, and is then decoded in chunks. So a
+wrong file costs little more memory than the limit.
+"""
+
+import codecs
 import csv
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
-from collections.abc import Sequence
+import os
+import re
+from collections.abc import Iterator, Sequence
+from io import IncrementalNewlineDecoder
 from os import PathLike
 from typing import Any
 
-from gossipbook.errors import UsageError
+from gossipbook.errors import UsageError, but_what
 
 SEPARATORS = ",;\t|"
+CHUNK_BYTES = 1 << 20
+MAX_LINE_LENGTH = 16 << 20  # the last line of a matching case lists all of its trades
+MAX_NESTING = 32
+TOO_DEEP = f"lists or tables are nested more than {MAX_NESTING} deep; remove the extra levels"
+
+_UTF_16_MARKS = codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 
 
-def decode_text(data: bytes) -> str:
+def read_limited(path: str | PathLike[str], *, max_bytes: int, max_lines: int) -> bytearray:
+    """Return the bytes of a text file, which may be a pipe or a device that never ends.
+
+    Raises OSError, and UsageError as soon as the file proves to be binary or past a limit.
+    """
+    data, line_feeds, returns = bytearray(), 0, 0
+    with open(path, "rb") as file:
+        size_bytes = os.fstat(file.fileno()).st_size  # 0 for a pipe
+        while chunk := file.read(min(CHUNK_BYTES, max_bytes + 1)):
+            if not data:
+                _check_is_text(chunk)
+            data += chunk
+            line_feeds, returns = line_feeds + chunk.count(b"\n"), returns + chunk.count(b"\r")
+            if max(size_bytes, len(data)) > max_bytes:
+                raise UsageError(past_limit(max_bytes, "bytes"))
+            if max(line_feeds, returns) > max_lines:
+                raise UsageError(past_limit(max_lines, "lines"))
+    return data
+
+
+def past_limit(limit: int, unit: str) -> str:
+    """Return the message for a file that is too large."""
+    return f"the file exceeds the limit of {limit:,} {unit}; check that it is the right file"
+
+
+def _check_is_text(beginning: bytes) -> None:
+    kind = but_what(beginning)
+    has_nulls = re.search(b"\0.?\0", beginning)  # a single one may be a stray character in a cell
+    if kind or (has_nulls and not beginning.startswith(_UTF_16_MARKS)):
+        raise UsageError(
+            f"this is not the expected text{kind or ' but binary data'}; give an uncompressed "
+            "text file, saved as UTF-8"
+        )
+
+
+def decode_text(data: bytes | bytearray) -> str:
     """Decode UTF-8, or UTF-16 with a byte order mark, and normalize the line endings.
 
     Raises UsageError with the first invalid byte.
     """
-    is_utf_16 = data.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
-    try:
-        text = data.decode("utf-16" if is_utf_16 else "utf-8-sig")
-    except UnicodeDecodeError as error:
-        raise UsageError(
-            f"byte {error.start + 1}, {data[error.start]:#04x}, is not valid UTF-8; save the file "
-            "as UTF-8"
-        ) from None
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    return "".join(_decode_chunks(data))
 
 
-def lines_of(path: str | PathLike[str]) -> list[str]:
-    """Return the lines of a text file. Raises UsageError with the path in its message."""
+def decode_lines(data: bytes | bytearray) -> Iterator[str]:
+    """Yield the lines of `decode_text` one by one. Raises UsageError, also for a very long line."""
+    rest, count = "", 0
+    for chunk in _decode_chunks(data):
+        lines = (rest + chunk).split("\n")
+        if len(lines[0]) > MAX_LINE_LENGTH:  # the other lines lie within the chunk
+            raise UsageError(f"line {count + 1} {too_long(MAX_LINE_LENGTH)}")
+        rest = lines.pop()
+        count += len(lines)
+        yield from lines
+    yield rest
+
+
+def too_long(limit: int) -> str:
+    """Return the end of the message for a line that is too long."""
+    return f"exceeds the limit of {limit:,} characters; check its line breaks"
+
+
+def _decode_chunks(data: bytes | bytearray) -> Iterator[str]:
+    encoding = "utf-16" if data.startswith(_UTF_16_MARKS) else "utf-8-sig"
+    decoder = IncrementalNewlineDecoder(codecs.getincrementaldecoder(encoding)(), translate=True)
+    for start in range(0, len(data), CHUNK_BYTES):
+        end = min(start + CHUNK_BYTES, len(data))
+        try:
+            yield decoder.decode(bytes(data[start:end]), final=end == len(data))
+        except UnicodeDecodeError as error:
+            at = end - len(error.object) + error.start
+            raise UsageError(
+                f"byte {at + 1}, {data[at]:#04x}, is not valid UTF-8; save the file as UTF-8"
+            ) from None
+
+
+def lines_of(path: str | PathLike[str], *, max_bytes: int, max_lines: int) -> Iterator[str]:
+    """Yield the lines of a text file. Raises UsageError with the path in its message."""
     try:
-        with open(path, "rb") as file:
-            return decode_text(file.read()).split("\n")
+        yield from decode_lines(read_limited(path, max_bytes=max_bytes, max_lines=max_lines))
     except (OSError, UsageError) as error:
         raise UsageError(f"{path}: {error}") from None
+
+
+def check_nesting(value: object, levels: int = MAX_NESTING) -> None:
+    """Raise UsageError if a parsed value is nested too deeply. Formatting such a value for a
+    message could exhaust the stack.
+    """
+    if isinstance(value, dict | list):
+        if levels == 0:
+            raise UsageError(TOO_DEEP)
+        for item in value.values() if isinstance(value, dict) else value:
+            check_nesting(item, levels - 1)
 
 
 def is_comment(line: str) -> bool:

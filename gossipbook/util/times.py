@@ -118,9 +118,7 @@ def _read_clock(match: re.Match[str]) -> timedelta:
     numbers, fraction = _split(match["digits"]), match["fraction"] or ""
     if fraction and len(numbers) < 3:
         unit = "an hour" if len(numbers) == 1 else "a minute"
-        raise UsageError(
-            f"{match[0].lstrip('T_/@,. ')} could mean a fraction of {unit}; use colons"
-        )
+        raise UsageError(f"{match[0].lstrip('T_/@,. ')} could mean a fraction of {unit}")
     microseconds = int(fraction[:6].ljust(6, "0"))
     time_of_day = _duration(*numbers) + timedelta(microseconds=microseconds)
     if time_of_day > timedelta(hours=24):

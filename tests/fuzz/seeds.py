@@ -83,6 +83,20 @@ WEB_ORDERS = (
     b'{"market":"TEA","side":"buy","price":5,"quantity":1,"post_only":true,"expires_s":1.5}',
 )
 
+TIMES = (
+    b"2030-01-31",
+    b"2030-01-31T17:30:00.250+01:00",
+    b"2030-01-31 16:30:00 UTC",
+    b"20300131T1730-0530",
+    b"2030-W05-4t16z",
+)
+
+TOML_DOCUMENTS = (
+    b'name = "a.b # c"  # it\'s\n[[markets]]\nfunds = { cash = 1_000, quantity = "0.5" }\n',
+    b"a.b.'c.d' = [[1.5, 2.5], [true]]\nopens = 2030-01-31T17:30:00+01:00\n",
+    b'a = """' + b"x." * 40 + b'\\"""""\n' + b"b = '''\n" + b"y." * 40 + b"''''\n",
+)
+
 REVISIONS = (
     b"revision BBB 0.01 5 allow",
     b"revision AAA 0.001 0.5 cancel-both\nrevision AAA 0.0001 0.5 cancel-both",
@@ -297,6 +311,8 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "framing": _streams,
     "address": lambda: ADDRESSES,
     "web_order": lambda: WEB_ORDERS,
+    "time": lambda: TIMES,
+    "toml": lambda: TOML_DOCUMENTS,
     "rows": _trade_rows,
     "block": _blocks,
     "extension": _extensions,

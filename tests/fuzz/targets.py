@@ -10,9 +10,12 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import sys
+import tomllib
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from itertools import groupby
 from typing import NamedTuple
 
@@ -66,6 +69,9 @@ from gossipbook.transport.handshake import (
     refusal_in,
     refusal_of,
 )
+from gossipbook.util.text import check_nesting
+from gossipbook.util.times import parse_time
+from gossipbook.util.toml import parse_table
 
 MAX_BYTES = 1 << 20
 NETWORK = GENESIS.network_id
@@ -376,6 +382,40 @@ def web_order(data: bytes) -> None:
     assert decode_body(json.dumps(fields).encode(), NewOrder).command() == order
 
 
+def time(data: bytes) -> None:
+    """Check that an accepted time reads back from ISO 8601, and means the same to Python.
+
+    The meaning must also be independent of case, and of whether a zone is required.
+    """
+    text = data.decode(errors="replace")
+    try:
+        parsed = parse_time(text)
+    except UsageError as error:
+        assert str(error).isprintable() and len(str(error)) < 2_000
+        return
+    assert parse_time(parsed.isoformat(), require_zone=True) == parse_time(text.lower()) == parsed
+    with suppress(UsageError):
+        assert parse_time(text, require_zone=True) == parsed
+    with suppress(ValueError):
+        if re.fullmatch(r"\d{4}-\d\d-\d\d(T\d\d[\d:.]*(Z|[-+][\d:]+)?)?", text):
+            python = datetime.fromisoformat(text)
+            assert python.replace(tzinfo=python.tzinfo or UTC) == parsed
+
+
+def toml(data: bytes) -> None:
+    """Check that a short TOML document is refused only if it is invalid or nested too deeply."""
+    text = data.decode(errors="replace")
+    try:
+        expected = tomllib.loads(text)
+        check_nesting(expected)
+    except (ValueError, RecursionError):
+        expected = None
+    try:
+        assert repr(parse_table(text)) == repr(expected)  # a NaN differs from itself
+    except UsageError as error:
+        assert expected is None and len(str(error)) < 2_000
+
+
 def protocol(data: bytes) -> None:
     """Run the bytes as a script of inputs to two honest peers (see ``script``)."""
     script.play(data)
@@ -390,7 +430,7 @@ class Target(NamedTuple):
 
 
 TARGETS: dict[str, Target] = {
-    "encoding": Target(encoding, 2_100, 100),
+    "encoding": Target(encoding, 2_100, 80),
     "message": Target(message, 2_100, 180),
     "run": Target(run, 1_024, 60),
     "seal": Target(seal, 1_024, 20),
@@ -405,6 +445,8 @@ TARGETS: dict[str, Target] = {
     "framing": Target(framing, 512, 50),
     "address": Target(address, 160, 30),
     "web_order": Target(web_order, 256, 30),
+    "time": Target(time, 128, 10),
+    "toml": Target(toml, 512, 10),
     "rows": Target(ledger_targets.rows, 1_024, 30),
     "block": Target(ledger_targets.block, 1_024, 20),
     "extension": Target(ledger_targets.extension, 1_024, 20),

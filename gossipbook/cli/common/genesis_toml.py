@@ -3,65 +3,28 @@
 Unknown keys are errors: ignoring a misspelt `tick_size` would silently define a different market.
 """
 
-import tomllib
 from difflib import get_close_matches
-from pathlib import Path
 from typing import Any
 
 import gossipbook as gb
-from gossipbook.cli.common.market_toml import MARKET_KEYS, make_market, read_time
+from gossipbook.cli.common.market_toml import MARKET_KEYS, dotted_key, make_market, read_time
+from gossipbook.cli.common.output import printable
 from gossipbook.genesis.amounts import shorten
-from gossipbook.util.text import decode_text
+from gossipbook.util.toml import read_table
 
 OPTIONS = "start members witnesses quorum checkpoint_every"
-MAX_NESTING = 32
-TOO_DEEP = f"lists or tables are nested more than {MAX_NESTING} deep; remove the extra levels"
 
 
 def read_toml(path: str) -> gb.Genesis:
     """Return the network that a TOML file describes. Raises UsageError, prefixed with the path."""
     try:
-        return make_genesis(read_table(Path(path)))
+        return make_genesis(read_table(path))
     except FileNotFoundError:
         raise gb.UsageError(
             f"there is no file {path!r}; `gossipbook genesis --example` prints one to start from"
         ) from None
     except (OSError, ValueError) as error:  # UsageError and decoding errors are ValueErrors
         raise gb.UsageError(f"{path}: {error}") from None
-
-
-def read_table(path: Path) -> dict[str, Any]:
-    """Parse a TOML file. Raises OSError, and ValueError if it is malformed."""
-    text = decode_text(path.read_bytes())
-    try:
-        tables = tomllib.loads(text)
-    except RecursionError:
-        raise gb.UsageError(TOO_DEEP) from None
-    except tomllib.TOMLDecodeError as error:
-        for number, line in enumerate(text.split("\n"), 1):
-            if wrong := set(line.partition("#")[0]) & set("\u201c\u201d\u201e\u2018\u2019"):
-                raise gb.UsageError(
-                    f'line {number} has {min(wrong)}, a typographic quote; write " instead'
-                ) from None
-            if "\u00a0" in line.partition("#")[0].partition('"')[0]:
-                raise gb.UsageError(
-                    f"line {number} has a no-break space, as copied from a web page; type an "
-                    "ordinary space instead"
-                ) from None
-        raise gb.UsageError(f"invalid TOML: {error}") from None
-    _check_nesting(tables, MAX_NESTING)
-    return tables
-
-
-def _check_nesting(value: object, levels: int) -> None:
-    """Raise UsageError if ``value`` is nested too deeply. Formatting such a value for a message
-    could exhaust the stack.
-    """
-    if isinstance(value, dict | list):
-        if levels == 0:
-            raise gb.UsageError(TOO_DEEP)
-        for item in value.values() if isinstance(value, dict) else value:
-            _check_nesting(item, levels - 1)
 
 
 def make_genesis(table: dict[str, Any]) -> gb.Genesis:
@@ -92,7 +55,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
                 f"{min(misplaced)} is below [members], where it would be the name of a member; "
                 "move it above the first table"
             )
-        members = {name: peer_id(digits) for name, digits in members.items()}
+        members = read_members(members)
     elif isinstance(members, list):
         members = [peer_id(digits) for digits in members]
     elif members is not None:
@@ -122,7 +85,9 @@ def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
     near = get_close_matches(witness.lower(), [name.lower() for name in named], n=1)
     for name in named:
         if near and name.lower() == near[0]:
-            raise gb.UsageError(f"the witness {witness!r} is not among the members; is it {name}?")
+            raise gb.UsageError(
+                f"the witness {witness[:80]!r} is not among the members; is it {name}?"
+            )
     return peer_id(witness)
 
 
@@ -133,10 +98,20 @@ def check_keys(where: str, table: dict[str, Any], required: str, optional: str) 
         if key not in known:
             near = get_close_matches(key, known, n=1)
             hint = f"did you mean {near[0]}?" if near else f"valid keys are {', '.join(known)}"
-            raise gb.UsageError(f"{key} in {where} is unknown; {hint}")
+            raise gb.UsageError(f"{printable(key[:60])} in {where} is unknown; {hint}")
     for key in required.split():
         if key not in table:
             raise gb.UsageError(f"{where} has no {key}; `gossipbook genesis --example` shows it")
+
+
+def read_members(table: dict[str, Any]) -> dict[str, bytes]:
+    """Return the peer ids in a `[members]` table by name. Raises UsageError."""
+    for name, value in table.items():
+        if isinstance(value, dict) and value:
+            raise gb.UsageError(
+                f'members: a name with a dot needs quotes; write "{dotted_key(name, value)}" = "ID"'
+            )
+    return {name: peer_id(digits) for name, digits in table.items()}
 
 
 def peer_id(digits: object) -> bytes:

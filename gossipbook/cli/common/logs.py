@@ -2,7 +2,7 @@
 
 The library uses the standard ``logging`` module (``gossipbook.*``), and is silent by default::
 
-    2026-11-21 14:03:05.123 INFO  links: a1b2c3d4 is linked (203.0.113.5:7000)
+    2026-11-21 14:03:05.123+01:00 INFO  links: a1b2c3d4 is linked (203.0.113.5:7000)
     {"ts": "2026-11-21T13:03:05.123Z", "level": "info", "logger": "gossipbook.links", ...}
 """
 
@@ -77,7 +77,7 @@ class TextLines(logging.Formatter):
         self._update_names()
 
     def format(self, record: logging.LogRecord) -> str:
-        time = datetime.fromtimestamp(record.created).isoformat(" ", "milliseconds")
+        time = datetime.fromtimestamp(record.created).astimezone().isoformat(" ", "milliseconds")
         level = record.levelname.replace("WARNING", "WARN")
         name = record.name.removeprefix("gossipbook.")
         if threading.get_ident() == self._thread:

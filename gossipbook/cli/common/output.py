@@ -20,6 +20,7 @@ from gossipbook.services.json_fields import (
     own_order_in,
     trade_fields,
 )
+from gossipbook.util.terminal import unescaped
 
 Tone: TypeAlias = Literal["plain", "good", "bad", "loud", "dim"]
 STYLES: dict[Tone, dict[str, Any]] = {
@@ -171,4 +172,4 @@ def print_lines(lines: Iterable[Line]) -> None:
     """Print lines with control characters escaped, in colour if stdout is a terminal."""
     for text, tone in lines:
         line = click.style(printable(text), **STYLES[tone])
-        click.echo(line, sys.stdout, color=False if "NO_COLOR" in os.environ else None)
+        click.echo(line, unescaped(sys.stdout), color=False if "NO_COLOR" in os.environ else None)

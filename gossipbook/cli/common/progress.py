@@ -7,6 +7,8 @@ from typing import TypeVar
 from rich.console import Console
 from rich.progress import Progress
 
+from gossipbook.util.terminal import unescaped
+
 Item = TypeVar("Item")
 
 
@@ -15,7 +17,7 @@ def progress_bar() -> Progress:
     is_shown = sys.stderr.isatty()
     return Progress(
         # Before version 15, rich ends a bar on any other console with an empty line.
-        console=Console(stderr=True, force_interactive=None if is_shown else True),
+        console=Console(file=unescaped(sys.stderr), force_interactive=None if is_shown else True),
         transient=True,
         redirect_stdout=sys.stdout.isatty(),
         disable=not is_shown,

@@ -19,6 +19,7 @@ from rich.text import Text
 import gossipbook as gb
 from gossipbook.cli.demo.scenario import Scenario, count_rollbacks
 from gossipbook.market_data.exact import subtract
+from gossipbook.util.terminal import unescaped
 
 MIN_WIDTH, MIN_HEIGHT = 80, 24
 TWO_LADDERS_WIDTH = 104
@@ -43,7 +44,7 @@ class Screen:
         self._print = partial(print_sentence, to_stderr=to_stderr)
         self._due_s = 0.0
         self._live: Live | None = None
-        if not to_stderr and has_room(console := Console()):
+        if not to_stderr and has_room(console := Console(file=unescaped(sys.stdout))):
             self._live = Live(console=console, screen=True, auto_refresh=False)
 
     def __enter__(self) -> None:

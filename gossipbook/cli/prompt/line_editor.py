@@ -8,8 +8,9 @@ empty line.
 """
 
 import signal
+import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import suppress
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
 from time import perf_counter
 
@@ -29,6 +30,7 @@ from prompt_toolkit.styles import Style
 import gossipbook as gb
 from gossipbook.cli.common.output import Line, print_lines
 from gossipbook.cli.prompt.session import Session
+from gossipbook.util.terminal import unescaped
 
 REFRESH_S = 0.5
 COST_FACTOR = 50  # limits toolbar refreshes to 2 % of the time, however large the books are
@@ -37,7 +39,10 @@ RESTORE_TIMEOUT_S = 1.0  # how long cancellation waits for the terminal to be re
 
 async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store: str) -> None:
     """Print the peer id and the startup messages, then run commands until the user exits."""
-    with patch_stdout(raw=True):  # output appears above the line that is being typed
+    with (
+        redirect_stdout(unescaped(sys.stdout)),  # the editor draws with control sequences
+        patch_stdout(raw=True),  # output appears above the line that is being typed
+    ):
         session = Session(peer, store, lambda notice: print_lines([notice.line]))
         print_lines((await session.answer("whoami")).lines)
         print_lines(

@@ -13,9 +13,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import gossipbook as gb
-from gossipbook.cli.common.genesis_toml import peer_id, read_table
+from gossipbook.cli.common.genesis_toml import read_members
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.directory import with_suffix
+from gossipbook.util.toml import read_table
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -61,7 +62,7 @@ def read_names(store: str) -> dict[gb.PeerId, str]:
         members = read_table(path).get("members")
         if not isinstance(members, dict):
             raise gb.UsageError('write [members] and below it dave = "ID"')
-        return validate_names({name: peer_id(digits) for name, digits in members.items()})
+        return validate_names(read_members(members))
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:  # UsageError and decoding errors are ValueErrors

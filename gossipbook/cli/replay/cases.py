@@ -6,7 +6,7 @@ misspelt check would otherwise always pass.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple, TypeAlias
 
@@ -16,9 +16,11 @@ from gossipbook.book.order_types import OrderTypeName
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Side
 from gossipbook.genesis.amounts import Unit
-from gossipbook.util.text import is_comment, lines_of
+from gossipbook.util.text import TOO_DEEP, check_nesting, is_comment, lines_of
 
 MAX_INTEGER = (1 << 63) - 1
+MAX_FILE_BYTES = 256 << 20
+MAX_FILE_LINES = 5_000_000  # a replay keeps every command in memory, at 1 to 2 kB each
 
 Positive: TypeAlias = Annotated[int, Meta(ge=1, le=MAX_INTEGER)]
 Natural: TypeAlias = Annotated[int, Meta(ge=0, le=MAX_INTEGER)]
@@ -132,23 +134,30 @@ class Case(NamedTuple):
         return bool(self.steps) and isinstance(self.steps[-1][1], Expect)
 
 
-def read_cases(path: str | Path, lines: Sequence[str] | None = None) -> list[Case]:
+def read_lines(path: str | Path) -> Iterator[str]:
+    """Yield the lines of a text file to replay. Raises UsageError if it is past a limit."""
+    return lines_of(path, max_bytes=MAX_FILE_BYTES, max_lines=MAX_FILE_LINES)
+
+
+def read_cases(path: str | Path, lines: Iterable[str] | None = None) -> list[Case]:
     """Return all cases of a file, or of its ``lines``. Raises UsageError with the line number."""
     cases: list[Case] = []
-    for number, text in enumerate(lines_of(path) if lines is None else lines, 1):
+    for number, text in enumerate(read_lines(path) if lines is None else lines, 1):
         where = f"{path}:{number}"
         if not text.strip() or is_comment(text):
             continue
         try:
-            line = convert(json.loads(text, object_pairs_hook=_without_duplicates), Heading | Step)
+            fields = json.loads(text, object_pairs_hook=_without_duplicates)
+            line = convert(fields, Heading | Step)
             if isinstance(line, Heading):
+                check_nesting(fields)  # the types of all other lines limit their depth
                 cases.append(Case(where, line.name, line.amend_policy, []))
             elif not cases or cases[-1].is_complete:
                 raise ValueError('this line is outside a case; begin one with {"op": "case"}')
             else:
                 cases[-1].steps.append((where, line))
         except RecursionError:
-            raise UsageError(f"{where}: the JSON is nested too deeply, in {text[:100]}") from None
+            raise UsageError(f"{where}: {TOO_DEEP}, in {text[:100]}") from None
         except (ValueError, ValidationError) as error:
             raise UsageError(f"{where}: {error}, in {text[:100]}") from None
     if not cases:

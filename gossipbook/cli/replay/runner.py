@@ -7,7 +7,7 @@ may reuse a number. The order ids in the results are translated back to these nu
 import json
 from collections.abc import Iterator
 from difflib import unified_diff
-from itertools import groupby
+from itertools import chain, groupby, islice
 from operator import attrgetter
 from time import monotonic
 from typing import Any
@@ -22,13 +22,14 @@ from gossipbook.book.events import REASONS
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import BY_NAME
 from gossipbook.book.payload import to_instructions
-from gossipbook.cli.common.output import print_lines, printable, table
+from gossipbook.cli.common.output import print_lines, table
 from gossipbook.cli.common.progress import progress
 from gossipbook.cli.replay import cases
 from gossipbook.cli.replay.lobster import find_layout, read_messages
 from gossipbook.cli.replay.order_table import read_orders, table_report
-from gossipbook.cli.replay.table_rows import Warnings
-from gossipbook.util.text import is_comment, lines_of
+from gossipbook.cli.replay.table_columns import find_header
+from gossipbook.cli.replay.table_rows import Warnings, table_lines, warn
+from gossipbook.util.text import is_comment
 
 SYMBOL = "CASE"  # case files assume a tick and lot of 1, and allow self-trades
 GENESIS = gb.Genesis("gossipbook replay", markets=[gb.Market(SYMBOL)])
@@ -37,6 +38,7 @@ LOSSY = gb.Link(latency=(0.005, 0.05), loss=0.1, duplication=0.02, reordering=0.
 PAUSE_S = 0.001  # the resolution of timestamps, so consecutive commands differ
 CONVERGENCE_DEADLINE_S = 300.0
 MAX_DIFF_LINES = 40
+DETECTION_LINES = 1_000  # room for the title lines of a table, with comments between them
 ID_IN_USE = "an order with this id is still open"
 
 
@@ -54,7 +56,7 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
             if as_json:
                 click.echo(json.dumps(report, default=int))
             if differences:
-                click.echo(printable(f'MISMATCH in case "{case.name}" ({case.where})'), err=True)
+                warn(f'MISMATCH in case "{case.name}" ({case.where})')
                 click.echo(
                     "\n".join([*differences, *([case.doubt] if case.doubt else [])]), err=True
                 )
@@ -88,16 +90,25 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
 
 
 def read_file(path: str) -> list[cases.Case]:
-    """Return the cases in a file, whose format is detected from its content. Raises UsageError."""
-    lines = lines_of(path)
-    first = next((line for line in lines if line.strip() and not is_comment(line)), None)
-    if first is None:
+    """Return the cases in a file, whose format is detected from its content. Raises UsageError.
+
+    The first lines decide, so that a large file of another kind is refused before it is decoded.
+    """
+    rest, lines = cases.read_lines(path), []
+    for line in rest:
+        lines.append(line)
+        if line.strip() and not is_comment(line):
+            break
+    else:
         raise gb.UsageError(f"{path} is empty, or has only comments")
-    if first.lstrip().startswith("{"):
-        return cases.read_cases(path, lines)
+    if lines[-1].lstrip().startswith("{"):
+        return cases.read_cases(path, chain(lines, rest))
+    rest = table_lines(path, chain(lines, rest))
+    lines = list(islice(rest, len(lines) + DETECTION_LINES))
     if layout := find_layout(lines):
-        return [read_messages(path, lines, layout)]
-    return read_orders(path, lines)
+        return [read_messages(path, [*lines, *rest], layout)]
+    find_header(path, lines)
+    return read_orders(path, [*lines, *rest])
 
 
 def _is_comparable(case: cases.Case) -> bool:
@@ -106,17 +117,13 @@ def _is_comparable(case: cases.Case) -> bool:
     Prints a warning if the rules differ, or if the case has no `Expect` line.
     """
     if case.amend_policy != "both":
-        click.echo(
+        warn(
             f'{case.where}: skipped "{case.name}": the case requires the amend policy '
-            f'"{case.amend_policy}"; here a smaller quantity keeps time priority',
-            err=True,
+            f'"{case.amend_policy}"; here a smaller quantity keeps time priority'
         )
         return False
     if not case.is_complete:
-        click.echo(
-            f'{case.where}: case "{case.name}" has no "expect" line; only its checks are compared',
-            err=True,
-        )
+        warn(f'{case.where}: case "{case.name}" has no "expect" line; only its checks are compared')
     return True
 
 

@@ -2,7 +2,7 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -10,12 +10,13 @@ import click
 
 from gossipbook.cli.common.output import printable
 from gossipbook.errors import UsageError
-from gossipbook.util.text import is_comment, record_at
+from gossipbook.util.text import is_comment, record_at, too_long
 
 MAX_TITLE_LINES = 20
 """The number of lines to search for the header, not counting comments and empty lines."""
 
 LISTED_LINES = 10
+MAX_ROW_LENGTH = 65_536  # each cell of a possible header is compared with every known name
 
 
 class Row(NamedTuple):
@@ -84,6 +85,14 @@ def warn_of_title(lines: Sequence[str], end: int, warnings: Warnings) -> None:
             warnings.add(index + 1, "left out: comment")
         elif re.search(r"\w", lines[index]):
             warnings.add(index + 1, "left out: above the table")
+
+
+def table_lines(path: str, lines: Iterable[str]) -> Iterator[str]:
+    """Yield the lines of a table. Raises UsageError for one that is too long."""
+    for number, line in enumerate(lines, 1):
+        if len(line) > MAX_ROW_LENGTH:
+            raise UsageError(f"{path}:{number}: the line {too_long(MAX_ROW_LENGTH)}")
+        yield line
 
 
 def top_lines(lines: Sequence[str]) -> list[int]:

@@ -42,6 +42,12 @@ _WORDS = {
     **_meaning("post, post only, po, gtx, alo, limit maker, maker only", tif="post"),
 }
 _CONDITIONAL = re.compile("stop|trail|takeprofit")
+_UNCHANGED = re.compile(
+    "(partial|partially|part|fully)?(fill|filled|executed|matched|traded)|partial"
+    "|accepted|acknowledged|received|active|live|resting|booked|done|closed|completed?"
+    "|pending.*|.*pending|(cancel|replace|amend|modify)(reject|rejected|requested)"
+)
+"""The statuses that neither cancel nor amend an order."""
 _FILLERS = "order", "exchange"  # "limit order", "exchange limit"
 _BLANKS = "", "na", "nan", "none", "null"
 _DEFAULTS = "new", "limit", "gtc"
@@ -49,7 +55,7 @@ _DEFAULTS = "new", "limit", "gtc"
 gtc even for a post-only order.
 """
 
-# The meaning of a code depends on its column. Codes count only if all values are known.
+# The meaning of a code depends on its column.
 _SIDE_CODES = _meaning("b", side="buy") | _meaning("s", side="sell")
 _ASK_CODE = _meaning("a", side="sell")
 _ACTION_CODES = {
@@ -95,7 +101,7 @@ def find_word_columns(heads: Sequence[str], rows: Sequence[Row]) -> list[WordCol
         for column in columns_named(heads, names):
             has_side = column_for("side", found) is not None
             words = _interpret(column, rows, codes if has_side else _SIDE_CODES | codes)
-            if _roles_shown(words) - ({"side"} if has_side else set()):
+            if _is_used(words, has_side=has_side):
                 found.append(words)
     if column_for("side", found) is None:
         # A new order with an unknown side then fails with its value; a cancel needs no side.
@@ -133,10 +139,32 @@ def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
     return traits
 
 
+def has_statuses(column: Column, rows: Sequence[Row]) -> bool:
+    """Return whether a status column implies any action. Raises UsageError if only some of its
+    values are known: an unknown one could be a cancellation.
+    """
+    first_rows = {column.text(row): row for row in reversed(rows)}
+    filled = [text for text in first_rows if spelling(text) not in _BLANKS]
+    unknown = [
+        first_rows[text]
+        for text in filled
+        if not status_action(text) and not _UNCHANGED.fullmatch(spelling(text))
+    ]
+    if 0 < len(unknown) < len(filled):
+        raise column.error(
+            min(unknown),
+            "is unknown; write one of new, filled, replaced, cancelled, or rename the column to "
+            "have it ignored",
+        )
+    return any(map(status_action, filled))
+
+
 def status_action(text: str) -> str | None:
     """Return the action that an order's status implies: "new", "amend", "cancel" or None."""
     word = spelling(text)
-    if re.search("cancel|expired|rejected|deleted", word) and not word.startswith("pending"):
+    if _UNCHANGED.fullmatch(word):
+        return None
+    if re.search("cancel|expired|rejected|deleted", word):
         return "cancel"
     if word in ("replaced", "modified", "amended"):
         return "amend"
@@ -153,18 +181,20 @@ def _interpret(column: Column, rows: Sequence[Row], codes: Mapping[str, Traits])
     return WordColumn(column, meanings, roles)
 
 
-def _roles_shown(words: WordColumn) -> set[str]:
-    """Return the order attributes, such as "side", that a column's values clearly specify.
+def _is_used(words: WordColumn, *, has_side: bool) -> bool:
+    """Return whether a column specifies an order attribute, or is only partly understood.
 
-    Short codes such as "b" are considered only if all values are recognized. Words such as "trade"
-    are ignored, since a list of fills has such a word in every row.
+    In the second case, `traits_of` refuses the first unknown value. Words such as "trade" specify
+    nothing by themselves, since a list of fills has such a word in every row.
     """
     meanings = list(words.meanings.values())
     if None in meanings:
-        meanings = [_parse(text, {}) for text in words.meanings]
-    return {
-        role for traits in meanings for role, value in (traits or {}).items() if value != "fill"
-    }
+        return any(meanings)
+    return any(
+        value != "fill" and not (has_side and role == "side")
+        for traits in meanings
+        for role, value in (traits or {}).items()
+    )
 
 
 def _parse(text: str, codes: Mapping[str, Traits]) -> Traits | None:

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import os
 import sqlite3
 from collections.abc import Iterable
 from contextlib import closing
@@ -31,7 +32,9 @@ TRADE_COLUMNS = "time", "market", "taker", "maker", "price", "quantity", "taker_
 
 
 def is_tape_file(path: str) -> bool:
-    """Return whether a file is a tape."""
+    """Return whether a file is a tape. A pipe is not examined, which would consume its start."""
+    if not os.path.isfile(path):
+        return False
     with open(path, "rb") as file:
         return is_tape(file)
 

@@ -19,6 +19,7 @@ CHALLENGE = {"www-authenticate": 'Bearer realm="gossipbook"'}
 """The headers of a response with status 401."""
 STREAM_PATH = "/api/stream"
 SUBPROTOCOL_PREFIX = "token."
+MAX_FILE_BYTES = 65_536  # more than the headers of a request may have
 
 
 def new_token() -> str:
@@ -39,7 +40,7 @@ def load_token(path: str | os.PathLike[str]) -> str:
         pass
     except OSError as error:
         raise UsageError(f"{os.fspath(path)} cannot be written: {error.strerror}") from None
-    token = lines_of(path)[0].strip()
+    token = next(lines_of(path, max_bytes=MAX_FILE_BYTES, max_lines=MAX_FILE_BYTES)).strip()
     if not token:
         raise UsageError(f"{os.fspath(path)} is empty; delete it, and the peer creates a new token")
     return token

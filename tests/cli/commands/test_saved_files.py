@@ -58,6 +58,11 @@ def test_all_file_types_are_read_in_all_encodings(form: str, tmp_path: Path) -> 
         (f"name = “d”\n{MARKET}", "line 1 has “, a typographic quote"),
         (f'name = "d"\nwitnesses = ["Alice"]\n{MARKET}{MEMBERS}', "is it alice?"),
         (f'name = "d"\n{MARKET}name', "invalid TOML"),
+        (f'name = "d"\n{MARKET}[members]\nann.lee = "{KEY}"', 'needs quotes; write "ann.lee" ='),
+        (
+            f'name = "d"\n{MARKET}member_funds.a.b.cash = 1\n[members]\n"a.b" = "{KEY}"',
+            'needs quotes; write member_funds."a.b" =',
+        ),
     ],
 )
 def test_toml_error_includes_its_cause(text: str, cause: str, tmp_path: Path) -> None:

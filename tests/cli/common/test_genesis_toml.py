@@ -69,7 +69,7 @@ def test_integer_sizes_need_no_quotes(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("name = ", "Invalid value"),
+        ("name = ", "line 1 has no value"),
         (ONE, "the file has no name; .*--example"),
         ('name = "n"\nmarkets = ["ONE"]', r"write \[\[markets\]\] above each market"),
         ('name = "n"\n[markets]\nsymbol = "ONE"', r"write \[\[markets\]\] above each market"),

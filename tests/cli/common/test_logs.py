@@ -15,9 +15,10 @@ import pytest
 
 import gossipbook as gb
 from gossipbook.cli.common.logs import JsonLines, TextLines, configure, name_peers
+from gossipbook.util.times import parse_time
 
 LINKS = logging.getLogger("gossipbook.links")
-TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}"
+TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}[-+]\d\d:\d\d"
 
 
 @pytest.fixture(autouse=True)
@@ -108,7 +109,8 @@ def test_other_loggers_are_not_configured(capsys: pytest.CaptureFixture[str]) ->
 def test_text_line_has_time_level_logger_and_message(level: int, name: str) -> None:
     local = datetime.fromtimestamp(1_795_266_185.123).strftime("%Y-%m-%d %H:%M:%S")
     line = TextLines().format(record("a1b2c3d4 is linked", level, peer="a1b2c3d4"))
-    assert line == f"{local}.123 {name} links: a1b2c3d4 is linked"
+    assert line.startswith(f"{local}.123") and line[29:] == f" {name} links: a1b2c3d4 is linked"
+    assert parse_time(line[:29], require_zone=True).timestamp() == 1_795_266_185.123
 
 
 def test_json_line_includes_extra_fields() -> None:

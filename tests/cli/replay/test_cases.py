@@ -49,7 +49,8 @@ def test_every_kind_of_line_is_read(read):
     ("line", "message"),
     [
         ("{", "Expecting property name"),
-        ("[" * 100_000, "nested too deeply"),
+        ("[" * 100_000, "nested more than 32 deep"),
+        ('{"op": "case", "name": "n", "more": ' + "[" * 32 + "]" * 32 + "}", "more than 32 deep"),
         ('{"op": "cancel", "id": 1, "id": 2}', "given twice"),
         ('{"op": "cancel", "id": NaN}', "`$.id`"),
         ('{"op": "limt"}', "'limt' - at `$.op`"),

@@ -129,11 +129,9 @@ def test_order_type_and_time_in_force_are_combined(
     [
         ("type", "spot", "margin"),
         ("type", "trade", "trade"),
-        ("type", "M", "T"),
         ("type", "sell", "buy"),
         ("action", "open", "close"),
-        ("action", "C", "O"),
-        ("direction", "Open Long", "Sell"),
+        ("status", "x", "y"),
         ("order type", "1", "2"),
         ("status", "filled", "done"),
         ("symbol", "", ""),
@@ -146,6 +144,32 @@ def test_column_without_effect_is_ignored_and_reported(
     outcome = replay(f"side;price;qty;{head}\nbuy;10;1;{first}\nsell;10;1;{second};note")
     assert outcome.reports[0]["trades"] == [[1, 0, 10, 1]]
     assert f"t.csv: ignored columns: {head!r}, 5 (unnamed)\n" in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    ("head", "known", "unknown"),
+    [
+        ("action", "C", "R"),
+        ("action", "buy", "kill"),
+        ("event", "trade", "pull"),
+        ("type", "M", "T"),
+        ("direction", "Sell", "Open Long"),
+        ("post only", "yes", "maybe"),
+        ("status", "open", "killed"),
+        ("status", "filled", "void"),
+    ],
+)
+def test_partly_understood_column_is_refused(
+    replay: Replay, head: str, known: str, unknown: str
+) -> None:
+    outcome = replay(f"side,price,qty,{head}\nbuy,10,1,{known}\nsell,10,1,{unknown}")
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"t.csv:3: column {head!r}: {unknown!r} is unknown" in outcome.stderr
+
+
+def test_rejected_cancellation_leaves_the_order_open(replay: Replay) -> None:
+    outcome = replay("id,side,price,qty,status\na,buy,10,5,New\na,buy,10,5,Cancel Rejected")
+    assert outcome.rows("bids") == ["a 10 5"]
 
 
 def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
@@ -261,7 +285,11 @@ def test_number_is_read_exactly(
         ('side,price,qty,note\nb,1,1,"a\nb"\nb,x,1,', "4: column 'price': 'x' is not a number"),
         ('side,price,qty,note\nb,1,1,"5 inch\ns,1,1,"x"', "2: a quote in 'b,1,1,\"5 inch' is not"),
         ("side,price,qty\nbuy,\x1b[2J,1", r"2: column 'price': '\x1b[2J' is not a number"),
-        pytest.param("side,price,qty\nb,1," + "1" * 200_000, "2: field larger", id="huge cell"),
+        pytest.param(
+            "side,price,qty\nb,1," + "1" * 200_000,
+            "2: the line exceeds the limit of 65,536",
+            id="huge cell",
+        ),
         ("1.0,1,11,100,99,1\n1.1,1,12,2.5,99,1", "2: column 'size': '2.5' is not a whole number"),
         ("Time,Type,ID,Size,Price,Direction\n1.0,1,11,5,99,0", "2: column 'Direction': '0' is not"),
     ],
