@@ -176,6 +176,13 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
     ).map(lambda lines: "\n".join(lines).encode()),
     "row": st.binary(min_size=20, max_size=120),
     "word": st.binary(min_size=170, max_size=174).map(b64encode),
+    "time": st.from_regex(
+        r"20[0-9]{2}-0[1-9]-[12][0-9][T _][01][0-9]([:.]?[0-6][0-9]){0,3}(Z|[-+ ][0-9:.]{1,8})?",
+        fullmatch=True,
+    ).map(str.encode),
+    "toml": st.lists(st.sampled_from([*"\"'\\#\n=,[]{}1", '"""', "'''", "a = ", "a." * 20])).map(
+        lambda pieces: "".join(["a = ", *pieces]).encode()
+    ),
     "web_order": st.fixed_dictionaries(
         {"market": st.just("TEA"), "side": st.just("buy"), "quantity": JSON, "price": JSON},
         optional=dict.fromkeys(("time_in_force", "post_only", "expires_s", "type"), JSON),

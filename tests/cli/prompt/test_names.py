@@ -58,7 +58,7 @@ async def test_invalid_or_taken_name_is_refused(tmp_path: Path, line: str, messa
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("[members", "Expected ']'"),
+        ("[members", "a heading that is not closed"),
         ("dave = 1", "write [members]"),
         ("[members]\ndave = 'ca93'", "is not a public key"),
         (f"[members]\nbob = '{DAVE.hex()}'", "bob is the name of"),
