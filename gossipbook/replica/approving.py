@@ -11,7 +11,7 @@ from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.replica.listing import Listing, ListMarket, decode_listing, encode_listing
-from gossipbook.replica.market_change import MarketChange, describe_term
+from gossipbook.replica.market_change import REQUIRED_TERMS, MarketChange, describe_term
 from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.own_listings import merged, position_after
 from gossipbook.replica.replica import Replica
@@ -44,7 +44,7 @@ def require_can_follow(change: ListMarket, expected: Market, replica: Replica) -
         raise UsageError(f"{refusal}: {error}, or force this approval") from None
     wanted = change.market.amending(result, clear=change.clear)
     for term in MarketChange.between(result, wanted).values:
-        if term not in ("tick_size", "lot_size", "self_trade"):  # these have defaults
+        if term not in REQUIRED_TERMS:  # a listing may state these only to keep them
             raise UsageError(f"{refusal}, which changes {describe_term(term)}; {remedy}")
 
 

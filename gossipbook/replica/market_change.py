@@ -6,16 +6,21 @@ Each key's funds are a term of their own.
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
-from gossipbook.genesis import HALTED, Funds, Market
+from gossipbook.errors import InvalidGenesis
+from gossipbook.genesis import HALTED, TERMS, Funds, Market
 from gossipbook.identity import PeerId, short
+from gossipbook.replica.listing import ListMarket
 
 Term: TypeAlias = str | PeerId | None
 """The name of a field of ``Market``, or a key of its table of funds."""
 
-_FIELDS: Final = ("tick_size", "lot_size", "self_trade", "opens", "closes")
+REQUIRED_TERMS: Final = ("tick_size", "lot_size", "self_trade")
+"""The terms that every market has."""
+_FIELDS: Final = (*REQUIRED_TERMS, "opens", "closes")
 _ALL_FUNDS: Final = "funds"
 """The term of a change that removes all limits. It overlaps the funds of every key."""
 
@@ -34,6 +39,9 @@ class MarketChange:
             terms += [*(old.funds or ()), *new.funds] if new.funds else [_ALL_FUNDS]
         values = {term: _value(new, term) for term in terms}
         return MarketChange(values).lacking_in(old)
+
+    def __hash__(self) -> int:
+        return hash(frozenset(self.values.items()))
 
     def __bool__(self) -> bool:
         return bool(self.values)
@@ -75,6 +83,24 @@ class MarketChange:
         funds |= {term: value for term, value in self.values.items() if _is_row(term)}
         funds = {key: amounts for key, amounts in funds.items() if amounts is not None}
         return Market(market.symbol, **fields, funds=funds or None)
+
+    def as_listing(self, market: Market) -> ListMarket:
+        """Return a listing that makes this change to ``market``, and states as little else as
+        possible, so that it still does after other revisions. Raises InvalidGenesis.
+        """
+        result = self.applied_to(market)
+        rows: dict[Any, Funds] = {key: row for key, row in self.values.items() if _is_row(key)}
+        if None in rows.values():  # only a whole table can remove a row
+            return ListMarket(result, clear=TERMS)
+        clear = [name for name in TERMS if self.values.get(name, True) is None]
+        terms: dict[str, Any] = {name: self.values.get(name) for name in ("opens", "closes")}
+        terms["funds"] = rows or None
+        required = {name: getattr(result, name) for name in REQUIRED_TERMS}
+        if clear or any(terms.values()):  # otherwise, what is omitted takes its default
+            changed = {name: required[name] for name in required if name in self.values}
+            with suppress(InvalidGenesis):  # the funds may need the sizes
+                return ListMarket(Market(market.symbol, **changed, **terms), clear=clear)
+        return ListMarket(Market(market.symbol, **required, **terms), clear=clear)
 
 
 def describe_term(term: Term) -> str:

@@ -133,3 +133,21 @@ async def test_order_is_refused_if_its_market_exists_only_in_the_network_file() 
         await peer.approve(gb.ListMarket(gb.Market("JAM")))
         await trio.sleep(1)
         assert [market.symbol for market in peer.genesis.markets] == ["TEA", "JAM"]
+
+
+async def test_events_begin_with_the_approvals_that_await_the_witness(caplog) -> None:
+    caplog.set_level("INFO", "gossipbook.peer")
+    halt = gb.ListMarket(gb.Market("TEA", closes=gb.HALTED))
+    async with gb.open_peers(gb.Genesis("club", [gb.Market("TEA")]), 2, witnesses=2) as peers:
+        first, second = peers
+        await first.approve(halt)
+        await trio.sleep(1)
+        async with second.events() as events:
+            (request,) = await drain_events(events, gb.ApprovalRequested)
+        assert request == gb.ApprovalRequested(halt, (first.peer_id,), 1)
+        approver = first.peer_id.hex()[:8]
+        text = f"to list TEA as halted awaits this witness: approved by {approver}; 1 more needed"
+        assert f"a proposal {text}" in caplog.messages
+        await second.approve(request.change)
+        async with second.events() as events:
+            assert not await drain_events(events, gb.ApprovalRequested)

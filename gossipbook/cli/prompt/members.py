@@ -10,7 +10,12 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
-from gossipbook.cli.common.terms import changes_terms, describe_changes, with_names
+from gossipbook.cli.common.terms import (
+    changes_terms,
+    describe_changes,
+    summarize_changes,
+    with_names,
+)
 from gossipbook.encoding import encode
 from gossipbook.gossip.events import LAST_RESORT, can_recover, is_merely_unlinked
 from gossipbook.merkle import hash_bytes
@@ -135,7 +140,7 @@ def witness_fields(witness: gb.WitnessStatus) -> Fields:
 
 
 def describe_membership_changes(peer: PeerView, before: gb.Membership) -> list[tuple[Line, Fields]]:
-    """Describe the changes since ``before``: rights gained or lost, and others' approvals."""
+    """Describe the changes since ``before``: the rights that keys have gained or lost."""
     names, was, now = Names(peer), _rights(before), _rights(peer.membership)
     notices: list[tuple[Line, Fields]] = []
     for key in sorted({key for right in now for key in was[right] ^ now[right]}):
@@ -149,14 +154,30 @@ def describe_membership_changes(peer: PeerView, before: gb.Membership) -> list[t
         tone: Tone = ("good" if gained else "loud") if own else "plain"
         line = Line(f"{'this peer' if own else names.peer(key)} {text}", tone)
         notices.append((line, {"peer_id": key.hex(), "admitted": bool(gained)}))
-    approved = {change: keys for change, keys, _ in before.proposals}
-    for change, keys, missing in peer.membership.proposals:
-        command = as_command(change, peer)
-        for key in keys:
-            if key not in approved.get(change, ()) and key != peer.peer_id:
-                text = f"{names.peer(key)} approves `{command}`; {missing} more needed"
-                notices.append((Line(text), {"change": command, "missing": missing}))
     return notices
+
+
+def describe_request(peer: PeerView, request: gb.ApprovalRequested) -> list[tuple[Line, Fields]]:
+    """Describe a change that awaits this witness, with the command that approves it. The result is
+    empty if the change is part of another command, or no longer fits the market.
+    """
+    change, terms = request.change, list[str]()
+    if isinstance(change, gb.Name) and change not in [
+        name for name, _, _ in roster_proposals(peer)
+    ]:
+        return []
+    if isinstance(change, gb.ListMarket):
+        try:
+            change = gb.ListMarket(change.applied_to(peer.genesis))
+        except gb.UsageError:
+            return []
+        terms = summarize_changes(peer.genesis, change.market, peer.all_names)
+    command, missing = as_command(change, peer), request.missing
+    approvers = ", ".join(map(Names(peer).peer, request.approved_by))
+    verb = "approves" if len(request.approved_by) == 1 else "approve"
+    details = f" ({'; '.join(terms)})" if terms else ""
+    line = Line(f"{approvers} {verb} `{command}`{details}; {missing} more needed")
+    return [(line, {"change": command, "missing": missing, **({"terms": terms} if terms else {})})]
 
 
 def _rights(membership: gb.Membership) -> dict[str, frozenset[gb.PeerId]]:
@@ -203,7 +224,7 @@ def common_key(peer: PeerView, key: gb.PeerId) -> str:
     return common_names(peer).get(key, key.hex()) if is_latest else key.hex()
 
 
-def as_command(change: Change, peer: PeerView) -> str:
+def as_command(change: Change | gb.Upgrade, peer: PeerView) -> str:
     """Return the prompt command that approves this change."""
     genesis = peer.genesis
     match change:
@@ -217,6 +238,8 @@ def as_command(change: Change, peer: PeerView) -> str:
             return f"replace-key {common_key(peer, old)} {common_key(peer, new)}"
         case gb.Name(key, name):
             return f"name {common_key(peer, key)} {name}"
+        case gb.Upgrade():
+            return "upgrade"
         case gb.ListMarket(market) if changes_terms(genesis, market):
             return f"list {market.symbol} pending {listing_id(market)}"
         case gb.ListMarket(market):

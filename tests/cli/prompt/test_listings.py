@@ -144,3 +144,43 @@ async def test_status_and_health_identify_a_peer_that_runs_0_3() -> None:
         ]
         well, warning = await alice.output("health")
         assert well == "well" and "run 0.3 and must be upgraded: bob" in warning
+
+
+async def test_announced_command_works_at_other_witnesses_after_another_revision() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
+        await alice.do("halt btc-usd")
+        await trio.sleep(1)
+        (notice,) = carol.notice_texts("members")
+        command = notice.split("`")[1]
+        assert notice == f"alice approves `{command}` (closes: not set -> halted); 2 more needed"
+        for witness in (alice, bob, carol):
+            await witness.do("list btc-usd quantity 5 cash 500")
+        await trio.sleep(1)
+        assert [(await other.do(command)).fields["done"] for other in (bob, carol)] == [False, True]
+        market = alice.peer.genesis.market("BTC-USD")
+        assert (market.closes, market.funds) == (gb.HALTED, {None: (5, 500)})
+
+
+async def test_pending_changes_of_a_members_cash_and_quantity_are_combined() -> None:
+    async with linked(ALICE, BOB, CAROL) as witnesses:
+        for witness in witnesses:
+            await witness.do("list btc-usd member bob cash 800")
+            await witness.do("list btc-usd member bob quantity 7")
+        await trio.sleep(1)
+        assert witnesses[0].peer.genesis.market("BTC-USD").funds == {BOB.peer_id: (7, 800)}
+
+
+async def test_overruled_witness_is_notified(caplog: pytest.LogCaptureFixture) -> None:
+    genesis = gb.Genesis("majority", MARKETS, MEMBERS, quorum="majority")
+    async with linked(ALICE, BOB, CAROL, genesis=genesis) as (alice, bob, carol):
+        await alice.do("list btc-usd member bob cash 700")
+        for witness in (bob, carol):
+            await witness.do("list btc-usd member bob cash 800")
+        await trio.sleep(1)
+        (notice,) = alice.notice_texts("overruled")
+        assert notice == (
+            "the change of BTC-USD that this witness approved was overruled: another listing has "
+            "changed the funds of bob. If you still want it, approve it again"
+        )
+        (record,) = [record for record in caplog.records if "overruled" in record.message]
+        assert (record.levelname, record.market) == ("WARNING", "BTC-USD")
