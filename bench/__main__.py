@@ -27,6 +27,7 @@ from bench.figure import save_figure
 from bench.rows import Rows, Run, archive_codes, execute_runs
 from bench.scenario import ScenarioError
 from bench.show import measures_of, print_table, view_of
+from gossipbook.util.csv_writer import escape_formulas
 from gossipbook.util.terminal import escape_controls, escaping_output
 
 RESULTS = Path(__file__).resolve().parent / "results"
@@ -125,8 +126,10 @@ def print_rows(options: argparse.Namespace) -> bool:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(newline="")  # csv ends its own lines, also on Windows
     writer = csv.DictWriter(sys.stdout, dict.fromkeys(name for row in selected for name in row))
-    writer.writeheader()
-    writer.writerows(selected)
+    writer.writerow({name: escape_formulas(name) for name in writer.fieldnames})
+    for row in selected:
+        texts = {name: escape_formulas(cell) for name, cell in row.items() if isinstance(cell, str)}
+        writer.writerow(row | texts)
     return True
 
 

@@ -20,6 +20,7 @@ from gossipbook.cli.replay.tape import is_tape_file, replay_tape
 @click.option("--seed", type=int, default=1, show_default=True, help="Seed of the simulation.")
 @click.option("--trades", type=click.File("w"), help="Write a tape's trades to this CSV file.")
 @click.option("--final-only", is_flag=True, help="With --trades: leave out tentative trades.")
+@click.option("--decimal-comma", is_flag=True, help="With --trades: write 1,25 and separate by ;.")
 @click.option("--trust", is_flag=True, help="Do not verify a tape's signatures.")
 @click.option("--json", "as_json", is_flag=True, help="One line of JSON per case or tape.")
 def replay(
@@ -28,6 +29,7 @@ def replay(
     seed: int,
     trades: TextIO | None,
     final_only: bool,
+    decimal_comma: bool,
     trust: bool,
     as_json: bool,
 ) -> None:
@@ -51,8 +53,9 @@ def replay(
     A mismatch exits with 1 and prints a diff on stderr; a malformed file exits with 2. A test case
     is skipped and listed if it assumes that every amendment loses time priority.
     """
-    if final_only and trades is None:
-        raise click.UsageError("--final-only applies only to exported trades; add --trades FILE")
+    for option, is_given in (("--final-only", final_only), ("--decimal-comma", decimal_comma)):
+        if is_given and trades is None:
+            raise click.UsageError(f"{option} applies only to exported trades; add --trades FILE")
     if any(map(is_tape_file, files)):
         if len(files) > 1:
             raise click.UsageError("replay a tape on its own; name one file")
@@ -63,6 +66,7 @@ def replay(
             check_signatures=not trust,
             trades=trades,
             final_only=final_only,
+            decimal_comma=decimal_comma,
             as_json=as_json,
         )
     elif trades is not None or trust:

@@ -1,6 +1,5 @@
 """Replays a tape (an exported log), and checks that it gives the recorded Merkle root."""
 
-import csv
 import json
 import os
 import sqlite3
@@ -27,6 +26,7 @@ from gossipbook.services.json_fields import exact, pick
 from gossipbook.storage.sqlite.files import connect
 from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape
 from gossipbook.storage.tape_markets import TapeMarkets
+from gossipbook.util.csv_writer import CsvWriter
 
 TRADE_COLUMNS = "time", "market", "taker", "maker", "price", "quantity", "taker_side"
 
@@ -46,6 +46,7 @@ def replay_tape(
     trades: TextIO | None,
     as_json: bool,
     final_only: bool = False,
+    decimal_comma: bool = False,
 ) -> bool:
     """Replay a tape, print a summary, and return whether the Merkle root matches the recorded one.
 
@@ -55,9 +56,12 @@ def replay_tape(
     """
     with open(path, "rb") as file, closing(connect(_temporary_database())) as database:
         tape = TapeReader(file)
+        on_trades = None
         if trades is not None:
-            csv.writer(trades, lineterminator="\n").writerow(TRADE_COLUMNS)
-        on_trades = None if trades is None else partial(_write_trades, trades)
+            writer = CsvWriter(
+                trades, TRADE_COLUMNS, numeric={"price", "quantity"}, decimal_comma=decimal_comma
+            )
+            on_trades = partial(_write_trades, writer)
         markets = TapeMarkets(
             tape, partial(_ClosedOrders, database), on_trades, final_only=final_only
         )
@@ -161,11 +165,6 @@ class _ClosedOrders:
         return None if row is None else int.from_bytes(row[0], "big")
 
 
-def _write_trades(file: TextIO, trades: list[gb.Trade]) -> None:
-    writer = csv.writer(file, lineterminator="\n")
+def _write_trades(writer: CsvWriter, trades: list[gb.Trade]) -> None:
     for trade in trades:
-        cells = [str(exact(getattr(trade, column))) for column in TRADE_COLUMNS]
-        # A leading apostrophe keeps a spreadsheet from evaluating a symbol such as =1+1.
-        writer.writerow(
-            [f"'{cell}" if cell.startswith(("=", "+", "-", "@")) else cell for cell in cells]
-        )
+        writer.write(exact(getattr(trade, column)) for column in TRADE_COLUMNS)
