@@ -135,26 +135,30 @@ class Reference:
         author: gb.PeerId | None = None,
         after: datetime | None = None,
         before: datetime | None = None,
-        since: int = 0,
+        since: int | None = None,
     ) -> tuple[list[gb.Trade], int]:
         """Return the trades and the ``next`` cursor that ``Peer.ledger`` should return as of
         ``seal``.
         """
         state = self.seals[: seal + 1][-1]  # a later seal can only let orders expire
         trades = self.trades(market, until=state.command_counts[market])
-        start, read = start or 0, len(self.trades(market, until=since))
+        is_cut = after is None and (start, limit, since) != (None, None, None)
+        start, read = start or 0, len(self.trades(market, until=since or 0))
+        unread = range(max(start, read), len(trades))
+        later = [number for number in unread if before and trades[number].time >= before]
         numbers = [
             number
-            for number, trade in enumerate(trades)
-            if number >= max(start, read)
-            and author in (None, trade.taker.author, trade.maker.author)
-            and (after is None or after <= trade.time)
-            and (before is None or trade.time < before)
+            for number in (range(unread.start, later[0]) if later and is_cut else unread)
+            if author in (None, trades[number].taker.author, trades[number].maker.author)
+            and (after is None or after <= trades[number].time)
+            and number not in later
         ][:limit]
+        if after is not None and numbers:  # `next` pages through the range of times
+            later = [number for number in later if number > numbers[-1]]
         if len(numbers) == limit:
             next_start = numbers[-1] + 1 if numbers else start
         else:
-            next_start = max(start, len(trades))
+            next_start = later[0] if later else max(start, len(trades))
         return [trades[number] for number in numbers], next_start
 
     def fills(

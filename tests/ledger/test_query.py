@@ -56,34 +56,81 @@ numbers = st.none() | st.integers(0, 70)
 times = st.none() | st.integers(0, 700_000).map(lambda us: time_at(0) + timedelta(microseconds=us))
 
 
-@given(
-    st.integers(0, 20),
-    numbers,
-    numbers,
-    st.none() | st.sampled_from(AUTHORS),
-    times,
-    times,
-    numbers,
-)
-def test_query_equals_a_filter_over_all_trades(
-    count, start, limit, author, after, before, position
-):
+key_sets = st.lists(st.sampled_from(AUTHORS), max_size=2, unique=True).map(tuple)
+
+
+def is_of(keys, trade):
+    return not keys or trade.taker.author in keys or trade.maker.author in keys
+
+
+@given(st.integers(0, 20), numbers, numbers, key_sets, times, times, numbers)
+def test_query_equals_a_filter_over_all_trades(count, start, limit, keys, after, before, position):
     snapshot, blocks, trades = ledger(count)
-    filters = {"author": author, "after": after, "before": before, "position": position}
-    expected = [
-        trade
+    filters = {"keys": keys, "after": after, "before": before, "position": position}
+    unread = [
+        (number, trade)
         for number, trade in enumerate(trades)
-        if number >= (start or 0)
-        and 2 * number + 1 >= (position or 0)
-        and author in (None, trade.taker.author, trade.maker.author)
-        and (after is None or after <= trade.time)
-        and (before is None or trade.time < before)
+        if number >= (start or 0) and 2 * number + 1 >= (position or 0)
     ]
+    later = [number for number, trade in unread if before is not None and trade.time >= before]
+    end = later[0] if later else max(len(trades), start or 0)
+    is_cut = after is None and (start, limit, position) != (None, None, None)
+    expected = {
+        number: trade
+        for number, trade in unread
+        if is_of(keys, trade)
+        and (after is None or after <= trade.time)
+        and number not in later
+        and (number < end or not is_cut)
+    }
     page = read(snapshot, blocks, start=start, limit=limit, **filters)
-    assert page == expected[:limit]
+    assert list(zip(page.numbers, page, strict=True)) == list(expected.items())[:limit]
     rest = read(snapshot, blocks, start=page.next, **filters)
-    assert page + rest == expected
-    assert rest.next == max(len(trades), start or 0)
+    assert page + rest == list(expected.values())
+    if after is None:
+        assert rest.next == end
+        assert rest.deferred == any(number > end and number not in later for number, _ in unread)
+
+
+@given(st.integers(0, 20), st.none() | st.integers(1, 9), key_sets, st.lists(times, max_size=6))
+def test_consecutive_periods_hold_every_trade_once(count, limit, keys, ends):
+    snapshot, blocks, trades = ledger(count)
+    cursor, settled = 0, []
+    for end in [*ends, None]:
+        while True:
+            page = read(snapshot, blocks, start=cursor, limit=limit, keys=keys, before=end)
+            assert all(end is None or trade.time < end for trade in page)
+            cursor = page.next
+            settled += page
+            if not page:
+                break
+    assert settled == [trade for trade in trades if is_of(keys, trade)]
+
+
+def test_late_trade_is_deferred_to_the_next_period():
+    snapshot, blocks, _ = ledger(3)  # trades 5 to 8 are dated 50, 60, 35 and 80 ms
+    first = read(snapshot, blocks, start=0, before=time_at(55))
+    assert (first.numbers, first.next, first.deferred) == ([0, 1, 2, 3, 4, 5], 6, True)
+    second = read(snapshot, blocks, start=6, before=time_at(85))
+    assert (second.numbers, second.next, second.deferred) == ([6, 7, 8], 9, False)
+    assert read(snapshot, blocks, before=time_at(55)).numbers == [0, 1, 2, 3, 4, 5, 7]
+
+
+def test_period_needs_no_block_of_the_next_period():
+    snapshot, blocks, trades = ledger(7)
+    holed = {id: data for id, data in blocks.items() if id != snapshot.roots[2].id}
+    assert read(snapshot, holed, start=0, before=time_at(175)) == trades[:18]
+
+
+@given(st.integers(0, 20), numbers, times, times)
+def test_reading_knows_whether_its_cursor_passed_a_trade(count, start, after, before):
+    snapshot, blocks, trades = ledger(count)
+    reading = Reading(snapshot, Query(start=start or 0, after=after, before=before))
+    while (reference := reading.advance()) is not None:
+        reading.supply(blocks[reference.id])
+    passed = range(start or 0, min(reading.page.next, len(trades)))
+    assert reading.has_skipped or reading.page.numbers == list(passed)
+    assert after is not None or not reading.has_skipped
 
 
 @pytest.mark.parametrize("count", [1, 7, 8, 100])
@@ -141,7 +188,6 @@ def test_ledger_of_an_upgraded_network_reports_where_it_begins():
         {"start": -1},
         {"start": True},
         {"limit": 1.5},
-        {"author": "alice"},
         {"after": datetime(2026, 1, 1, tzinfo=UTC).replace(tzinfo=None)},
         {"before": "2026-01-01"},
     ],
