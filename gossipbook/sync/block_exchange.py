@@ -28,7 +28,7 @@ from gossipbook.gossip.peering import Peering
 from gossipbook.ledger.tree import MAX_BLOCK_BYTES, block_id
 from gossipbook.randomness import SeededRandom
 from gossipbook.sync.local_blocks import LocalBlocks, OnBlock
-from gossipbook.util.limits import TokenBucket
+from gossipbook.util.limits import TokenBucket, drop_oldest
 
 PACE_US = 5_000
 """The minimum interval between two requests on one link, which allows about 3 MB/s."""
@@ -48,6 +48,7 @@ behind other blocks does not count.
 
 POLL_US = 250_000
 MAX_READS_PER_LINK = 4
+MAX_DENIED = 4_096
 
 
 class GetBlock(NamedTuple):
@@ -104,12 +105,19 @@ class BlockExchange:
         self._peering = peering
         self._local = local
         self._fetches: dict[bytes, _Fetch] = {}
+        self._denied: dict[bytes, None] = {}
         self._states = PerLink(lambda _: _LinkState())
         outbox.add_timer("fetch blocks", self._advance)
 
     def fetch(self, id: bytes, then: OnBlock) -> None:
         """Request a block from one link after another, and pass the result to ``then``."""
         self._wait_for(id, self._outbox.now_us, then)
+
+    def is_denied(self, id: bytes) -> bool:
+        """Return whether the latest fetch of this block failed because every link reported it
+        missing, and not for lack of a link or of an answer.
+        """
+        return id in self._denied
 
     def _wait_for(self, id: bytes, since_us: int, then: OnBlock) -> None:
         self._fetches.setdefault(id, _Fetch(since_us)).waiting.append((since_us, then))
@@ -125,7 +133,7 @@ class BlockExchange:
                 if link.id not in fetch.denied and not link.is_outdated
             ]
             if now_us >= fetch.began_us + limit_us or not (links or self._may_link(fetch)):
-                self._finish(id, None)
+                self._finish(id, None, is_denied=bool(fetch.denied) and not links)
             elif now_us >= fetch.next_us:
                 self._ask(id, fetch, [link for link in links if link.has(Capability.LEDGER)])
         if self._fetches:
@@ -184,13 +192,17 @@ class BlockExchange:
         state.free_us = state.asked_us + PACE_US
         self._outbox.after("fetch blocks", 0)
 
-    def _finish(self, id: bytes, data: bytes | None) -> None:
+    def _finish(self, id: bytes, data: bytes | None, *, is_denied: bool = False) -> None:
         """Pass the result of a block fetch to the waiting callers.
 
         If the fetch failed, start a new fetch for the callers that joined after it began. A peer
         that reported the block missing may have obtained it in the meantime.
         """
         fetch = self._fetches.pop(id)
+        self._denied.pop(id, None)
+        if is_denied:
+            self._denied[id] = None
+            drop_oldest(self._denied, MAX_DENIED)
         for since_us, then in fetch.waiting:
             if data is None and since_us > fetch.began_us:
                 self._wait_for(id, since_us, then)

@@ -11,6 +11,7 @@ The server runs asyncio in its own thread, so the peer keeps trading if the serv
     guard.py        hosts, origins, private reads
     tokens.py       how a request presents the token
     api.py          the table of routes ---call---> reads.py, ledger_pages.py, writes.py
+                                                    ledger_blocks.py
     requests.py     request types, which decoding.py validates
     responses.py    response types; openapi.py describes both
     errors.py       error responses

@@ -34,6 +34,7 @@ from gossipbook.services.web.errors import (
     report_internal_error,
     respond_on_shutdown,
 )
+from gossipbook.services.web.ledger_pages import LedgerPages
 from gossipbook.services.web.openapi import STREAM_PATH, Operation, document
 from gossipbook.services.web.static import page_routes
 from gossipbook.services.web.streams import EventStream, send_over
@@ -54,11 +55,13 @@ class Api:
         self._portal = portal
         self._token = token
         self._channels = Channels(peer, portal)
+        self._ledger_pages = LedgerPages(peer)
         self._writes = Writes(peer)
 
     def _operations(self) -> list[Operation]:
         """Return all operations, grouped by path."""
         read = partial(self._in_peer_thread, self._peer)
+        page = partial(self._in_peer_thread, self._ledger_pages)
         write = partial(self._in_peer_thread, self._writes)
         get, no_query = partial(Operation, "GET"), requests.Strict
         return [
@@ -66,8 +69,8 @@ class Api:
             get("/api/market", read(reads.market), requests.MarketQuery, responses.Market),
             get("/api/available", read(reads.available), requests.AvailableQuery, responses.Funds),
             get("/api/position", read(reads.position), requests.PositionQuery, responses.Positions),
-            get("/api/fills", read(reads.fills), requests.LedgerQuery, responses.FillsPage),
-            get("/api/ledger", read(reads.ledger), requests.LedgerQuery, responses.LedgerPage),
+            get("/api/fills", page(reads.fills), requests.LedgerQuery, responses.FillsPage),
+            get("/api/ledger", page(reads.ledger), requests.LedgerQuery, responses.LedgerPage),
             get("/api/book", read(reads.book), requests.BookQuery, responses.Book),
             get("/api/trades", read(reads.trades), requests.TradesQuery, list[responses.Trade]),
             get("/api/candles", self.candles, requests.CandlesQuery, list[responses.Candle]),

@@ -1,7 +1,7 @@
 """Error responses of the HTTP API, which carry the exception's name and message.
 
 Status 4xx or 503 means that a write request had no effect. A failure must have status 500 if the
-request's commands may have been submitted.
+request's commands may have been submitted. Status 503 is only for what a retry can cure.
 """
 
 import asyncio
@@ -14,8 +14,8 @@ from starlette.requests import HTTPConnection, Request
 from starlette.responses import JSONResponse, Response
 
 import gossipbook as gb
-from gossipbook.services.web.ledger_pages import HistoryUnavailable
-from gossipbook.services.web.writes import FailedAfterSubmit
+from gossipbook.services.web.ledger_pages import HistoryForgotten, HistoryUnavailable
+from gossipbook.services.web.writes import FailedAfterSubmit, RestartRequired
 
 STATUS: Mapping[type[gb.GossipbookError], int] = {
     gb.UnknownMarket: 404,
@@ -25,6 +25,7 @@ STATUS: Mapping[type[gb.GossipbookError], int] = {
     gb.ClientIdTooOld: 409,
     gb.IdentityForked: 409,
     gb.OrderVoided: 409,
+    RestartRequired: 409,
     gb.HistoryForgotten: 410,
     HistoryUnavailable: 503,
     gb.PositionUnknown: 503,
@@ -64,7 +65,8 @@ async def report_gossipbook_error(
     request: HTTPConnection, error: gb.GossipbookError
 ) -> JSONResponse:
     status = next(status for kind, status in STATUS.items() if isinstance(error, kind))
-    return error_response(type(error).__name__, str(error), status)
+    details = {"since": error.since} if isinstance(error, HistoryForgotten) else {}
+    return JSONResponse({"error": type(error).__name__, "message": str(error), **details}, status)
 
 
 async def report_http_error(request: HTTPConnection, error: HTTPException) -> JSONResponse:

@@ -20,7 +20,7 @@ ERRORS = {
     401: "The token is missing or wrong.",
     403: "The host or origin is not allowed, or the peer's key is not a member.",
     404: "There is no such market or order.",
-    409: "The `client_id` is too old, or the peer's key has forked or was removed.",
+    409: "The `client_id` is too old, the key has forked or was removed, or the peer must restart.",
     500: "The server or the store has failed. A write may have taken effect.",
     503: "The peer cannot answer or sign now; try again later.",
 }
@@ -28,7 +28,7 @@ BODY_ERRORS = {
     408: "The body arrived too slowly.",
     413: f"The body is over {MAX_BODY_BYTES:,} bytes.",
 }
-CURSOR_ERRORS = {410: "The range begins before the ledger's first trade."}
+CURSOR_ERRORS = {410: "Trades of the range are gone; those from `since` on can be read."}
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,9 @@
 """Read requests of the API. These functions run in the peer's thread."""
 
-import re
-
 from starlette.exceptions import HTTPException
 
 import gossipbook as gb
-from gossipbook.identity import is_valid_peer_id
+from gossipbook.replica.directory import find_member
 from gossipbook.services.json_fields import (
     Fields,
     available_fields,
@@ -16,7 +14,7 @@ from gossipbook.services.json_fields import (
 )
 from gossipbook.services.web import requests
 from gossipbook.services.web.feed import prices
-from gossipbook.services.web.ledger_pages import read_page
+from gossipbook.services.web.ledger_pages import Keys, LedgerPages
 from gossipbook.services.web.subjects import describe, describe_market
 
 CLOSED_ORDERS = 100
@@ -49,24 +47,35 @@ async def position(peer: gb.Peer, query: requests.PositionQuery) -> Fields | lis
     return [position_fields(peer, symbol, author, final=query.final) for symbol in symbols]
 
 
-async def fills(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
-    """The final fills of a member, by default this peer, oldest first.
+async def fills(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
+    """The final fills of a key (`author`, by default this peer's) or of all keys of a `member`,
+    oldest first.
 
     To paginate, pass the response's `next` as the `since` parameter until `fills` is empty. Both
     fills of a self-trade are on the same page. `last` selects the newest trades, and cannot be
     combined with `since`, `limit`, `after` and `before`.
     """
-    author = _key_of(peer, query.author) or peer.peer_id
-    page = await read_page(peer, query, author)
-    found = [fill for trade in page for fill in fill_fields(peer, trade, author)]
-    return {"fills": found, "next": page.next}
+    peer = pages.peer
+    keys = _selected_keys(peer, query) or (peer.peer_id,)
+    page = await pages.read(query, keys)
+    found = [
+        fill | {"number": number}
+        for number, trade in page.trades
+        for author in dict.fromkeys((trade.taker.author, trade.maker.author))
+        if author in keys
+        for fill in fill_fields(peer, trade, author)
+    ]
+    return {"fills": found, **page.extent}
 
 
-async def ledger(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
+async def ledger(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
     """All final trades of a market, oldest first, paginated like `GET /api/fills`."""
-    page = await read_page(peer, query, _key_of(peer, query.author))
-    found = [trade_fields(trade, peer.peer_id) for trade in page]
-    return {"trades": found, "next": page.next, "first": page.first}
+    peer = pages.peer
+    page = await pages.read(query, _selected_keys(peer, query))
+    found = [
+        trade_fields(trade, peer.peer_id) | {"number": number} for number, trade in page.trades
+    ]
+    return {"trades": found, **page.extent, "first": page.first}
 
 
 async def book(peer: gb.Peer, query: requests.BookQuery) -> Fields:
@@ -109,16 +118,21 @@ def _one_order(peer: gb.Peer, order_id: gb.OrderId) -> Fields:
     return order
 
 
-def _key_of(peer: gb.Peer, author: str | None) -> gb.PeerId | None:
+def _selected_keys(peer: gb.Peer, query: requests.LedgerQuery) -> Keys:
+    """Return the keys that `author` or `member` selects, or none. Raises UsageError."""
+    if query.author is not None and query.member is not None:
+        raise gb.UsageError("give author= for one key or member= for all its keys, but not both")
+    if (member := _key_of(peer, query.member, "member")) is not None:
+        return peer.keys_of(member)
+    author = _key_of(peer, query.author)
+    return () if author is None else (author,)
+
+
+def _key_of(peer: gb.Peer, text: str | None, parameter: str = "author") -> gb.PeerId | None:
     """Resolve a member's name or a hex peer id to a key. Raises UsageError."""
-    if author is None:
+    if text is None:
         return None
-    if re.fullmatch("[0-9a-fA-F]{64}", author) and is_valid_peer_id(key := bytes.fromhex(author)):
-        return gb.PeerId(key)
-    named = [key for key, name in peer.names.items() if name.lower() == author.lower()]
-    if len(named) != 1:
-        raise gb.UsageError(
-            f"author={author[:70]!r} does not identify a key; give a member's name, or the 64 hex "
-            "digits of its peer_id"
-        )
-    return named[0]
+    try:
+        return find_member(text, names=peer.all_names, keys_of=peer.keys_of)
+    except gb.UsageError as error:
+        raise gb.UsageError(f"{parameter}: {error}") from None

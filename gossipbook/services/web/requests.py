@@ -185,6 +185,7 @@ class LedgerQuery(MarketQuery, frozen=True):
     limit: TradeCount | None = None
     last: TradeCount | None = None
     author: Author | None = None
+    member: Author | None = None
     after: Time | None = None
     before: Time | None = None
 

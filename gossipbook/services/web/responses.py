@@ -15,6 +15,13 @@ Amount = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="an e
 Key = Annotated[str, Meta(pattern="^[0-9a-f]{64}$", description="a member's public key")]
 Time = Annotated[datetime, Meta(tz=True)]
 Cursor = Annotated[int, Meta(ge=0, description="a cursor to pass as `since` in the next request")]
+TradeNumber = Annotated[int, Meta(ge=0, description="the trade's number in its market's ledger")]
+Deferred = Annotated[
+    bool, Meta(description="true if trades dated before `before` follow `next`; otherwise absent")
+]
+MissingBefore = Annotated[
+    int, Meta(description="present if `last` is cut short: trades before this number are gone")
+]
 Echo = Annotated[int | str, Meta(description="the request's `client_id`; absent if it had none")]
 MarketState = Literal["pre-open", "open", "closed", "halted"]
 Level = Annotated[list[Amount], Meta(min_length=2, max_length=2, description="price, quantity")]
@@ -32,6 +39,7 @@ class Error(TypedDict):
     error: str
     message: str
     submitted: NotRequired[list[str]]
+    since: NotRequired[Cursor]
 
 
 # ---------------------------------------------------------------- orders and trades
@@ -88,13 +96,22 @@ class Trade(TypedDict):
     maker: str
 
 
-class LedgerPage(TypedDict):
+class LedgerTrade(Trade):
+    number: TradeNumber
+
+
+class _Page(TypedDict):
+    next: Cursor
+    deferred: NotRequired[Deferred]
+    missing_before: NotRequired[MissingBefore]
+
+
+class LedgerPage(_Page):
     """A page of final trades. `first` is the number of the ledger's first trade, which can be above
     0 in a network upgraded from release 0.3.
     """
 
-    trades: list[Trade]
-    next: Cursor
+    trades: list[LedgerTrade]
     first: int
 
 
@@ -111,11 +128,11 @@ class Fill(TypedDict):
     role: Literal["taker", "maker"]
     counterparty: Key
     counterparty_name: str | None
+    number: TradeNumber
 
 
-class FillsPage(TypedDict):
+class FillsPage(_Page):
     fills: list[Fill]
-    next: Cursor
 
 
 class Position(TypedDict):
@@ -268,6 +285,12 @@ class EventMessage(TypedDict):
     text: str
 
 
+class StreamTrade(Trade):
+    """A trade in the stream. An own trade has `counterparty_name` if the other side has a name."""
+
+    counterparty_name: NotRequired[str]
+
+
 class SnapshotMessage(TypedDict):
     """A stream message with a market's full state, which replaces the client's copy."""
 
@@ -276,7 +299,7 @@ class SnapshotMessage(TypedDict):
     number: int
     bids: list[Level]
     asks: list[Level]
-    trades: list[Trade]
+    trades: list[StreamTrade]
     candles_of: str
     candles: list[Candle]
     orders: list[Order]
@@ -301,7 +324,7 @@ class ChangeMessage(TypedDict):
     asks: NotRequired[list[Level]]
     busted: NotRequired[list[str]]
     reasons: NotRequired[list[Rollback]]
-    trades: NotRequired[list[Trade]]
+    trades: NotRequired[list[StreamTrade]]
     final: NotRequired[list[str]]
     candles: NotRequired[list[Candle]]
     orders: NotRequired[list[Order]]

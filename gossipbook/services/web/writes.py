@@ -37,6 +37,10 @@ class FailedAfterSubmit(Exception):
         self.receipts = receipts
 
 
+class RestartRequired(gb.GossipbookError):
+    """The peer signs nothing more until it is restarted, so a retry is futile."""
+
+
 class Writes:
     """The handlers of write requests. Requests in progress are tracked, so that ``close`` can end
     them.
@@ -124,8 +128,13 @@ class Writes:
             scope.cancel()
 
     async def _unless_closed(self, submitting: Awaitable[T]) -> T:
-        with self._until_closed():
-            return await submitting
+        try:
+            with self._until_closed():
+                return await submitting
+        except (gb.OwnHeadUnconfirmed, gb.PeerClosed) as error:
+            if type(self._peer.running.own.guard.refusal()) is type(error):
+                raise RestartRequired(str(error)) from None
+            raise
         raise gb.PeerClosed(
             "the server stopped before the peer signed the request; try again after a restart"
         )

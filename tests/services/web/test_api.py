@@ -160,7 +160,7 @@ MISTAKES = [
     ("GET", "/api/available", None, 400, "UsageError", "market=SYMBOL"),
     ("GET", "/api/available?market=GOLD", None, 404, "UnknownMarket", "GOLD"),
     ("GET", "/api/available?market=ONE&author=nobody", None, 400, "UsageError", "'nobody'"),
-    ("GET", f"/api/available?market=ONE&author={'0' * 64}", None, 400, "UsageError", "peer_id"),
+    ("GET", f"/api/available?market=ONE&author={'0' * 64}", None, 400, "UsageError", "hex digits"),
     ("GET", "/api/candles?market=ONE&interval=2m", None, 400, "UsageError", "'2m'"),
     ("GET", "/api/stream?market=GOLD", None, 404, "UnknownMarket", "GOLD"),
     ("GET", "/api/orders?id=7", None, 400, "InvalidCommand", "'7'"),

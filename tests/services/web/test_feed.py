@@ -47,6 +47,18 @@ def self_trade(peer: gb.sim.SimulatedPeer, quantity: int) -> None:
     peer.place([tea("sell", "20.00", quantity), tea("buy", "20.00", quantity)])
 
 
+def test_own_trade_has_the_shared_name_of_its_counterparty() -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    cluster.approve(0, gb.Name(witness.peer_id, "wanda"))
+    cluster.run_for(5)
+    self_trade(witness, 1)
+    witness.place(tea("sell", "20.00", 1))
+    member.place(tea("buy", "20.00", 1))
+    trades = Stream(member).reader.trades.values()
+    assert [trade.get("counterparty_name") for trade in trades] == [None, "wanda"]
+
+
 # ---------------------------------------------------------------- candles
 
 

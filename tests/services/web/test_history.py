@@ -66,6 +66,7 @@ async def test_routes_for_fills_position_and_ledger_agree_on_the_trades() -> Non
             "role": "taker",
             "counterparty": bob.peer_id.hex(),
             "counterparty_name": "bob",
+            "number": 0,
         }
         others = [(fill["role"], fill["counterparty_name"]) for fill in page["fills"][1:]]
         assert others == [("taker", "alice"), ("maker", "alice"), ("maker", "bob")]
@@ -105,7 +106,8 @@ async def test_routes_for_fills_position_and_ledger_agree_on_the_trades() -> Non
 
         ledger = await api.ok("GET /api/ledger?market=TEA&since=1&limit=3")
         recent = await api.ok("GET /api/trades?market=TEA")
-        assert ledger == {"trades": recent[1:4], "next": 4, "first": 0}
+        numbered = [trade | {"number": number} for number, trade in enumerate(recent)]
+        assert ledger == {"trades": numbered[1:4], "next": 4, "first": 0}
 
 
 async def test_tentative_trade_is_in_neither_the_fills_nor_the_final_position() -> None:
@@ -176,6 +178,7 @@ async def test_unavailable_history_gives_status_410_or_503(
         monkeypatch.setattr(peer.replica.queries, "ledger", lambda symbol: after_upgrade)
         reply = await api.request(f"{FILLS}&since=6")
         assert reply.error == (410, "HistoryForgotten") and "since=7" in reply.json["message"]
+        assert reply.json["since"] == 7
         assert await api.ok("GET /api/ledger?market=TEA") == {"trades": [], "next": 7, "first": 7}
 
         monkeypatch.setattr(peer.replica.pruned_history, "is_certified", False)

@@ -91,7 +91,10 @@ async def test_schemathesis_finds_no_deviation_from_the_openapi_document(tmp_pat
         order_ids = [str(result.order.order_id) for result in placed]
         document = await api.ok("GET /api/openapi.json")
         tighten(document)
-        restrict(document, {"market": ["TEA", "JAM"], "author": list(KEYS), "id": order_ids})
+        names = {"author": list(KEYS), "member": list(KEYS)}
+        restrict(document, {"market": ["TEA", "JAM"], "id": order_ids, **names})
+        amendment = document["paths"]["/api/orders"]["patch"]["requestBody"]["content"]
+        amendment["application/json"]["example"] = {"reduce_by": "1"}  # random ones are invalid
         (tmp_path / "openapi.json").write_text(json.dumps(document))
         command = [
             *(sys.executable, "-m", "schemathesis.cli", "run", "openapi.json"),

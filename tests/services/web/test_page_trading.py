@@ -250,6 +250,14 @@ def test_decimal_comma_works_in_an_english_browser(browser: Browser, shop: Shop)
 # ---------------------------------------------------------------- fills
 
 
+def download_fills(page: Page, delimiter: str = ",") -> tuple[str, list[dict[str, str]]]:
+    """Download the CSV file, and return its name and its rows."""
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Download CSV").click()
+    with download.value.path().open(encoding="utf-8-sig", newline="") as file:
+        return download.value.suggested_filename, list(csv.DictReader(file, delimiter=delimiter))
+
+
 def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
     browser: Browser, shop: Shop
 ) -> None:
@@ -261,10 +269,8 @@ def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
         rows = page.locator("#fills tbody tr.final")
         expect(rows).to_have_count(50)
         expect(rows.locator("td:nth-child(2)")).to_have_text(["alice"] * 2 + ["bob"] * 48)
-        with page.expect_download() as download:
-            page.get_by_role("button", name="Download CSV").click()
-        with download.value.path().open(encoding="utf-8-sig", newline="") as file:
-            fills = list(csv.DictReader(file))
+        _, fills = download_fills(page)
+        expect(page.locator("#fills .error")).to_be_empty()
 
     columns = ("side", "quantity", "value", "counterparty_name")
     assert [tuple(fill[column] for column in columns) for fill in fills] == [
@@ -274,7 +280,43 @@ def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
     ]
     assert len({fill["trade_id"] for fill in fills}) == 1_002
     assert {fill["market"] for fill in fills} == {"'=1+1;'@A1,\"x\""}
+    assert list(fills[-1].items())[-1] == ("number", "1001")
     assert all(fill["order_id"].startswith("'=") for fill in fills)
+
+
+def test_csv_export_follows_the_language_and_says_that_it_lacks_tentative_fills(
+    browser: Browser, shop: Shop
+) -> None:
+    shop.place(shop.bob, jam("sell", "1.250", 9))
+    shop.place(shop.alice, jam("buy", "1.250", "1.5"))
+    shop.portal.call(shop.network.partition, [shop.alice])
+    shop.portal.call(shop.alice.submit, jam("buy", "1.250", 1))
+    with pages(browser, shop.link, locale="de-DE") as (page,):
+        page.keyboard.press("2")
+        expect(page.locator("#fills tbody tr")).to_have_count(2)
+        _, (fill,) = download_fills(page, ";")
+        assert (fill["price"], fill["quantity"], fill["value"]) == ("1,250", "1,5", "1,8750")
+        expect(page.locator("#fills .error")).to_contain_text("fills that are not final yet")
+
+
+def test_page_says_that_old_trades_are_gone_and_exports_the_later_fills(
+    browser: Browser, shop: Shop
+) -> None:
+    def without_trades_before_7(route: Route) -> None:
+        if route.request.url.endswith("since=0"):
+            route.fulfill(status=410, json={"error": "HistoryForgotten", "message": "", "since": 7})
+        else:
+            route.fulfill(json=route.fetch().json() | {"missing_before": 7})
+
+    shop.place(shop.bob, *[tea("sell", "5", 1)] * 9)
+    shop.place(shop.alice, tea("buy", "5", 9))
+    with profile(browser, tolerated=(FAILED_REQUEST,)) as context:
+        context.route("**/api/fills?*", without_trades_before_7)
+        page = window(context, shop.link)
+        expect(page.locator("#fills .error")).to_contain_text("trades before number 7 are gone")
+        name, fills = download_fills(page)
+        assert (name, [fill["number"] for fill in fills]) == ("fills-TEA-from-7.csv", ["7", "8"])
+        expect(page.locator("#fills .error")).to_contain_text("The file begins at trade 7")
 
 
 def test_page_takes_fills_from_the_stream_in_a_network_without_witnesses(browser: Browser) -> None:

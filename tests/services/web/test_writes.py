@@ -209,3 +209,11 @@ async def test_failed_mass_cancellation_reports_its_partial_progress(
         await peer.submit([limit()] * 256)
         status, body = await client.send("DELETE", "market=ONE")
         assert (status, len(body), peer.orders()) == (200, 300, [])
+
+
+async def test_refusal_that_only_a_restart_can_cure_has_status_409() -> None:
+    async with gb.open_peer(GENESIS, keypair(1)) as peer, served(peer) as client:
+        assert (await client.send("POST", "", ORDER))[0] == 200
+        peer.running.own.guard.on_own_entries()  # another process has signed with the key
+        status, body = await client.send("POST", "", ORDER)
+        assert (status, body["error"]) == (409, "RestartRequired") and "restart" in body["message"]

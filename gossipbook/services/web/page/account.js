@@ -60,8 +60,8 @@ export class Account {
 
   async #loadFills() {
     const { peer, market } = this.#state;
-    if (!peer.finality) return [];
-    const query = { market: market.market, last: SHOWN_FILLS };
-    return (await get("fills", query, LEDGER_TIMEOUT_MS)).fills;
+    if (!peer.finality) return null;
+    const query = { market: market.market, member: peer.peer_id, last: SHOWN_FILLS };
+    return { market: market.market, ...(await get("fills", query, LEDGER_TIMEOUT_MS)) };
   }
 }

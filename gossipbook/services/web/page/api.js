@@ -10,11 +10,13 @@ export function token() {
 }
 
 // A failed request. `status` is 0 if no response came from the peer, and `code` is its error's name.
+// If trades are gone, `since` is the number from which the ledger can be read.
 export class RequestError extends Error {
-  constructor(message, status = 0, code = null) {
+  constructor(message, status = 0, { error = null, since = null } = {}) {
     super(message);
     this.status = status;
-    this.code = code;
+    this.code = error;
+    this.since = since;
   }
 
   // Whether a write may have taken effect despite the error.
@@ -50,7 +52,7 @@ export async function request(method, route, { query, body, timeoutMs = TIMEOUT_
     throw new RequestError("The peer refused the token of this page.", 401);
   }
   const message = fields.message ?? `The peer responded with status ${response.status}.`;
-  throw new RequestError(message, response.status, fields.error);
+  throw new RequestError(message, response.status, fields);
 }
 
 // The token travels as a subprotocol, which keeps it out of the logs of proxies.

@@ -1,42 +1,30 @@
-// Downloads all final fills of a market as a CSV file.
+// CSV for spreadsheets: text never runs as a formula, and numbers keep their values.
 
-import { LEDGER_TIMEOUT_MS } from "./account.js";
-import { get } from "./api.js";
-import { multiply } from "./decimals.js";
-import { make } from "./elements.js";
-
-const COLUMNS = [
-  ...["time", "market", "side", "price", "quantity", "value", "role"],
-  ...["counterparty_name", "counterparty", "order_id", "trade_id"],
-];
 const BYTE_ORDER_MARK = "\ufeff"; // without it, Excel does not read UTF-8
-const URL_LIFETIME_MS = 60_000;
+const FORMULA = /[\p{White_Space}"]*[=+\-@＝＋－＠]/u.source;
+const FORMULA_AT_START = new RegExp(`^${FORMULA}`, "u");
+const FORMULA_AFTER_SEPARATOR = new RegExp(`[,;\\t\\r\\n](?=${FORMULA})`, "gu");
 
-// Throws if a page cannot be read: a partial file could be mistaken for a complete one.
-export async function downloadFills(market) {
-  const lines = [BYTE_ORDER_MARK, line(COLUMNS)];
-  let query = { market };
-  for (;;) {
-    const { fills, next } = await get("fills", query, LEDGER_TIMEOUT_MS);
-    if (!fills.length) break;
-    for (const fill of fills) {
-      const row = { ...fill, value: multiply(fill.price, fill.quantity) };
-      lines.push(line(COLUMNS.map((column) => row[column] ?? "")));
-    }
-    query = { market, since: next };
-  }
-  const href = URL.createObjectURL(new Blob(lines, { type: "text/csv" }));
-  make("a", { href, download: `fills-${market.replace(/[^\p{L}\p{N}-]/gu, "_")}.csv` }).click();
-  setTimeout(() => URL.revokeObjectURL(href), URL_LIFETIME_MS);
-}
-
-function line(texts) {
-  return `${texts.map(cell).join(",")}\r\n`;
+// Return a file with these columns of the rows. The cells of the columns in `numeric` are decimal
+// numbers. With `decimalComma` they are written as 1,250, and semicolons separate the cells.
+export function csv(rows, { columns, numeric, decimalComma }) {
+  const line = (cells) => `${cells.join(decimalComma ? ";" : ",")}\r\n`;
+  const cell = (column, value) => {
+    if (!numeric.includes(column)) return quoted(escapeFormulas(value));
+    return decimalComma ? value.replace(".", ",") : value;
+  };
+  const lines = rows.map((row) => line(columns.map((name) => cell(name, String(row[name] ?? "")))));
+  return BYTE_ORDER_MARK + line(columns) + lines.join("");
 }
 
 // Other members choose names and symbols, and a spreadsheet runs a cell that begins with = + - or @.
-// An apostrophe prevents that, also after the separators at which some locales split a line.
-function cell(text) {
-  const inert = text.replace(/(^|[;\t\r\n])(?=[\s"]*[=+\-@＝＋－＠])/g, "$1'");
-  return /[",;\s]/.test(inert) ? `"${inert.replaceAll('"', '""')}"` : inert;
+// An apostrophe prevents that, also after the separators at which some locales split a line. The
+// rule is that of gossipbook/util/csv_writer.py.
+function escapeFormulas(text) {
+  const inert = text.replace(FORMULA_AFTER_SEPARATOR, "$&'");
+  return FORMULA_AT_START.test(text) ? `'${inert}` : inert;
+}
+
+function quoted(text) {
+  return /[",;\s]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }

@@ -1,22 +1,24 @@
-// Own fills in the chosen market: the newest final ones from the ledger, and those from the stream.
+// Own fills in the chosen market: the newest final ones from the ledger, which include those of the
+// member's earlier keys, and those from the stream.
 
 import { SHOWN_FILLS } from "./account.js";
-import { downloadFills } from "./csv.js";
+import { downloadFills } from "./download.js";
 import { grouped } from "./decimals.js";
 import { $, byTime, fill, make, moment, write } from "./elements.js";
 import { nameOf } from "./peers.js";
 
-let download = { isRunning: false, error: null };
+let download = { isRunning: false, market: null, problem: "" };
 
 export function setUpFills(state, redraw) {
   $("#download").onclick = async () => {
     if (download.isRunning) return;
-    download = { isRunning: true, error: null };
+    const { market } = state.market;
+    download = { isRunning: true, market, problem: "" };
     redraw();
     try {
-      await downloadFills(state.market.market);
+      download.problem = (await downloadFills(market, state.peer.peer_id)).join(" ");
     } catch (error) {
-      download.error = `Nothing was downloaded: ${error.message}`;
+      download.problem = `Nothing was downloaded: ${error.message}`;
     }
     download.isRunning = false;
     redraw();
@@ -27,7 +29,7 @@ export function setUpFills(state, redraw) {
 export function ownFills({ peer, view, account }) {
   if (!view) return [];
   const streamed = [...view.ownTrades.values()].flatMap((trade) => fillsOf(trade, peer));
-  const final = (account.fills.value ?? [])
+  const final = (account.fills.value?.fills ?? [])
     .filter(({ market }) => market === view.market)
     .map((fill) => ({ ...fill, final: true }));
   const unique = new Map([...streamed, ...final].map((fill) => [keyOf(fill), fill]));
@@ -36,14 +38,22 @@ export function ownFills({ peer, view, account }) {
 
 export function drawFills({ peer, view, fills, account, mayTrade }) {
   const shown = fills.slice(0, SHOWN_FILLS);
+  const missing = missingFills(account.fills, view);
   fill($("#fills tbody"), shown, { key: keyOf, create: createRow, show: showRow });
   write($("#fills h2"), mayTrade ? "Your fills" : "Fills of this peer");
   $("#fills table").hidden = !shown.length;
-  $("#fills .empty").hidden = !view || shown.length > 0 || !!account.fills.error;
+  $("#fills .empty").hidden = !view || shown.length > 0 || !!missing;
   $("#download").hidden = !peer?.finality; // without witnesses there is no ledger
   write($("#download"), download.isRunning ? "Downloading …" : "Download CSV");
-  const unread = account.fills.error && `Older fills are missing: ${account.fills.error.message}`;
-  write($("#fills .error"), download.error ?? unread ?? "");
+  const problem = download.market === view?.market && download.problem;
+  write($("#fills .error"), problem || missing);
+}
+
+// Return a sentence about the fills that could not be read, or "".
+function missingFills({ value, error }, view) {
+  if (error) return `Older fills are missing: ${error.message}`;
+  if (!value?.missing_before || value.market !== view?.market) return "";
+  return `Older fills may be missing: trades before number ${value.missing_before} are gone.`;
 }
 
 function fillsOf({ id, taker, maker, taker_side, ...trade }, peer) {

@@ -3,7 +3,7 @@
 
 import { grouped, isMultiple, isZero, step } from "./decimals.js";
 
-const usesDecimalComma = (1.5).toLocaleString().includes(",");
+export const usesDecimalComma = (1.5).toLocaleString().includes(",");
 const UNITS = { price: "tick size", quantity: "lot size" };
 
 // Return the number in a field in the API's format; undefined if there is none.
