@@ -47,8 +47,8 @@ def warnings(peer: PeerView) -> dict[str, str]:
         found["upgrade"] = f"these peers run 0.3 and must be upgraded: {names}; {effect}"
     if peer.running.blocks.is_failing:
         found["ledger"] = (
-            "the ledger cannot be written, so no history is pruned; free disk space or repair the "
-            "disk"
+            "the ledger cannot be written, so no history is pruned; the log gives the cause, such "
+            "as a full disk or another program that is reading the file"
         )
     elif missing_count := peer.running.backfill.missing_count:
         found["ledger"] = (
