@@ -117,7 +117,7 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
     opening = on_trio.open_peer(*arguments, **options)
     async with _BlockingContext(TRIO) as portal:
         supervisor = _Supervisor(portal, opening)
-        async with _BlockingContext(supervisor) as peer:
+        async with _BlockingContext(supervisor, on_cancel=supervisor.cancel_opening) as peer:
             yield Peer(peer, portal, supervisor)
 
 
@@ -143,6 +143,8 @@ class _Supervisor:
         self._opening = opening
         self._block_ended = trio.Event()
         self._is_aborted = False
+        self._scope = trio.CancelScope()
+        self._trio_token: trio.lowlevel.TrioToken | None = None
         self._peer_stopped = trio.Event()
         self._calls: set[trio.CancelScope] = set()
         self._traceback: TracebackType | None = None
@@ -162,14 +164,26 @@ class _Supervisor:
         if self.failure is not None and not self.failure_was_raised:
             raise self._failure_to_raise()
 
-    async def _run_peer(self, *, task_status: trio.TaskStatus[on_trio.Peer]) -> None:
+    def cancel_opening(self) -> None:
+        """Cancel the peer's start without waiting. Safe in any thread."""
+        self._is_aborted = True
+        if self._trio_token is not None:
+            self._trio_token.run_sync_soon(self._scope.cancel)
+
+    async def _run_peer(self, *, task_status: trio.TaskStatus[on_trio.Peer | None]) -> None:
         peer = None
+        self._trio_token = trio.lowlevel.current_trio_token()
+        if self._is_aborted:
+            self._scope.cancel()
         try:
-            async with self._opening as peer:
-                task_status.started(peer)
-                await self._block_ended.wait()
-                if self._is_aborted:
-                    raise _Aborted
+            with self._scope:
+                async with self._opening as peer:
+                    task_status.started(peer)
+                    await self._block_ended.wait()
+                    if self._is_aborted:
+                        raise _Aborted
+            if peer is None:
+                task_status.started(None)  # the caller raises its cancellation
         except _Aborted:
             pass
         except Exception as error:
@@ -220,13 +234,18 @@ class _BlockingContext(Generic[T]):
     on shutdown, which would stop trio's thread while the peer is still closing.
     """
 
-    def __init__(self, context: AbstractContextManager[T]) -> None:
+    def __init__(
+        self, context: AbstractContextManager[T], on_cancel: Callable[[], None] = lambda: None
+    ) -> None:
         self._context = context
+        self._on_cancel = on_cancel  # called if the entering task is cancelled
         self._stack = ExitStack()  # records whether entry succeeded despite cancellation
 
     async def __aenter__(self) -> T:
         try:
-            return await _in_worker(self._stack.enter_context, self._context)
+            return await _in_worker(
+                self._stack.enter_context, self._context, on_cancel=self._on_cancel
+            )
         except BaseException as error:
             await self.__aexit__(type(error), error, error.__traceback__)
             raise
@@ -236,7 +255,9 @@ class _BlockingContext(Generic[T]):
             await _in_worker(self._stack.__exit__, *error)
 
 
-async def _in_worker(function: Callable[..., T], *arguments: Any) -> T:
+async def _in_worker(
+    function: Callable[..., T], *arguments: Any, on_cancel: Callable[[], None] = lambda: None
+) -> T:
     """Call a function in a daemon thread, and wait for it to finish even if cancelled.
 
     The loop's default executor belongs to the host program: it may be saturated or shut down, and
@@ -258,6 +279,7 @@ async def _in_worker(function: Callable[..., T], *arguments: Any) -> T:
             try:
                 await asyncio.wait([calling])
             except asyncio.CancelledError as error:
+                on_cancel()
                 cancelled = error
     failure = calling.exception()
     if cancelled is not None and (failure is None or isinstance(failure, _ORDINARY_ERRORS)):

@@ -88,8 +88,7 @@ def audit(store: str, as_json: bool) -> None:
 def members(store: str, as_json: bool) -> None:
     """Show the members and witnesses of the network in a STORE.
 
-    A store does not contain member names. Its peer must be stopped; for a running peer, use
-    `gossipbook ask STORE members`.
+    The store is not modified. It may be read-only, and its peer may be running.
     """
     lines, fields = answer_members(read_store(store))
     if as_json:

@@ -19,9 +19,7 @@ from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
 
 
 class HeldStore(SqliteStore):
-    """An ``SqliteStore`` with two services: ``holding`` must be the first of a peer's services, and
-    ``releasing`` must follow all that can fail.
-    """
+    """An ``SqliteStore`` that writes nothing until ``on_start`` is called."""
 
     def __init__(
         self, path: str, *, keep: Literal["recent", "all"], checkpoint: str | None
@@ -36,20 +34,10 @@ class HeldStore(SqliteStore):
             opened.before_write = self._wait_for_start
             yield opened
 
-    @asynccontextmanager
-    async def holding(self, _: object) -> AsyncIterator[None]:
-        """Fail the waiting writes if the peer closes before ``releasing`` was entered."""
-        try:
-            yield
-        finally:
-            self._decided.set()
-
-    @asynccontextmanager
-    async def releasing(self, _: object) -> AsyncIterator[None]:
-        """Let the writes proceed."""
-        self._has_started = True
+    def on_start(self, has_started: bool) -> None:
+        """Let the writes proceed, or fail them all if the start has failed."""
+        self._has_started = has_started
         self._decided.set()
-        yield
 
     async def _wait_for_start(self) -> None:
         if not self._decided.is_set():

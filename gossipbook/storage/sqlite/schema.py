@@ -46,6 +46,9 @@ Version 4 has no local metadata in the starting checkpoint, versions before 6 ha
 networks, and versions before 7 have no upgrade seals or extended checkpoints.
 """
 
+CONTINUED_VERSION = 6
+"""The oldest format version that can hold a continued network."""
+
 SCHEMA = """
 CREATE TABLE genesis (encoded BLOB NOT NULL);
 CREATE TABLE meta (

@@ -9,11 +9,13 @@ import os
 import socket
 import sqlite3
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, closing, nullcontext, suppress
 from pathlib import Path
 
 import pytest
+import trio
+import trio.testing
 from click.testing import CliRunner, Result
 from support.loopback import loopback_only
 from support.trio_peers import keypair
@@ -110,6 +112,38 @@ def test_unavailable_multicast_fails_startup_without_notifying_systemd(
     monkeypatch.setattr(lan, "Zeroconf", refuse)
     assert_fails(start("--lan"), 2, f"multicast is not available on this machine ({error})")
     assert notified == []
+
+
+@pytest.mark.parametrize("fails", [True, False])
+def test_store_keeps_its_format_unless_every_service_starts(
+    start: Start, fails: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    @asynccontextmanager
+    async def serve(peer: gb.Peer, *_: object, **options: object) -> AsyncIterator[str]:
+        """Accept an order at once, as from a client that was waiting for the port."""
+
+        async def submit() -> None:
+            with suppress(gb.WriteRolledBack):
+                await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(submit)
+            await trio.testing.wait_all_tasks_blocked()
+            yield "link"
+
+    def notify(peer: gb.Peer) -> nullcontext[None]:
+        if fails:
+            raise gb.UsageError("the last service fails")
+        return nullcontext()
+
+    assert start().exit_code == 0
+    with closing(sqlite3.connect("me.db")) as connection:
+        connection.execute("PRAGMA user_version = 6")
+    monkeypatch.setattr("gossipbook.services.web.serve", serve)
+    monkeypatch.setattr(systemd, "notify", notify)
+    assert start("--web", "127.0.0.1:0").exit_code == (2 if fails else 0)
+    with closing(sqlite3.connect("me.db")) as connection:
+        assert connection.execute("PRAGMA user_version").fetchone() == (6 if fails else 7,)
 
 
 def test_all_listeners_are_ready_before_systemd_is_notified(
