@@ -41,8 +41,9 @@ def back_up(store: Path, folder: Path) -> Path:
         unfinished = Path(mkdtemp(prefix=f"{folder.name}.unfinished-", dir=folder.parent))
         try:
             copy = unfinished.absolute() / original.name
-            _copy_store(original, copy)
+            copy_database(original, copy)
             _copy_ledger(original, copy)
+            _verify_and_mark(original, copy)
             _copy_companions(store, original, copy)
             _sync(unfinished)
             os.rename(unfinished, folder)
@@ -55,8 +56,7 @@ def back_up(store: Path, folder: Path) -> Path:
     return folder / original.name
 
 
-def _copy_store(store: Path, copy: Path) -> None:
-    copy_database(store, copy)
+def _verify_and_mark(store: Path, copy: Path) -> None:
     with open_copy(copy, store) as (file, _):
         stored = file.read()
         if not stored.damage:
