@@ -213,3 +213,43 @@ def test_final_expiry_stands_although_a_backdated_order_fills_it_tentatively() -
         status = replica.market("TEA").status_of((maker.author, 0, 0))
         assert (status.reason, status.filled, status.final) == ("expired", 0, True)
     assert replica.trade_count() == 1
+
+
+def sealed_quotes(*expiries_ms: int) -> tuple[Replica, TestAuthor]:
+    """Return a watched replica whose first seal covers offers of 4 lots, and their author."""
+    genesis = network(sealed=True)
+    maker, replica = TestAuthor(NUMBERS[0], genesis), Replica(genesis)
+    replica.watched = True
+    offers = [Placement(0, 1, 5, 4, 0, START_MS + expiry_ms) for expiry_ms in expiries_ms]
+    entry = maker.write(*offers, hlc=START_MS + 1_000 << 16)
+    replica.add([entry], local_ms=START_MS + 1_000)
+    logs = [SealedLog(maker.author, 1, entry.id)]
+    replica.seal(Seal.make(genesis.network_id, 1, replica.sealed.id, START_MS + 1_100, logs))
+    return replica, maker
+
+
+def updates_at(replica: Replica, now_ms: int) -> list[Update]:
+    applied = replica.apply_pending(now_us=0, local_ms=now_ms, at_once=True)
+    return applied + replica.expire_orders(local_ms=now_ms)
+
+
+def test_final_expiry_releases_final_funds_behind_a_tentative_order() -> None:
+    (replica, maker), now_ms = sealed_quotes(2_000), START_MS + 10_000
+    replica.add([maker.write(Placement(0, 1, 9, 1, 0), hlc=now_ms << 16)], local_ms=now_ms)
+    updates_at(replica, now_ms)
+    market = replica.market("TEA")
+    assert market.available(maker.author, final=True).quantity == 10**6 - 4
+    replica.seal(Seal.make(replica.genesis.network_id, 2, replica.sealed.id, now_ms, []))
+    updates_at(replica, now_ms)
+    assert market.available(maker.author, final=True).quantity == 10**6
+
+
+def test_late_partial_fill_corrects_the_quantity_of_an_emitted_expiry() -> None:
+    (replica, _), now_ms = sealed_quotes(2_000, 3_000), START_MS + 10_000
+    updates_at(replica, now_ms)
+    taker = TestAuthor(NUMBERS[1], replica.genesis)
+    late = taker.write(Placement(0, 0, 5, 1, 0), hlc=START_MS + 1_500 << 16)
+    replica.add([late], local_ms=now_ms)
+    (update,) = updates_at(replica, now_ms)
+    assert [quantity for _, quantity in expiries(update.undone)] == [4]
+    assert [quantity for _, quantity in expiries(update.events)] == [3]
