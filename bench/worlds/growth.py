@@ -19,6 +19,7 @@ from trio.testing import MockClock
 
 import gossipbook as gb
 from bench.worlds import Measures
+from gossipbook.book.matching import MatchingEngine
 
 SETTINGS: dict[str, Any] = {
     "size": 500,  # orders
@@ -29,7 +30,7 @@ MARKET = gb.Market(SYMBOL, funds=gb.Funds(quantity=10**6, cash=10**9))
 KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in (1, 2)]
 BATCH = 250
 EXPIRY_GAP_S = 0.02
-READ_COUNT = 10
+READ_COUNT = 15
 
 Meter = Callable[[], float]
 Workload = Callable[[int, Meter], Awaitable[dict[str, float]]]
@@ -156,14 +157,20 @@ def _final_reads(peer: gb.Peer) -> dict[str, Callable[[], object]]:
 async def _cost(
     read: Callable[[], object], meter: Meter, between: Callable[[], Awaitable[object]] | None = None
 ) -> float:
-    """Return the median cost of a repeated read. ``between`` is awaited before each read."""
+    """Return the median cost of a repeated read. ``between`` is awaited before each read.
+
+    A read takes microseconds, and a machine's speed varies between runs. The unit is therefore a
+    fixed task that is measured right after each read.
+    """
     costs = []
     for _ in range(READ_COUNT):
         if between is not None:
             await between()
         start = meter()
         read()
-        costs.append(meter() - start)
+        middle = meter()
+        MatchingEngine(MARKET).depth(1)
+        costs.append((middle - start) / (meter() - middle))
     return sorted(costs)[READ_COUNT // 2]
 
 
