@@ -7,6 +7,7 @@ that no peer bans another.
 from __future__ import annotations
 
 import shutil
+from datetime import timedelta
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -64,6 +65,21 @@ async def test_rolling_upgrade_finalizes_with_every_mix_of_witnesses(
             assert await network.check_settlement() == 0
         await restart(network, gb, "erin")
         await network.trade("erin", "dave")
+        assert await network.check_settlement() == 0
+
+
+async def test_mixed_quorum_finalizes_consecutive_expiries(old: ModuleType, tmp_path: Path) -> None:
+    """Witnesses of 0.4 want an empty seal for each expiry, and those of this version wait."""
+    async with mixed_network(old, tmp_path) as network:
+        await begin_mixed(network)
+        lifetimes = [timedelta(seconds=3 + number / 50) for number in range(50)]
+        orders = [
+            gb.LimitOrder("TEA", "buy", price=1, quantity=1, expires=life) for life in lifetimes
+        ]
+        *_, last = await network["carol"].submit(orders)
+        await trio.sleep(7)
+        status = network["dave"].order(last.order_id)
+        assert (status.reason, status.final) == ("expired", True)
         assert await network.check_settlement() == 0
 
 
