@@ -58,15 +58,25 @@ latest:  ## the tests with the newest release of everything, in .venv-latest
 	rm -rf .venv-latest
 	$(MAKE) test VENV=.venv-latest CONSTRAINTS=/dev/null
 
+LOWEST := .venv-lowest/bin/uv pip install --quiet --python .venv-lowest --resolution lowest-direct \
+  --build-constraints .venv-lowest/build.txt
+
+# anyio needs a newer trio than the rest, so the main tests of the trio code run again without anyio.
 lowest:  ## the tests with the lowest versions that pyproject.toml allows, in .venv-lowest
 	rm -rf .venv-lowest
 	$(PYTHON) -m venv .venv-lowest
 	.venv-lowest/bin/python -m pip install --quiet --disable-pip-version-check uv
 	sed -n 's/^requires = \["\(hatchling\)>=\(.*\)"\]$$/\1==\2/p' pyproject.toml > .venv-lowest/build.txt
-	.venv-lowest/bin/uv pip install --quiet --python .venv-lowest --resolution lowest-direct \
-	  --build-constraints .venv-lowest/build.txt --editable '.[dev,bench]'
+	$(LOWEST) --editable '.[dev,bench]'
+	.venv-lowest/bin/python tests/support/floors.py dev bench
 	touch .venv-lowest/.demo-installed .venv-lowest/.installed
 	$(MAKE) test VENV=.venv-lowest
+	.venv-lowest/bin/uv pip uninstall --quiet --python .venv-lowest anyio trio
+	$(LOWEST) --editable .
+	.venv-lowest/bin/python tests/support/floors.py cli lan metrics testing
+	.venv-lowest/bin/python -m pytest -q -n 3 --dist worksteal -m "not long" \
+	  tests/peer tests/transport tests/storage tests/testing tests/services/test_lan.py \
+	  tests/cli/prompt/test_control_socket.py tests/cli/prompt/test_pipe.py tests/cli/prompt/test_line_editor.py
 
 constraints: $(STAMP)  ## write the newest release of everything into constraints.txt
 	$(PIP) uv

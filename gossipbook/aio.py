@@ -50,6 +50,11 @@ except (ImportError, AttributeError):
         "gossipbook.aio needs anyio 4.16 or newer; in a checkout of gossipbook, run: "
         "pip install '.[asyncio]'"
     ) from None
+if [*map(int, trio.__version__.split(".")[:2])] < [0, 32]:  # with an older one, calls hang
+    raise ImportError(
+        f"gossipbook.aio needs trio 0.32 or newer, as anyio does, but found {trio.__version__}; in "
+        "a checkout of gossipbook, run: pip install '.[asyncio]'"
+    )
 
 __all__ = ["Peer", "Subscription", "open_peer"]
 

@@ -786,3 +786,12 @@ def test_import_without_anyio_gives_the_install_command(monkeypatch: pytest.Monk
     monkeypatch.setitem(sys.modules, "anyio.from_thread", None)
     with pytest.raises(ImportError, match=r"pip install '\.\[asyncio\]'"):
         import_module("gossipbook.aio")
+
+
+def test_import_with_a_trio_too_old_for_anyio_names_both_versions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.delitem(sys.modules, "gossipbook.aio")
+    monkeypatch.setattr(trio, "__version__", "0.31.0")
+    with pytest.raises(ImportError, match=r"needs trio 0\.32 or newer.*found 0\.31\.0"):
+        import_module("gossipbook.aio")
