@@ -2,12 +2,15 @@
 
 import pytest
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
+from support.scenario import GENESIS
 
+import gossipbook as gb
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
 from gossipbook.gossip.scopes import Scopes
-from gossipbook.protocol.messages import Peers, Ping
+from gossipbook.gossip.tunnels import Seeking
+from gossipbook.protocol.messages import Peers, Ping, decode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.transport.address import dial_address_of, localize, scope_of, without_zone
 
@@ -156,3 +159,19 @@ def test_received_link_local_address_takes_the_zone_of_its_link(scope, expected)
     sent = (key(9).peer_id, b"[fe80::1]:1"), (key(10).peer_id, b"[fe80::2%wlan0]:1")
     peer.receive(1, Peers(sent))
     assert {*peer.protocol.address_book.addresses_by_peer.values()} == expected
+
+
+def test_hints_of_a_seeking_witness_are_sent_without_zone_and_localized_on_receipt():
+    cluster, sent = gb.sim.Cluster(GENESIS, peers=3, witnesses=2, dialable=(2,)), []
+    for peer in cluster.peers:
+        peer.running._peering.scopes = Scopes(
+            without_zone=lambda address: address.partition(b"%")[0],
+            localize=lambda address, _: address and address + b"%own",
+        )
+    cluster.on_message(lambda message: sent.append(message.data))
+    cluster.run_for(4)
+    messages = [decode_message(data, max_size=len(data)) for data in sent]
+    hints = [hint for m in messages if isinstance(m, Seeking) for _, hint in m.relays]
+    assert hints and not [hint for hint in hints if b"%" in hint]
+    (other,) = cluster.peers[0].running.tunnels._others.values()
+    assert [hint[-4:] for hint in other.relays.values()] == [b"%own"]
