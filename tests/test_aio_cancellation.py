@@ -298,6 +298,19 @@ def test_cancelled_first_read_of_events_misses_no_later_event(run):
             await bench.finish(events.__aexit__(None, None, None))
 
 
+@pytest.mark.parametrize("way", ["twice"])
+def test_read_that_overlaps_an_abandoned_one_shares_its_subscription_and_its_item(run):
+    @run
+    async def _(bench, peer):
+        updates = peer.subscribe("TEA", final=True, history=False)
+        reads = asyncio.gather(*[peer.call(updates._feed.fetch) for _ in range(2)])
+        await bench.settle()
+        await bench.place(2)
+        await bench.finish(reads)
+        assert len(updates._feed.fetched) == len(peer._peer._runner.updates) == 1
+        await bench.finish(updates.__aexit__(None, None, None))
+
+
 @every_way
 def test_cancelled_subscribing_block_ends_its_subscription(run):
     @run

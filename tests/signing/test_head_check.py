@@ -216,7 +216,8 @@ def check_author_waits_for_slow_holder(club, seconds):
     club.run_for(0.5)
     assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=seconds) is None
     club.lie(HOLDER, News, lambda news, recipient: news)
-    assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=10)
+    # The entry is progress, so a false claim that is still open gets its time again.
+    assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=25)
     assert club.peers[AUTHOR].replica.head(club.peers[AUTHOR].peer_id).length == 1
 
 
@@ -234,3 +235,25 @@ def test_withdrawn_claim_does_not_use_up_the_time_of_a_much_later_one():
     assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=5) is not None
     club.run_for(25)
     check_author_waits_for_slow_holder(club, 4)
+
+
+def test_time_of_a_claim_does_not_run_during_reports_of_a_second_process():
+    club = club_whose_author_lost_an_entry(overstated)
+    club.withhold(LIARS[0], News)
+    club.run_for(2)
+    for liar in LIARS:
+        club.lie(liar, YourHead, lambda head, to: KeyInUse() if to == AUTHOR else head)
+        club.reboot(liar)
+    assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=25) is None
+    check_author_waits_for_slow_holder(club, 18)
+
+
+def test_new_address_lets_claims_delay_votes_for_another_five_seconds():
+    club = running_club()
+    club.lie(LIAR, YourHead, overstated)
+    club.withhold(LIAR, News)
+    club.reboot(0)
+    witness = club.peers[0].running
+    assert club.seconds_until(lambda: witness.own.guard.may_vote, at_most=8) >= 4
+    witness._head_check.on_new_address()
+    assert club.seconds_until(lambda: witness.own.guard.may_vote, at_most=8) >= 4
