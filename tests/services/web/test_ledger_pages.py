@@ -155,3 +155,12 @@ async def test_cursor_stays_at_the_first_trade_that_before_leaves_out():
             await trio.sleep(1)
         page = await fills(LedgerPages(ann), since=0, before=ann.trades("TEA")[1].time)
         assert page == {"fills": [0, 0], "next": 1}
+
+
+async def test_repeated_request_for_old_fills_loads_no_block(monkeypatch):
+    async with Club().peer(1) as ann:
+        await trade_in_a_block(ann)
+        pages, loads = LedgerPages(ann), count_loads(ann, monkeypatch)
+        for _ in range(2):
+            assert await fills(pages, last=50) == {"fills": [0, 0], "next": 1}
+        assert len(loads) == 1
