@@ -89,8 +89,8 @@ def _leads_to(roster: Roster, start: PeerId, goal: PeerId) -> bool:
 def _proposal(roster: Roster, kind: Kind, key: PeerId, value: bytes) -> bytes:
     if roster.is_full_for(kind, key):
         raise UsageError(
-            f"the witnesses have stated {MAX_STATEMENTS:,} {kind.held.name.lower()}s, which is the "
-            "limit; give further names in the network file, or at each peer"
+            f"the witnesses have named {MAX_STATEMENTS:,} keys, which is the limit; give further "
+            "names in the network file, or at each peer"
         )
     held = roster.claim(kind, key)
     if value == held.value:

@@ -5,15 +5,17 @@
 
 from dataclasses import dataclass, fields
 from functools import partial
-from typing import Literal
+from itertools import pairwise, product
+from typing import Literal, get_args
 
-from byzantine.case import LATECOMER, NEWCOMER, TRADER, TWIN, Brief
-from byzantine.cluster import MARKET
+from byzantine.case import LATECOMER, NEWCOMER, TRADER, TRADER_NAME, TWIN, Brief
+from byzantine.cluster import CHECKPOINT_EVERY, MARKET
 from byzantine.forms import Entry, Signer
 
 import gossipbook as gb
 from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import BUY, MAX_PAYLOAD_BYTES, Placement, encode_payload
+from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
 from gossipbook.log.clock import hlc_at
@@ -21,6 +23,8 @@ from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_hea
 from gossipbook.log.fork import prove_fork
 from gossipbook.merkle import hash_bytes
 from gossipbook.protocol.messages import encode_message
+from gossipbook.replica.roster import MAX_STATEMENTS
+from gossipbook.replica.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
 
 FRAME_BYTES = 100_000
 FRAME_ENTRIES = 256
@@ -208,7 +212,54 @@ class Crowd(Brief):
         return () if is_free else ((other.peer_id, 1),)
 
 
-ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd)
+@dataclass(frozen=True, repr=False)
+class Misstate(Brief):
+    """The liar makes false statements about names and key successions. Before that, the honest
+    witnesses name the trader, so that there is a roster to corrupt and to repeat.
+    """
+
+    at: str = "trade"
+    lie: Literal["names", "successions", "versions", "junk", "flood", "requests"] = "names"
+
+    def begin(self, cluster):
+        for peer in cluster.correct_peers:
+            if peer.peer_id in peer.membership.witnesses and peer.can_submit:
+                name = gb.Name(cluster.peers[TRADER].peer_id, TRADER_NAME)
+                cluster._submit(peer.index, (), peer._approval(name, force=False))
+        if cluster.peers[cluster.liar_index].alive:
+            for payload in self._payloads([peer.peer_id for peer in cluster.peers]):
+                cluster._submit(cluster.liar_index, (), payload)
+        return 0.3
+
+    def _payloads(self, keys):
+        if self.lie == "requests":
+            return [REPEAT_REQUEST] * 2 * CHECKPOINT_EVERY
+        rows = list(self._rows(keys))
+        starts = range(0, len(rows), STATEMENTS_PER_ENTRY)
+        return [encode([6, *rows[start : start + STATEMENTS_PER_ENTRY]]) for start in starts]
+
+    def _rows(self, keys):
+        match self.lie:
+            case "names":
+                names = [b"eve", TRADER_NAME.encode()]
+                return [
+                    [kind, key, 2, name]
+                    for name, kind in zip(names, (0, 2), strict=True)
+                    for key in keys
+                ]
+            case "successions":  # cycles among live keys, and many predecessors
+                pairs = [(1, pairwise([*keys, keys[0]])), (3, product(keys, keys[:1]))]
+                return [[kind, old, 1, new] for kind, of in pairs for old, new in of]
+            case "versions":
+                values = [b"eve", keys[0]] * 2
+                return [[kind, key, MAX_INTEGER, values[kind]] for kind in range(4) for key in keys]
+            case "junk":
+                return [7, [], [9, keys[0], 1, b""], [0, keys[0], 1, b"\x1b[2J"], [1, b"", 1, b""]]
+        return [[2, number.to_bytes(32), 1, b"eve"] for number in range(MAX_STATEMENTS + 1)]
+
+
+LIES = get_args(Misstate.__annotations__["lie"])
+ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
 
 
 def _publish(cluster, entries, runs_of):

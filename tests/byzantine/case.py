@@ -12,6 +12,9 @@ WITNESSES = (0, 1, 2, 3)
 TRADER, MEMBER, NEWCOMER, LATECOMER, TWIN = 4, 5, 6, 7, 8
 LATE_WITNESS = 2
 
+TRADER_NAME = "trader"
+"""The only name that honest witnesses ever give."""
+
 STEPS = ("start", "trade", "change", "restart", "join", "idle")
 """The steps of ``scenario.py`` in which the liar takes part. Rules and acts begin with a step."""
 

@@ -3,7 +3,18 @@
 from dataclasses import replace
 from random import Random
 
-from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink, Restart, Twin, Vanish
+from byzantine.acts import (
+    LIES,
+    Burst,
+    Crowd,
+    Equivocate,
+    Lag,
+    Misstate,
+    Relink,
+    Restart,
+    Twin,
+    Vanish,
+)
 from byzantine.case import NEWCOMER, STEPS, TRADER, Case, Rule, World
 from byzantine.fields import EXEMPT, FIELDS
 from byzantine.limits import COUNTS, SIZES_BYTES
@@ -24,6 +35,8 @@ def draw_case(seed):
     paths = [focus, *random.sample(PATHS, random.randint(0, 7))]
     rules = [_draw_rule(random, path) for path in paths]
     acts = [_draw_act(random, world) for _ in range(random.choice([0, 1, 1, 2, 3]))]
+    if random.random() < 0.2:
+        acts.append(Misstate(random.choice(STEPS), random.choice(LIES)))
     return Case(seed, world, (*stage.rules, *rules), (*stage.acts, *acts))
 
 

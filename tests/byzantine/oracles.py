@@ -8,12 +8,14 @@ import gc
 from collections import deque
 from contextlib import contextmanager
 
+from byzantine.case import TRADER, TRADER_NAME
 from fuzz import bounds
 
 from gossipbook.errors import HistoryForgotten
 from gossipbook.log.author_log import MAX_WAITING_BYTES
 from gossipbook.log.entry import MAX_PAYLOAD_BYTES
 from gossipbook.log.seal import votes_needed
+from gossipbook.replica.statements import Kind
 from gossipbook.sim import checkers
 
 FINAL_S = 10
@@ -120,6 +122,21 @@ def check_whole_ledger(cluster, reader, market, *, expected):
         require(is_same, "ledger", f"peer {reader.index} reads another trade {number}, or none")
 
 
+def check_roster(cluster):
+    """Check that no false name or succession holds. Honest witnesses replace no key."""
+    true_names = {cluster.peers[TRADER].peer_id: TRADER_NAME}
+    for peer in cluster.correct_peers:
+        for kind, key, (_, value) in peer.replica.roster.held_statements():
+            is_true = value == (true_names.get(key, "").encode() if kind == Kind.NAME else b"")
+            require(is_true, "roster", f"peer {peer.index} believes {value!r:.40}")
+
+
+def has_common_roster(cluster):
+    """Return whether all honest peers have the same shared names."""
+    rosters = [peer.replica.roster.directory.names({}) for peer in cluster.correct_peers]
+    return all(names == rosters[0] for names in rosters)
+
+
 def check_memory(cluster):
     """Check that what the liar can make an honest peer keep is within its limits."""
     with _reported_as("memory"):
@@ -130,6 +147,7 @@ def check_memory(cluster):
             bounds.check_fetches(protocol)
             bounds.check_logs(protocol)
             bounds.check_ledger(protocol)
+            bounds.check_roster(protocol)
             records = len(peer.store.seals) + len(peer.store.votes)
             bounds.at_most(f"stored seals and votes {where}", records, MAX_STORED_RECORDS)
             for author, log in peer.replica.logs.items():

@@ -178,6 +178,7 @@ class Scenario:
             RECOVERY_S,
             lambda: not any(peer.checkpoints.unsigned_count for peer in honest),
         )
+        self._await("roster", RECOVERY_S, lambda: oracles.has_common_roster(self.cluster))
         if any(act.at == self._step for act in self.case.acts):
             self._pass(FORWARDING_S)
         with oracles.idle_traffic_is_bounded(self.cluster):
@@ -269,6 +270,7 @@ class Scenario:
 
     def _check_state(self):
         oracles.check_stores(self.cluster)
+        oracles.check_roster(self.cluster)
         oracles.check_memory(self.cluster)
 
     # ---------------------------------------------------------------- waiting

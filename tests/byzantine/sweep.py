@@ -10,7 +10,18 @@ from itertools import cycle, product
 from typing import NamedTuple
 from zlib import crc32
 
-from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink, Restart, Twin, Vanish
+from byzantine.acts import (
+    LIES,
+    Burst,
+    Crowd,
+    Equivocate,
+    Lag,
+    Misstate,
+    Relink,
+    Restart,
+    Twin,
+    Vanish,
+)
 from byzantine.case import STEPS, TRADER, Case, Rule, World
 from byzantine.fields import EXEMPT, FIELDS, root_of
 from byzantine.limits import COUNTS, SIZES_BYTES
@@ -172,6 +183,11 @@ def _twins():
         yield Case(0, acts=(Equivocate(at, side),))
 
 
+def _misstatements():
+    for lie, changes in zip(LIES, cycle([(), ("promote",)])):
+        yield Case(0, World(changes=changes), acts=(Misstate(lie=lie),))
+
+
 def _fresh_links():
     for at, rule in product(["change", "start"], CLAIMS):
         yield Case(0, rules=(replace(rule, since=at, once=True),), acts=(Relink(at),))
@@ -214,6 +230,7 @@ def act_shards():
         "forked long bursts": _forked_bursts(entries=COUNTS[-1] + 1),
         "forked large bursts": _forked_bursts(size_bytes=SIZES_BYTES[-1] + 1),
         "twins": _twins(),
+        "misstatements": _misstatements(),
         "fresh links": _fresh_links(),
         "departures": _departures(),
         "lost stores": _lost_stores(),

@@ -58,3 +58,8 @@ def test_sweep_finds_certificate_that_needs_checkpoint_votes_of_one_view(monkeyp
 def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
     monkeypatch.setattr(DeliveryQueue, "held_bytes", lambda *_: 0)
     assert first_violated_oracle(play_shard("held back, member")) == "memory"
+
+
+def test_sweep_finds_statement_that_holds_on_the_word_of_one_witness(monkeypatch):
+    monkeypatch.setattr("gossipbook.replica.roster.statements_needed", lambda _: 1)
+    assert first_violated_oracle(play_shard("misstatements, witness")) == "roster"

@@ -2,7 +2,7 @@
 
 import pytest
 from byzantine.__main__ import main, parse_case
-from byzantine.acts import Burst, Crowd, Relink, Twin, Vanish
+from byzantine.acts import Burst, Crowd, Misstate, Relink, Twin, Vanish
 from byzantine.case import Case, Rule, World
 from byzantine.drawing import draw_case
 from byzantine.scenario import play
@@ -17,6 +17,7 @@ SAMPLE = {
     "twin": Case(1, World(changes=("promote",)), acts=(Twin(side=(0, 1)),)),
     "burst": Case(2, acts=(Burst(entries=257, due_s=0.5, fork_after_s=0.1),)),
     "crowd": Case(3, World("member", is_open=True), acts=(Crowd(authors=9, forks=True),)),
+    "statements": Case(5, acts=(Misstate(),)),
     "fresh links": Case(
         4,
         World("member", restarted=1, store="lost"),

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections import Counter
 
+from gossipbook.genesis import MAX_WITNESSES
 from gossipbook.gossip.forks import MAX_SEARCHES
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.requests import Requests
 from gossipbook.log.author_log import MAX_WAITING, MAX_WAITING_BYTES, AuthorLog
 from gossipbook.log.frontier import Head
 from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.replica.roster import MAX_STATEMENTS
 from gossipbook.sync.backfill import BLOCKS_AT_ONCE
 from gossipbook.sync.block_exchange import MAX_READS_PER_LINK
 from gossipbook.sync.local_blocks import MAX_UNWRITTEN
@@ -43,6 +45,7 @@ def check_state(protocol: GossipProtocol, *, bootstrap: int) -> None:
     check_timers(protocol)
     check_own(protocol)
     check_ledger(protocol)
+    check_roster(protocol)
 
 
 def check_links(protocol: GossipProtocol) -> None:
@@ -210,6 +213,14 @@ def check_own(protocol: GossipProtocol) -> None:
         )
         waits_for = "ping" if is_early else "confirm"  # each ping rechecks the clock
         assert waits_for in protocol._outbox._due_us, "queued submits have no timer"
+
+
+def check_roster(protocol: GossipProtocol) -> None:
+    waiting = protocol.replica.roster._waiting
+    at_most("witnesses with waiting statements", len(waiting), MAX_WITNESSES)
+    for by_kind in waiting.values():
+        for statements in by_kind.values():
+            at_most("waiting statements of one kind", len(statements), MAX_STATEMENTS)
 
 
 def check_ledger(protocol: GossipProtocol) -> None:

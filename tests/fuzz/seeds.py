@@ -157,6 +157,14 @@ def _geneses() -> Iterator[bytes]:
     yield gb.Genesis("terms", [FUNDED, gb.Market("X", closes=gb.HALTED)], [OWNER]).encode()
 
 
+def _statements() -> Iterator[bytes]:
+    first, second, third = (bytes([number]) * 32 for number in (1, 2, 3))
+    names = [[0, first, 1, b"ann"], [0, third, 2, b"Ann"], [2, second, 1, b"b.c"]]
+    successions = [[1, first, 1, second], [1, second, 2, first], [3, third, 0, b""]]
+    for rows in ([], names, successions, [*names, *successions, [4, first, 1, b""]]):
+        yield encode([6, *rows])
+
+
 def _listings() -> Iterator[bytes]:
     for size in ("0.01", "5", "1000"):
         for policy in ("allow", "cancel-both"):
@@ -303,6 +311,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "proof": _proofs,
     "genesis": _geneses,
     "listing": _listings,
+    "statements": _statements,
     "word": _last_words,
     "payload": _payloads,
     "row": _rows,

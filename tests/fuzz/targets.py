@@ -38,6 +38,7 @@ from gossipbook.errors import (
     UsageError,
 )
 from gossipbook.genesis import Genesis
+from gossipbook.genesis.network import is_member_name
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import (
     NO_ENTRY,
@@ -52,8 +53,11 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
 from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.replica.directory import find_member
 from gossipbook.replica.listing import decode_listing
 from gossipbook.replica.revising import revised
+from gossipbook.replica.roster import Roster
+from gossipbook.replica.statements import decode_statements, encode_statements
 from gossipbook.services.web.decoding import decode_body
 from gossipbook.services.web.requests import NewOrder
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape
@@ -164,6 +168,23 @@ def genesis(data: bytes) -> None:
         continues=found.continues,
     )
     assert again.network_id == found.network_id, "one network has two ids"
+
+
+def statements(data: bytes) -> None:
+    """Check that accepted statements are stable, and give a usable roster whatever they claim."""
+    found = decode_statements(data)
+    check_size(found, data)
+    assert decode_statements(encode_statements(found)) == found, "statements change when repeated"
+    roster = Roster(ledger_targets.OWNER)
+    roster.restore(data)
+    directory = roster.directory
+    names = directory.names({})
+    for key, name in names.items():
+        assert is_member_name(name), "accepted an invalid name"
+        member = find_member(name, names=names, keys_of=directory.keys_of)
+        assert key in directory.keys_of(member), "a name finds another member"
+    for _, key, _ in found:
+        assert directory.keys_of(key).count(key) == 1, "a key is not once among its member's keys"
 
 
 def listing(data: bytes) -> None:
@@ -430,13 +451,14 @@ class Target(NamedTuple):
 
 
 TARGETS: dict[str, Target] = {
-    "encoding": Target(encoding, 2_100, 80),
+    "encoding": Target(encoding, 2_100, 70),
     "message": Target(message, 2_100, 180),
     "run": Target(run, 1_024, 60),
     "seal": Target(seal, 1_024, 20),
     "proof": Target(proof, 640, 60),
     "genesis": Target(genesis, 512, 60),
     "listing": Target(listing, 256, 20),
+    "statements": Target(statements, 512, 10),
     "word": Target(last_word, 320, 20),
     "payload": Target(payload, 512, 70),
     "row": Target(row, 512, 20),

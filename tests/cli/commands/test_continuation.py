@@ -5,11 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import trio
 from click.testing import CliRunner, Result
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.replica.stored import Write
+from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite.database import LogFile
 
 KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
@@ -96,3 +100,41 @@ def test_continuation_keeps_funds_and_hours_omitted_from_toml(folder: Path) -> N
     )
     again = run("continue", "funded.db", "terms.toml")
     assert (again.exit_code, again.stdout) == (0, made.stdout)
+
+
+@virtual_time
+async def test_continuation_carries_names_and_successions(folder: Path) -> None:
+    """A new store has them from the network file, and a stopped one without the file."""
+    old, heir, guest = KEYS[1].peer_id, keypair(11).peer_id, keypair(12).peer_id
+    club = CLUB.changed(witnesses=[KEYS[0].peer_id], checkpoint_every=3)
+    async with gb.open_peer(club, KEYS[0], store="named.db", alone=True) as peer:
+        for change in (gb.Admit(guest), gb.Name(guest, "gina"), gb.Replace(old, heir)):
+            await peer.approve(change)
+            await trio.sleep(1)
+    expected = {**CLUB.names, heir: "p1", guest: "gina"}
+    for _ in range(2):  # as after a crash before the file was written
+        Path("next.network").unlink(missing_ok=True)
+        assert run("continue", "named.db").exit_code == 0
+        async with gb.open_peer(gb.Genesis.load("next.network"), KEYS[2]) as peer:
+            assert (peer.all_names, peer.keys_of(old)) == (expected, (heir, old))
+    stopped = read_store("named.db")
+    assert (stopped.all_names, stopped.keys_of(old)) == ({guest: "gina"}, (heir, old))
+
+
+@virtual_time
+async def test_key_that_a_continuation_leaves_out_can_get_a_successor(folder: Path) -> None:
+    first, heir = KEYS[0].peer_id, keypair(11)
+    club = CLUB.changed(witnesses=[first])
+    async with gb.open_peer(club, KEYS[0], store="lost.db", alone=True) as peer:
+        await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+    terms = gb.Genesis("club", club.markets, [heir.peer_id])
+    following = gb.continue_network("lost.db", "next.network", terms)
+    stopped = read_store("lost.db")
+    assert stopped.replica.unstated_keys() == [first]
+    store = gb.MemoryStore()
+    async with store.open(following, heir.peer_id) as opened:
+        await opened.append(stopped.loaded.as_write()._replace(votes_from=1))
+    async with gb.open_peer(following, heir, store=store, alone=True) as peer:
+        await peer.approve(gb.Replace(first, heir.peer_id))
+        await trio.sleep(1)
+        assert peer.all_names[heir.peer_id] == "p0" and peer.replica.unstated_keys() == []
