@@ -1,6 +1,8 @@
 """The encoding of statements about names and key successions."""
 
 import pytest
+from support.trio_peers import keypair
+from vectors.wire_page import BLOCKS
 
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import MAX_INTEGER, encode
@@ -18,8 +20,9 @@ OLD, NEW = b"\x01" * 32, b"\x02" * 32
 NAMED = Statement(Kind.NAME, OLD, Claim(1, b"gina"))
 
 
-def test_encoding_is_frozen():
-    assert encode_statements([NAMED]).hex() == f"820684005820{OLD.hex()}014467696e61"
+def test_encoding_matches_the_wire_format():
+    proposal = Statement(Kind.PROPOSED_NAME, keypair(3).peer_id, Claim(1, b"carol"))
+    assert encode_statements([proposal]) == BLOCKS["statement"]
     assert REPEAT_REQUEST.hex() == "8106"
 
 

@@ -215,3 +215,11 @@ async def test_invalid_cluster_call_raises_with_the_reason():
             cluster.partition(0)
         with pytest.raises(gb.NoFinality, match="has no witnesses"):
             cluster.remove(1)
+
+
+async def test_proposed_name_reaches_every_peer():
+    async with testing.open_cluster(GENESIS, 4, witnesses=4) as cluster:
+        key = cluster.peers[3].peer_id
+        cluster.propose(gb.Name(key, "dave"))
+        await cluster.wait_until_converged()
+        assert {peer.all_names[key] for peer in cluster.peers} == {"dave"}

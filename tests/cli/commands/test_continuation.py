@@ -133,7 +133,7 @@ async def test_key_that_a_continuation_leaves_out_can_get_a_successor(folder: Pa
     assert stopped.replica.unstated_keys() == [first]
     store = gb.MemoryStore()
     async with store.open(following, heir.peer_id) as opened:
-        await opened.append(stopped.loaded.as_write()._replace(votes_from=1))
+        await opened.write(stopped.loaded.as_write()._replace(votes_from=1))
     async with gb.open_peer(following, heir, store=store, alone=True) as peer:
         await peer.approve(gb.Replace(first, heir.peer_id))
         await trio.sleep(1)
