@@ -134,6 +134,7 @@ async def test_name_given_by_a_witness_awaits_another_and_then_holds_everywhere(
             f"approved; 1 more needed, by witnesses who type `{command}`",
         ]
         await trio.sleep(1)
+        assert bob.notice_texts("members") == [f"alice approves `{command}`; 1 more needed"]
         listed = f"`{command}`: approved by alice; 1 more needed"
         assert (await bob.output("members"))[-1] == listed
         assert (await bob.do(command)).fields["done"]
