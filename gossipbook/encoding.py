@@ -35,6 +35,12 @@ def encode(item: Encodable) -> bytes:
     return cbor2.dumps(item)
 
 
+def array_head(count: int) -> bytes:
+    """Return the bytes that precede `count` encoded items to make them an array."""
+    first, *rest = encode(count)
+    return bytes([first | 0x80, *rest])
+
+
 def decode(data: bytes, *, max_size: int) -> Item:
     """Decode exactly one item from `data`.
 

@@ -4,7 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.repetition import each
 
-from gossipbook.encoding import MAX_INTEGER, decode, encode
+from gossipbook.encoding import MAX_INTEGER, array_head, decode, encode
 from gossipbook.errors import EncodingError, UsageError
 
 integers = st.one_of(
@@ -166,3 +166,8 @@ def test_encode_rejects_self_referential_list() -> None:
 
 def test_tuples_are_written_as_arrays() -> None:
     assert encode((1, (2, b"x"))) == encode([1, [2, b"x"]])
+
+
+@pytest.mark.parametrize("count", [0, 23, 24, 255, 256, 65_535, 65_536])
+def test_array_head_makes_an_array_of_encoded_items(count) -> None:
+    assert array_head(count) + encode(7) * count == cbor2.dumps([7] * count)

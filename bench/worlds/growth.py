@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import partial
 from itertools import product
+from tempfile import TemporaryDirectory
 from time import process_time
 from typing import Any
 
@@ -23,6 +24,7 @@ from gossipbook.book.matching import MatchingEngine
 
 SETTINGS: dict[str, Any] = {
     "size": 500,  # orders
+    "revisions": 60,
     "tries": 3,  # the lowest cost of each variant counts
 }
 SYMBOL = "TEA"
@@ -31,14 +33,16 @@ KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in (1, 2)]
 BATCH = 250
 EXPIRY_GAP_S = 0.02
 READ_COUNT = 15
+LATEST_REVISIONS = 24  # a multiple of the kinds of revision, and of a batch of pruning
 
 Meter = Callable[[], float]
 Workload = Callable[[int, Meter], Awaitable[dict[str, float]]]
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Return the ratio of each workload's worst variant."""
-    return {
+    """Return the ratio of each workload's worst variant, and those of ``revisions``."""
+    revised = ratios(revisions, settings["revisions"], process_time, settings["tries"])
+    return {f"{name}_times": ratio for name, ratio in revised.items()} | {
         name: max(ratios(workload, settings["size"], process_time, settings["tries"]).values())
         for name, workload in WORKLOADS.items()
     }
@@ -118,6 +122,47 @@ async def reads_in_stall(count: int, meter: Meter) -> dict[str, float]:
         }
         trade = partial(peer.submit, crossing)
         return {name: await _cost(read, meter, trade) for name, read in reads.items()}
+
+
+async def revisions(count: int, meter: Meter) -> dict[str, float]:
+    """A market with funds for 100 keys is revised ``count`` times, at a peer with a store file: it
+    is halted, reopened, and gets new funds for one key.
+    """
+    keys = [gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(1, 101)]
+    market = gb.Market(SYMBOL, funds=dict.fromkeys(keys, gb.Funds(100, 1_000)))
+    genesis = gb.Genesis("daily", [market], members=keys, witnesses=[KEYS[0].peer_id])
+    with TemporaryDirectory() as folder:
+        opening = partial(gb.open_peer, genesis, KEYS[0], store=f"{folder}/peer.db", alone=True)
+        readings = []
+        async with opening() as peer, peer.events() as events:
+            readings.append(meter())
+            for number in range(count):
+                await peer.approve(_revision(number, keys))
+                while not isinstance(await anext(events), gb.NetworkContinued):
+                    pass
+                readings.append(meter())
+            peer.genesis.save(f"{folder}/network")
+        latest = min(count, LATEST_REVISIONS)
+        costs = {
+            "revisions": readings[-1] - readings[0],
+            "latest_revision": (readings[-1] - readings[-1 - latest]) / latest,
+        }
+        start = meter()
+        async with opening() as peer:
+            costs["revised_store"] = meter() - start
+            assert len(peer.genesis.later_revisions) == count
+        start = meter()
+        gb.Genesis.load(f"{folder}/network")
+        return costs | {"revised_file": meter() - start}
+
+
+def _revision(number: int, keys: list[gb.PeerId]) -> gb.ListMarket:
+    funds = {keys[number % len(keys)]: gb.Funds(100, 1_000 + number)}
+    return [
+        gb.ListMarket(gb.Market(SYMBOL, closes=gb.HALTED)),
+        gb.ListMarket(gb.Market(SYMBOL), clear="closes"),
+        gb.ListMarket(gb.Market(SYMBOL, funds=funds)),
+    ][number % 3]
 
 
 WORKLOADS: dict[str, Workload] = {

@@ -58,9 +58,14 @@ class FundsTable(Mapping[PeerId | None, Funds]):
 
     def __init__(self, rows: Mapping[PeerId | None, Funds]) -> None:
         self._rows = dict(sorted(rows.items(), key=lambda row: row[0] or b""))
+        self.packed: bytes | None = None
+        """The encoding of the table, once known. Only markets with equal units share a table."""
 
     def __getitem__(self, key: PeerId | None) -> Funds:
         return self._rows[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._rows
 
     def __iter__(self) -> Iterator[PeerId | None]:
         return iter(self._rows)
@@ -69,7 +74,9 @@ class FundsTable(Mapping[PeerId | None, Funds]):
         return len(self._rows)
 
     def __eq__(self, other: object) -> bool:
-        return self._rows == (other._rows if isinstance(other, FundsTable) else other)
+        return self is other or self._rows == (
+            other._rows if isinstance(other, FundsTable) else other
+        )
 
     def __hash__(self) -> int:
         return self._hash

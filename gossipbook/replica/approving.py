@@ -9,9 +9,10 @@ from contextlib import suppress
 
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Market
+from gossipbook.genesis.market import REQUIRED_TERMS
 from gossipbook.identity import PeerId
 from gossipbook.replica.listing import Listing, ListMarket, decode_listing, encode_listing
-from gossipbook.replica.market_change import REQUIRED_TERMS, MarketChange, describe_term
+from gossipbook.replica.market_change import MarketChange, describe_term
 from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.own_listings import merged, position_after
 from gossipbook.replica.replica import Replica

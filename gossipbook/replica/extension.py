@@ -6,11 +6,13 @@ It is the last part of a checkpoint. Its first byte distinguishes it from a mark
 begins with an array. Release 0.3 rejects a checkpoint with an extension.
 """
 
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from gossipbook.encoding import Encodable, decode, encode
+from gossipbook.encoding import Encodable, array_head, decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import MAX_START_MS, Market
+from gossipbook.genesis.market import decode_revisions
 from gossipbook.identity import PeerId
 from gossipbook.ledger.query import Origin
 from gossipbook.ledger.tree import Roots, pack_references, unpack_references
@@ -49,8 +51,10 @@ class Extension(NamedTuple):
     origin: Origin
     ledgers: tuple[MarketLedger, ...]
 
-    def encode(self) -> bytes:
-        revisions: list[Encodable] = [market.fields() for market in self.revisions]
+    def encode(self, revisions: Sequence[bytes] | None = None) -> bytes:
+        """Encode the extension. ``revisions`` are the encoded revisions, if they are at hand."""
+        if revisions is None:
+            revisions = [encode(market.fields()) for market in self.revisions]
         approvals: list[Encodable] = [
             [witness, market.fields(), [] if base is None else base.fields()]
             for witness, market, base in self.approvals
@@ -58,7 +62,9 @@ class Extension(NamedTuple):
         ledgers: list[Encodable] = [
             [first, position, pack_references(roots)] for first, position, roots in self.ledgers
         ]
-        return MARKER + encode([LEVEL, revisions, approvals, self.sums, [*self.origin], ledgers])
+        rest = [encode(approvals), encode(self.sums), encode([*self.origin]), encode(ledgers)]
+        start = [MARKER, array_head(2 + len(rest)), encode(LEVEL), array_head(len(revisions))]
+        return b"".join([*start, *revisions, *rest])
 
     @staticmethod
     def decode(data: bytes) -> "Extension":
@@ -72,7 +78,7 @@ class Extension(NamedTuple):
                         "or the ledger's start time is out of range"
                     )
                 return Extension(
-                    tuple(map(Market.read_strictly, revisions)),
+                    decode_revisions(revisions),
                     tuple(map(_read_approval, approvals)),
                     sums,
                     Origin(*at),

@@ -12,14 +12,13 @@ from typing import Any, Final, TypeAlias
 
 from gossipbook.errors import InvalidGenesis
 from gossipbook.genesis import HALTED, TERMS, Funds, Market
+from gossipbook.genesis.market import REQUIRED_TERMS
 from gossipbook.identity import PeerId, short
 from gossipbook.replica.listing import ListMarket
 
 Term: TypeAlias = str | PeerId | None
 """The name of a field of ``Market``, or a key of its table of funds."""
 
-REQUIRED_TERMS: Final = ("tick_size", "lot_size", "self_trade")
-"""The terms that every market has."""
 _FIELDS: Final = (*REQUIRED_TERMS, "opens", "closes")
 _ALL_FUNDS: Final = "funds"
 """The term of a change that removes all limits. It overlaps the funds of every key."""
@@ -82,7 +81,7 @@ class MarketChange:
         funds: dict[Any, Funds] = {} if _ALL_FUNDS in self.values else dict(market.funds or {})
         funds |= {term: value for term, value in self.values.items() if _is_row(term)}
         funds = {key: amounts for key, amounts in funds.items() if amounts is not None}
-        return Market(market.symbol, **fields, funds=funds or None)
+        return Market(market.symbol, **fields)._with_funds(funds or None, like=market)
 
     def as_listing(self, market: Market) -> ListMarket:
         """Return a listing that makes this change to ``market``, and states as little else as

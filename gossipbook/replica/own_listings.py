@@ -207,7 +207,7 @@ class OwnListings:
             signed = [known.signed for known in approved] + [listing.market for listing in queued]
             return signed[-1] if signed else None
         changes = [known.change for known in approved]
-        for market, number, _ in queued:
+        for market, number, _ in filter(self._has_known_base, queued):
             base = Market(symbol) if number is None else genesis.revisions[number]
             changes.append(MarketChange.between(base, market))
         expected = genesis.market(symbol)

@@ -273,7 +273,9 @@ class Checkpoints:
         if needed is not None and needed < begin.number:
             begin = by_number[needed]
             self._outbox.after("prune", PIN_US)
-        if begin is not first and not replica.unwritten.until(begin.number):
+        if begin is first or replica.unwritten.until(begin.number):
+            return
+        if replica.is_worth_pruning(begin):
             replica.prune_before(begin)
             self.save_oldest()
 
