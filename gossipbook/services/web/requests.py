@@ -62,7 +62,7 @@ class Seconds(timedelta):
         raise ValueError("Expected a number of seconds above 0")
 
 
-class Instant(datetime):
+class ZonedTime(datetime):
     """A time with a zone, as text in a query."""
 
     SCHEMA: ClassVar[dict[str, Any]] = {"type": "string", "format": "date-time"}
@@ -126,7 +126,7 @@ TradeCount = Annotated[int, _count_of("trades")]
 Cursor = Annotated[
     int, Meta(ge=0, le=MAX_EXACT_INTEGER, description="the `next` of a page or of a final position")
 ]
-Time = Annotated[Instant, Meta(description="a time such as 2026-01-31T12:00:00Z")]
+Time = Annotated[ZonedTime, Meta(description="a time such as 2026-01-31T12:00:00Z")]
 Id = Annotated[
     str,
     Meta(

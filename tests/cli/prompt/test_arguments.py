@@ -7,6 +7,7 @@ from cli.desks import ALICE, desk
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.cli.prompt.arguments import join_times
 from gossipbook.cli.prompt.commands import prompt
 
 pytestmark = virtual_time
@@ -100,3 +101,16 @@ async def test_completion_offers_valid_next_words() -> None:
         typed, (first, _, _) = offered["cancel "]
         assert (typed, first.help) == ("", "buy 1.0 at 1.0 in BTC-USD: resting")
         assert offered["cancel #1"][0] == "#1", "the word being typed is completed"
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["ledger", "after", "2030-01-31 17:30:00", "before", "2030-02-01 09:00 +01:00"],
+        ["fills", "after", "2030-01-31", "5", "in", "TEA"],
+        ["list", "closes", "2030-01-31 17:30 UTC", "TEA"],
+        ["name", "after", "2030-01-31", "17:30"],
+    ],
+)
+async def test_words_of_a_time_are_joined_up_to_the_next_argument(words: list[str]) -> None:
+    assert join_times(" ".join(words).split()) == words
