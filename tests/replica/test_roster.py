@@ -60,6 +60,7 @@ def test_one_more_witness_is_needed_than_may_lie(count, is_majority, needed):
 def test_liar_and_plain_members_make_nothing_hold():
     lies = name("eve"), name("eve", kind=Kind.NAME), succession(OLD, MEMBER, SEALED_VERSION)
     roster = state(Roster(), [D, D, MEMBER, OTHER], *lies)
+    assert list(roster._waiting) == [D]
     state(roster, WITNESSES, *lies, kind=KIND_COMMANDS)
     assert roster.held_statements() == []
     assert roster.proposals(FOUR) == [(gb.Name(MEMBER, "eve"), (D,), 1)]

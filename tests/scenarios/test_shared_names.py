@@ -234,3 +234,18 @@ def test_continuation_with_new_witnesses_keeps_the_roster():
     cluster.run_for(10)
     prune(cluster)
     assert names_of(cluster, new) == {"erin"} and newcomer(cluster).keys_of(old) == (new, old)
+
+
+def test_repetition_does_not_undo_a_newer_proposal():
+    cluster = network()
+    approve(cluster, [0], gb.Name(GUEST, "first"))
+    peer = cluster.peers[0]
+    number = peer.replica.sealed.number
+    cluster.submit(1, [gb.LimitOrder("TEA", side, price=1, quantity=1) for side in SIDES * 12])
+    while all(vote.number <= number for vote in peer.store.votes):
+        cluster.step()
+    cluster.approve(0, gb.Name(GUEST, "second"))  # too late for the seal before the checkpoint
+    cluster.run_for(2)
+    assert peer.replica.checkpoints[-1].number == number + 1
+    proposals = peer.replica.roster.proposals(peer.membership)
+    assert [change.name for change, _, _ in proposals] == ["second"]
