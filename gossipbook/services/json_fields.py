@@ -13,6 +13,7 @@ from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.errors import NoFinality
 from gossipbook.genesis import HALTED, Funds, Market, Side
 from gossipbook.identity import PeerId, short
+from gossipbook.ledger.query import LedgerPage
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerView
 
@@ -95,6 +96,12 @@ def fill_fields(peer: PeerView, trade: Trade, author: PeerId | None = None) -> l
         for fill, role, other in zip(trade.fills, ("taker", "maker"), counterparties, strict=True)
         if fill.order_id.author == author
     ]
+
+
+def extent_fields(page: LedgerPage) -> Fields:
+    """Return a ledger page's `next`, with `deferred` and `unresolved` where they apply."""
+    caveats = {"deferred": page.deferred, "unresolved": [key.hex() for key in page.unresolved]}
+    return {"next": page.next} | {name: value for name, value in caveats.items() if value}
 
 
 def position_fields(

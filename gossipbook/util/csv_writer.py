@@ -2,7 +2,7 @@
 
 Other members choose symbols and names, and a spreadsheet evaluates a cell that begins with = + - or
 @. An apostrophe prevents that. It is also inserted after each character at which a spreadsheet of
-another locale would split the line. The trading page's ``csv.js`` follows the same rule.
+another locale would split the line. The trading page's download follows the same rule.
 """
 
 import csv

@@ -4,8 +4,13 @@ from datetime import datetime
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
-from gossipbook.cli.common.settlement import buyer_and_seller, describe_beginning, trade_row
-from gossipbook.services.json_fields import exact
+from gossipbook.cli.common.settlement import (
+    buyer_and_seller,
+    describe_beginning,
+    describe_unresolved,
+    trade_row,
+)
+from gossipbook.services.json_fields import exact, extent_fields
 
 HEADS = "time (UTC)", ">price", ">quantity", "buyer", "seller"
 
@@ -21,7 +26,7 @@ async def answer_ledger(
     before: datetime | None,
 ) -> Answer:
     """Return a page of up to ``count`` final trades. Raises the errors of ``Peer.ledger``."""
-    page = await peer.ledger(symbol, start, limit=count, author=author, after=after, before=before)
+    page = await peer.ledger(symbol, start, limit=count, member=author, after=after, before=before)
     names, rows, tones = Names(peer), [], list[Tone]()
     for trade in page:
         sides = buyer_and_seller(trade)
@@ -33,9 +38,12 @@ async def answer_ledger(
     lines = with_page_hints(
         lines, peer, symbol, page, count=count, is_first=start is None and after is None
     )
-    trades = [trade_row(trade, peer.names)._asdict() for trade in page]
-    extent = {"next": page.next, "first": page.first, "begins": exact(page.begins)}
-    return Answer(lines, {"market": symbol, "trades": trades, **extent})
+    trades = [
+        trade_row(number, trade, peer.all_names)._asdict()
+        for number, trade in zip(page.numbers, page, strict=True)
+    ]
+    beginning = {"first": page.first, "begins": exact(page.begins)}
+    return Answer(lines, {"market": symbol, "trades": trades, **extent_fields(page), **beginning})
 
 
 def with_page_hints(
@@ -47,10 +55,17 @@ def with_page_hints(
     count: int,
     is_first: bool,
 ) -> list[Line]:
-    """Add hints to a page of trades: where the ledger begins, and how to get the next page."""
+    """Add hints to a page of trades: where the ledger begins, and what follows the page."""
     lines = [*lines]
     if page.begins is not None and is_first:
         lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
     if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
         lines.append(Line(f"for the next page, repeat the command with `from {page.next}`", "dim"))
+    if page.deferred:
+        text = (
+            f"the period ends at trade {page.next}, but trades that are dated earlier became final "
+            "after it; add `after TIME` to list them too"
+        )
+        lines.append(Line(text, "bad"))
+    lines += [Line(describe_unresolved(key, peer.all_names), "bad") for key in page.unresolved]
     return lines

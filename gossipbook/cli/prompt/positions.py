@@ -6,7 +6,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, table
 from gossipbook.cli.prompt.ledger_page import with_page_hints
 from gossipbook.identity import short
-from gossipbook.services.json_fields import fill_fields, position_fields
+from gossipbook.services.json_fields import extent_fields, fill_fields, position_fields
 
 POSITION_COLUMNS = {
     "market": "market",
@@ -40,29 +40,31 @@ async def answer_fills(
     after: datetime | None,
     before: datetime | None,
 ) -> Answer:
-    """Return a member's fills in up to ``count`` final trades. Raises ``Peer.ledger``'s errors."""
+    """Return the fills of all a member's keys in up to ``count`` final trades. Raises the errors of
+    ``Peer.ledger``.
+    """
     if not peer.genesis.witnesses:
         raise gb.NoFinality(
             f"{peer.genesis.name!r} has no witnesses, so no fill is final; `trades` and `position` "
             "show the tentative ones"
         )
-    author = author or peer.peer_id
-    page = await peer.ledger(symbol, start, limit=count, author=author, after=after, before=before)
+    keys = peer.keys_of(author or peer.peer_id)
+    page = await peer.ledger(symbol, start, limit=count, member=keys[0], after=after, before=before)
     names, fills, rows = Names(peer), [], []
-    for trade in page:
-        for fill in fill_fields(peer, trade, author):
+    for number, trade in zip(page.numbers, page, strict=True):
+        for fill in [fill for key in keys for fill in fill_fields(peer, trade, key)]:
             is_taker = fill["role"] == "taker"
             own, other = (trade.taker, trade.maker) if is_taker else (trade.maker, trade.taker)
             terms = [fill[key] for key in ("side", "price", "quantity", "role")]
             time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
             rows.append((time, names.order(own), *terms, names.peer(other.author)))
-            fills.append(fill)
+            fills.append({**fill, "number": number})
     lines = [Line(f"{symbol}: {len(fills) or 'no'} final fill{'s' * (len(fills) != 1)}")]
     lines += table(FILL_HEADS, rows) if rows else []
     lines = with_page_hints(
         lines, peer, symbol, page, count=count, is_first=start is None and after is None
     )
-    return _with_other_keys(Answer(lines, {"fills": fills, "next": page.next}), peer, author)
+    return Answer(lines, {"fills": fills, **extent_fields(page)})
 
 
 def _with_other_keys(answer: Answer, peer: gb.Peer, author: gb.PeerId) -> Answer:
@@ -72,7 +74,7 @@ def _with_other_keys(answer: Answer, peer: gb.Peer, author: gb.PeerId) -> Answer
         return answer
     text = (
         f"this covers only the key {short(author)}, not {', '.join(map(short, others))}; "
-        f"`gossipbook trades STORE --member {Names(peer).peer(author)}` covers all of them"
+        f"`gossipbook trades STORE --net --member {Names(peer).peer(author)}` covers all of them"
     )
     fields = {**answer.fields, "other_keys": [key.hex() for key in others]}
     return Answer([*answer.lines, Line(text, "bad")], fields)

@@ -10,7 +10,7 @@ from gossipbook.genesis import time_at
 from gossipbook.ledger.newest import Newest, Search
 from gossipbook.ledger.query import Query, Reading, Snapshot, describe_gap
 from gossipbook.ledger.tree import Span
-from gossipbook.services.json_fields import Fields
+from gossipbook.services.json_fields import Fields, extent_fields
 from gossipbook.services.web.ledger_blocks import Blocks
 from gossipbook.services.web.requests import MAX_ROWS, LedgerQuery
 from gossipbook.util.limits import drop_oldest
@@ -86,8 +86,7 @@ class LedgerPages:
             raise HistoryForgotten(message, snapshot.first) from None
         if (gap := await self._read_until_gap(market, reading)) is None:
             page = reading.page
-            extent = {"next": page.next} | ({"deferred": True} if page.deferred else {})
-            return Page(list(zip(page.numbers, page, strict=True)), page.first, extent)
+            return Page(reading.take(), page.first, extent_fields(page))
         gap = await self._whole_gap(snapshot, gap)
         if query.keys and await self._are_all_from(gap.end, market, query.keys):
             return await self._read_range(market, replace(query, start=gap.end))

@@ -57,6 +57,7 @@ async def fills(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
     """
     peer = pages.peer
     keys = _selected_keys(peer, query) or (peer.peer_id,)
+    unresolved = _unresolved(peer, query)  # at the same seal as the keys
     page = await pages.read(query, keys)
     found = [
         fill | {"number": number}
@@ -65,17 +66,18 @@ async def fills(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
         if author in keys
         for fill in fill_fields(peer, trade, author)
     ]
-    return {"fills": found, **page.extent}
+    return {"fills": found, **page.extent, **unresolved}
 
 
 async def ledger(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
     """All final trades of a market, oldest first, paginated like `GET /api/fills`."""
     peer = pages.peer
-    page = await pages.read(query, _selected_keys(peer, query))
+    keys, unresolved = _selected_keys(peer, query), _unresolved(peer, query)
+    page = await pages.read(query, keys)
     found = [
         trade_fields(trade, peer.peer_id) | {"number": number} for number, trade in page.trades
     ]
-    return {"trades": found, **page.extent, "first": page.first}
+    return {"trades": found, **page.extent, "first": page.first, **unresolved}
 
 
 async def book(peer: gb.Peer, query: requests.BookQuery) -> Fields:
@@ -126,6 +128,12 @@ def _selected_keys(peer: gb.Peer, query: requests.LedgerQuery) -> Keys:
         return peer.keys_of(member)
     author = _key_of(peer, query.author)
     return () if author is None else (author,)
+
+
+def _unresolved(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
+    """Return the field `unresolved`, if the selected member may have keys that are unknown."""
+    keys = [] if query.member is None else peer._unresolved_keys()
+    return {"unresolved": [key.hex() for key in keys]} if keys else {}
 
 
 def _key_of(peer: gb.Peer, text: str | None, parameter: str = "author") -> gb.PeerId | None:

@@ -22,6 +22,9 @@ Deferred = Annotated[
 MissingBefore = Annotated[
     int, Meta(description="present if `last` is cut short: trades before this number are gone")
 ]
+Unresolved = Annotated[
+    list[str], Meta(description="with `member`: retired keys whose successors are unknown, if any")
+]
 Echo = Annotated[int | str, Meta(description="the request's `client_id`; absent if it had none")]
 MarketState = Literal["pre-open", "open", "closed", "halted"]
 Level = Annotated[list[Amount], Meta(min_length=2, max_length=2, description="price, quantity")]
@@ -104,6 +107,7 @@ class _Page(TypedDict):
     next: Cursor
     deferred: NotRequired[Deferred]
     missing_before: NotRequired[MissingBefore]
+    unresolved: NotRequired[Unresolved]
 
 
 class LedgerPage(_Page):

@@ -9,7 +9,6 @@ import socket
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import closing
 from datetime import UTC, timedelta, timezone
 from functools import partial
@@ -91,11 +90,13 @@ def test_csv_has_every_final_trade_and_changes_no_file(store: Path, trades: list
     before = contents(store.parent)
     result = run("trades", store)
     assert result.stdout.splitlines() == [
-        "id,time,market,buyer,buyer_key,seller,seller_key,price,quantity,value",
+        "id,time,market,buyer,buyer_key,seller,seller_key,price,quantity,value,number",
         *(
             f"{trade.id},{trade.time.isoformat(timespec='milliseconds')},{market},"
-            f"{buyer},{KEYS[buyer]},{seller},{KEYS[seller]},{','.join(amounts)}"
-            for trade, (market, buyer, seller, *amounts) in zip(trades, EXPECTED_ROWS, strict=True)
+            f"{buyer},{KEYS[buyer]},{seller},{KEYS[seller]},{','.join(amounts)},{number}"
+            for trade, (market, buyer, seller, *amounts), number in zip(
+                trades, EXPECTED_ROWS, [0, 1, 2, 3, 4, 0], strict=True
+            )
         ),
     ]
     assert (result.exit_code, result.stderr) == (0, "")
@@ -103,7 +104,7 @@ def test_csv_has_every_final_trade_and_changes_no_file(store: Path, trades: list
 
 
 def test_json_lines_have_csv_fields_and_unescaped_symbol(store: Path) -> None:
-    rows = rows_of(run("trades", store))
+    rows = [{**row, "number": int(row["number"])} for row in rows_of(run("trades", store))]
     rows[-1]["market"] = "=1+1"
     assert [json.loads(line) for line in run("trades", store, "--json").stdout.splitlines()] == rows
 
@@ -138,7 +139,7 @@ def test_symbol_is_escaped_against_formula_injection(
     assert [row["market"] for row in rows_of(run("trades", tmp_path / "me.db"))] == [cell]
 
 
-def test_tentative_trade_is_left_out(tmp_path: Path) -> None:
+def test_tentative_trade_is_left_out_with_a_warning(tmp_path: Path) -> None:
     async def main() -> None:
         async with gb.open_peer(CO_OP, keypair(2), store=tmp_path / "me.db", alone=True) as bob:
             await bob.submit(
@@ -147,7 +148,19 @@ def test_tentative_trade_is_left_out(tmp_path: Path) -> None:
             assert len(bob.trades("TEA")) == 1
 
     in_virtual_time(main)
-    assert rows_of(run("trades", tmp_path / "me.db")) == []
+    result = run("trades", tmp_path / "me.db")
+    assert rows_of(result) == []
+    assert result.stderr == "warning: in TEA, 1 trade is not final yet, and not exported\n"
+
+
+def test_decimal_comma_changes_only_amounts_and_separators(store: Path) -> None:
+    for options, amounts in ([], slice(7, 10)), (["--net"], slice(3, 5)):
+        rows = [line.split(",") for line in run("trades", store, *options).stdout.splitlines()]
+        for row in rows:
+            row[amounts] = [cell.replace(".", ",") for cell in row[amounts]]
+        result = run("trades", store, "--decimal-comma", *options)
+        assert result.stdout.splitlines() == [";".join(row) for row in rows]
+    assert ";-8,0;20,5570\n" in result.stdout
 
 
 def test_blocks_are_loaded_only_as_their_trades_are_needed(
@@ -161,7 +174,7 @@ def test_blocks_are_loaded_only_as_their_trades_are_needed(
 
     monkeypatch.setattr(StoredLedger, "load", recording_load)
     with ledger_source.open_source(str(store)) as source:
-        stream: Iterator[gb.Trade] = source.trades(source.snapshots[0], Query())
+        stream = source.trades("TEA", source.begin(source.snapshots[0], Query()))
         next(stream)
         assert loaded == [(0, 4), (0, 2), (0, 1)]
         assert len(list(stream)) == 4 and loaded[3:] == [(2, 3)]
@@ -220,10 +233,13 @@ def test_start_option_resumes_the_export_at_a_trade_number(
     ("options", "message"),
     [
         (["--market", "JAM"], "unknown market 'JAM'; write one of TEA, IDLE, =1+1"),
-        (["--member", "dave"], "unknown member 'dave': write a name, or at least 8 digits"),
+        (["--member", "dave"], "unknown member 'dave'; write a name (alice, bob, carol)"),
+        (["--member", keypair(9).peer_id.hex()], "is no member, and has never traded"),
         (["--member", "0" * 64], "unknown member '0000"),
         (["--after", "yesterday"], "invalid time 'yesterday': it does not begin with a date"),
         (["--after", "2026-02-01", "--before", "2026-01-01"], "is later than --before"),
+        (["--cursors", "unused", "--after", "2026-01-01"], "leave out --after"),
+        (["--decimal-comma", "--json"], "applies only to CSV"),
         (["--start", "3"], "give --market with --start"),
         (["--network", "nowhere"], "there is no network file 'nowhere'"),
     ],
@@ -350,7 +366,7 @@ async def test_export_omits_trades_finalized_after_it_began(store: Path) -> None
 
         def read() -> int:
             with ledger_source.open_source(str(store)) as source:
-                stream = source.trades(source.snapshots[0], Query())
+                stream = source.trades("TEA", source.begin(source.snapshots[0], Query()))
                 next(stream)
                 trio.from_thread.run(deal, peer, peer, "buy", "5", "1")
                 return 1 + len(list(stream))

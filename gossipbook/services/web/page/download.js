@@ -13,23 +13,25 @@ const COLUMNS = [
 ];
 const NUMERIC = ["price", "quantity", "value", "number"];
 const URL_LIFETIME_MS = 60_000;
+const UNRESOLVED = "A retired key has no known successor. If it was yours, its fills are missing.";
 
 // Return sentences about what the file lacks. Throws if a page cannot be read for any other reason
 // than that its trades are gone: a partial file could be mistaken for a complete one.
 export async function downloadFills(market, member) {
   const warnings = await finalityWarnings(market);
-  const { fills, since } = await readFills(market, member);
+  const { fills, since, unresolved } = await readFills(market, member);
   const rows = fills.map((fill) => ({ ...fill, value: multiply(fill.price, fill.quantity) }));
   const text = csv(rows, { columns: COLUMNS, numeric: NUMERIC, decimalComma: usesDecimalComma });
   const href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
   const name = `fills-${market.replace(/[^\p{L}\p{N}-]/gu, "_")}`;
   make("a", { href, download: since ? `${name}-from-${since}.csv` : `${name}.csv` }).click();
   setTimeout(() => URL.revokeObjectURL(href), URL_LIFETIME_MS);
+  if (unresolved) warnings.push(UNRESOLVED);
   const gone = `The file begins at trade ${since}: older trades are gone, with any fills in them.`;
   return since ? [gone, ...warnings] : warnings;
 }
 
-// Return the fills, and the number of the trade from which they are complete.
+// Return the fills, the number of the trade from which they are complete, and any unresolved keys.
 async function readFills(market, member) {
   let fills = [];
   let since = 0;
@@ -44,7 +46,7 @@ async function readFills(market, member) {
       since = cursor = error.since;
       continue;
     }
-    if (!page.fills.length) return { fills, since };
+    if (!page.fills.length) return { fills, since, unresolved: page.unresolved };
     fills.push(...page.fills);
     cursor = page.next;
   }

@@ -1,0 +1,94 @@
+"""The cursor file of `gossipbook trades --cursors`: where the next export of each market begins::
+
+network = "5f0c..."     # cursors hold only in this network, and in its continuations
+member = ["ca93..."]    # with --member: the keys whose trades were exported
+
+[next]
+"TEA" = 812
+"""
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import gossipbook as gb
+from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.toml import read_table
+
+
+class Cursors(NamedTuple):
+    """The contents of a cursor file. Ids and keys are in hex."""
+
+    network: str
+    member: Sequence[str]
+    next: Mapping[str, int]
+
+
+def load_cursors(path: Path, *, networks: Sequence[str], keys: Sequence[gb.PeerId]) -> Cursors:
+    """Return the saved cursors; none if there is no such file yet.
+
+    ``networks`` has the id of the exported network, and then those of its predecessors. ``keys``
+    are those of the exported member. Raises UsageError if the file is invalid, cannot be replaced
+    later, or belongs to another export.
+    """
+    if not os.access(path.resolve().parent, os.W_OK):
+        raise gb.UsageError(f"{path} cannot be written; choose a file in a writable folder")
+    member = [key.hex() for key in keys]
+    try:
+        saved = _parsed(read_table(path))
+    except FileNotFoundError:
+        return Cursors(networks[0], member, {})
+    except OSError as error:
+        raise gb.UsageError(f"{path} cannot be read: {error.strerror}") from None
+    except gb.UsageError as error:
+        raise gb.UsageError(f"{path} is not a cursor file: {error}") from None
+    if saved.network not in networks:
+        raise gb.UsageError(f"{path} has the cursors of another network; choose another file")
+    if bool(saved.member) != bool(member) or not set(saved.member) <= set(member):
+        whose = f"--member {saved.member[0]}" if saved.member else "all members"
+        raise gb.UsageError(
+            f"{path} has the cursors of {whose}; export that, or choose another file"
+        )
+    return saved
+
+
+def save_cursors(path: Path, cursors: Cursors) -> None:
+    """Replace the cursor file, atomically and durably. Raises OSError."""
+    lines = [f'network = "{cursors.network}"']
+    if cursors.member:
+        lines.append(f"member = {json.dumps(list(cursors.member))}")
+    lines += ["", "[next]"]
+    for symbol, number in cursors.next.items():
+        lines.append(f"{json.dumps(symbol, ensure_ascii=False)} = {number}")
+    target = path.resolve()  # keeps a symbolic link
+    temporary = target.with_name(f"{target.name}.new")
+    try:
+        with open(temporary, "w", encoding="utf-8") as file:
+            file.writelines(f"{line}\n" for line in lines)
+            file.flush()
+            sync_descriptor(file.fileno())
+        os.replace(temporary, target)
+    except OSError:
+        with suppress(OSError):
+            temporary.unlink()
+        raise
+    sync_folder(target.parent)
+
+
+def _parsed(table: dict[str, Any]) -> Cursors:
+    if unknown := sorted(table.keys() - set(Cursors._fields)):
+        raise gb.UsageError(f"unknown key {unknown[0][:40]!r}; name a new file, or an earlier one")
+    match {"member": [], **table}:
+        case {"network": str(network), "member": list(member), "next": dict(numbers)} if all(
+            isinstance(key, str) for key in member
+        ):
+            for symbol, number in numbers.items():
+                if type(number) is not int or number < 0:
+                    raise gb.UsageError(
+                        f"{symbol[:40]!r} has the cursor {number!r:.40}; write a trade's number"
+                    )
+            return Cursors(network, member, numbers)
+    raise gb.UsageError("it needs `network` and `[next]`; name a new file, or an earlier one")

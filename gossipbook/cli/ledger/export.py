@@ -1,0 +1,128 @@
+"""A settlement export: its rows, where the next one begins, and what it may lack."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime
+from math import inf
+
+import gossipbook as gb
+from gossipbook.cli.common.settlement import (
+    NetRow,
+    TradeRow,
+    describe_beginning,
+    describe_unresolved,
+    net_rows,
+    trade_row,
+)
+from gossipbook.cli.ledger.cursors import Cursors
+from gossipbook.cli.ledger.source import LedgerSource
+from gossipbook.genesis import time_at
+from gossipbook.ledger.query import Query, Reading, Snapshot
+from gossipbook.services.json_fields import exact
+
+
+class Export:
+    """The trades that ``query`` selects in some markets, each from its number in ``starts``.
+
+    Raises HistoryForgotten if a market's range begins before its ledger does.
+    """
+
+    def __init__(
+        self,
+        source: LedgerSource,
+        snapshots: Sequence[Snapshot],
+        query: Query,
+        starts: Mapping[str, int],
+    ) -> None:
+        self._source = source
+        self._snapshots = snapshots
+        self._query = query
+        self._starts = starts
+        self.readings: dict[str, Reading] = {}
+        """By symbol. Once the rows are exhausted, each page's ``next`` is the market's cursor."""
+        for snapshot in snapshots:
+            own = replace(query, start=starts.get(snapshot.symbol))
+            self.readings[snapshot.symbol] = source.begin(snapshot, own)
+
+    def rows(self, names: Mapping[gb.PeerId, str], *, net: bool) -> Iterator[TradeRow | NetRow]:
+        """Yield the rows, market by market. Raises HistoryForgotten if trades are missing."""
+        keys_of, member = self._source.state.roster.directory.keys_of, self._query.keys[:1]
+        for symbol, reading in self.readings.items():
+            numbered = self._source.trades(symbol, reading)
+            if net:
+                trades = (trade for _, trade in numbered)
+                yield from net_rows(symbol, trades, names, keys_of, *member)
+            else:
+                yield from (trade_row(number, trade, names) for number, trade in numbered)
+
+    # ---------------------------------------------------------------- what the rows may lack
+
+    def warnings(self, names: Mapping[gb.PeerId, str], *, net: bool) -> Iterator[str]:
+        """Yield each reason why the rows may not be all that their reader expects."""
+        yield from self._warnings_of_finality(self._query.before)
+        if net or self._query.keys:
+            for key in self._source.state.unresolved:
+                yield describe_unresolved(key, names)
+        for symbol, origin, first, *_ in self._snapshots:
+            if first and self._query.after is None and self._starts.get(symbol, first) == first:
+                yield describe_beginning(symbol, first, time_at(origin.time_ms))
+        for snapshot in self._snapshots:
+            if (start := self._starts.get(snapshot.symbol, 0)) > snapshot.end:
+                yield (
+                    f"this peer has only {snapshot.end} final trades of {snapshot.symbol}, but the "
+                    f"export begins at {start}; check the number, or let the peer catch up"
+                )
+
+    def _warnings_of_finality(self, before: datetime | None) -> Iterator[str]:
+        state = self._source.state
+        if state.is_outdated:
+            yield (
+                "the peer runs release 0.4, which reports neither tentative trades nor replaced "
+                "keys; upgrade it, or stop it and export again"
+            )
+        if state.is_behind:
+            yield "the peer has not caught up; the export may lack the newest final trades"
+        for symbol in self.readings:
+            if count := state.tentative.get(symbol):
+                trades = "1 trade is" if count == 1 else f"{count:,} trades are"
+                yield f"in {symbol}, {trades} not final yet, and not exported"
+        if state.stall is not None:
+            yield state.stall
+        if state.is_stopped and before is not None and time_at(state.sealed_ms) < before:
+            yield (
+                f"the peer is stopped, and knows nothing final after "
+                f"{exact(time_at(state.sealed_ms))}; start it to get any later trades"
+            )
+
+    def warnings_of_cursors(self, saved: Cursors) -> Iterator[str]:
+        """Yield how this export fails to continue the one that ``saved`` its cursors."""
+        added = tuple(key for key in self._query.keys if key.hex() not in saved.member)
+        for snapshot in self._snapshots:
+            symbol = snapshot.symbol
+            start, cursor = self._starts[symbol], saved.next.get(symbol)
+            if cursor not in (None, start):
+                yield f"--start moves the cursor of {symbol} from {cursor} to {start}"
+            if added and (number := self._first_trade_of(added, snapshot)) < start:
+                yield (
+                    f"earlier exports lack trades that this member made in {symbol} with another "
+                    f"key; export again with --market {symbol} --start {number}"
+                )
+
+    def _first_trade_of(self, keys: tuple[gb.PeerId, ...], snapshot: Snapshot) -> float:
+        """Return the number of the keys' first readable trade, or infinity."""
+        start = snapshot.first
+        while True:
+            reading = Reading(snapshot, Query(start=start, keys=keys, limit=1))
+            try:
+                return next(self._source.trades(snapshot.symbol, reading), (inf,))[0]
+            except gb.HistoryForgotten:
+                start = reading.pending.end
+
+    def notes(self) -> Iterator[str]:
+        """Yield what the exhausted rows have left to the next export."""
+        for symbol, reading in self.readings.items():
+            if reading.page.deferred:
+                yield (
+                    f"{symbol} has trades that are dated before --before, but became final after "
+                    f"trade {reading.page.next}; they belong to the next export"
+                )
