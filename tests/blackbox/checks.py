@@ -15,6 +15,7 @@ from blackbox.history import Attempt, History, Intent, require
 from blackbox.ledger_checks import LedgerChecker
 from blackbox.readers import book_rows
 from blackbox.reference import Logged, Reference
+from blackbox.settlement import SettlementChecker
 from blackbox.tap import Tap
 
 import gossipbook as gb
@@ -43,6 +44,9 @@ class Checker:
             self._check_samples()
             self._check_retention()
             await LedgerChecker(self._history, self._tap, self._peers, self.reference).check_all()
+            await SettlementChecker(
+                self._history, self._tap, self._peers, self.reference
+            ).check_all()
 
     # ---------------------------------------------------------------- final state
 

@@ -97,6 +97,16 @@ class Page:
 
 
 @dataclass
+class Books:
+    """What a treasurer has booked of one market, for everybody or for one member."""
+
+    cursor: int = 0
+    trades: list[tuple[int, gb.Trade]] = field(default_factory=list)
+    deferrals: int = 0
+    """How often a period was closed without a late trade."""
+
+
+@dataclass
 class Poll:
     """A result of ``fills(since=, final=True)``."""
 
@@ -146,6 +156,11 @@ class History:
     polls: list[Poll] = field(default_factory=list)
     samples: list[Sample] = field(default_factory=list)
     pages: list[Page] = field(default_factory=list)
+    books: dict[tuple[int, str, gb.PeerId | None], Books] = field(default_factory=dict)
+    """By peer index, market and member."""
+    grants: dict[gb.PeerId, set[gb.PeerId]] = field(default_factory=dict)
+    """By key, the witnesses that have approved funds for it."""
+    checked_grants: int = 0
     outcomes: set[gb.OrderStatus] = field(default_factory=set)
     """Every final status that a peer has reported for one of its own closed orders."""
     prunings: list[str] = field(default_factory=list)

@@ -21,6 +21,7 @@ from blackbox.checks import Checker
 from blackbox.history import History
 from blackbox.readers import Recorder, ledger_reader, subscribers
 from blackbox.reference import Reference
+from blackbox.settlement import grant_funds, treasurer
 from blackbox.tap import Tap
 from blackbox.terms import lower_funds, with_changes, with_terms
 from blackbox.trader import Trader
@@ -77,6 +78,8 @@ class Case(NamedTuple):
     markets: tuple[gb.Market, ...] = MARKETS
     lowerings_s: tuple[float, ...] = ()
     """The times at which the witnesses try to lower all funds."""
+    grants_s: float | None = None
+    """The time at which the witnesses approve several changes of the first market at once."""
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -157,6 +160,7 @@ def cases_with_funds(draw) -> Case:
         schedule=replace(schedule, steps=draw(with_changes(schedule.steps, markets))),
         markets=markets,
         lowerings_s=tuple(sorted(draw(st.sets(st.sampled_from((0.1, 1, 3, 6, 10)), max_size=2)))),
+        grants_s=draw(st.sampled_from((0.1, 1, 3, 6, None))),
     )
 
 
@@ -254,7 +258,9 @@ async def _program(case: Case, history: History, index: int, peer: gb.Peer) -> N
         if subscribes and peer.genesis.witnesses:
             nursery.start_soon(subscribers, peer, history, index)
             nursery.start_soon(ledger_reader, peer, history)
+            nursery.start_soon(treasurer, peer, history, index)
         nursery.start_soon(lower_funds, peer, history, case.lowerings_s)
+        nursery.start_soon(grant_funds, peer, history, case.grants_s)
         await Trader(peer, history).run()
 
 
@@ -271,6 +277,13 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         "gaps": sum(delivery.gap is not None for delivery in deliveries),
         "trades in gaps": sum(len(delivery.recovered) for delivery in deliveries),
         "ledger pages": len(history.pages),
+        "booked trades": sum(len(books.trades) for books in history.books.values()),
+        "deferrals": sum(books.deferrals for books in history.books.values()),
+        "books over several keys": sum(
+            member in {*reference.predecessors, *reference.predecessors.values()}
+            for _, _, member in history.books
+        ),
+        "overlapping changes": history.checked_grants,
         "order outcomes": len(history.outcomes),
         "unknown reasons": sum(
             (order.state, order.reason) == ("cancelled", None) for order in history.outcomes

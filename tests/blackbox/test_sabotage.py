@@ -8,6 +8,7 @@ import pytest
 import trio
 from blackbox.history import Violation
 from blackbox.run import MARKETS, case_of, check_case, search
+from blackbox.settlement import BYSTANDERS
 from blackbox.terms import at
 
 import gossipbook as gb
@@ -26,8 +27,10 @@ from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.pruned import PrunedHistory
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.roster import Roster
 from gossipbook.signing.idempotency import OwnCalls
 from gossipbook.signing.own_log import OwnLog
+from gossipbook.signing.renewals import Renewals
 from gossipbook.sync.block_exchange import BlockExchange
 from gossipbook.sync.progress import CatchUp
 from gossipbook.testing import (
@@ -255,9 +258,11 @@ def include_the_end_of_a_time_range(patch):
 
 def ignore_since_in_the_ledger(patch):
     read_ledger = gb.Peer._read_ledger
-    patch(
-        gb.Peer, "_read_ledger", lambda self, symbol, _, asked: read_ledger(self, symbol, 0, asked)
-    )
+
+    def sabotaged(self, symbol, since, asked, **keys):
+        return read_ledger(self, symbol, None if since is None else 0, asked, **keys)
+
+    patch(gb.Peer, "_read_ledger", sabotaged)
 
 
 def fetch_no_blocks(patch):
@@ -419,6 +424,75 @@ def test_checker_detects_violated_funds_or_hours_guarantee(monkeypatch, sabotage
     with pytest.raises(Violation, match=re.escape(rule)):
         for seed in range(20):
             check_case(TERMS._replace(seed=seed))
+
+
+# ------------------------------------------------------------------ settlement
+
+
+def move_a_members_cursor_past_the_period(patch):
+    ledger = gb.Peer.ledger
+
+    async def sabotaged(self, market, start=None, *, member=None, **options):
+        page = await ledger(self, market, start, member=member, **options)
+        if member is not None and not page:
+            page.next = (await ledger(self, market, start)).next
+        return page
+
+    patch(gb.Peer, "ledger", sabotaged)
+
+
+def read_only_the_given_key(patch):
+    ledger = gb.Peer.ledger
+
+    def sabotaged(self, *arguments, member=None, author=None, **options):
+        return ledger(self, *arguments, author=author or member, **options)
+
+    patch(gb.Peer, "ledger", sabotaged)
+
+
+def forget_successions(patch):
+    patch(Roster, "add_retired", lambda *_: None)
+
+
+def renew_no_listing(patch):
+    patch(Renewals, "after_step", lambda _: None)
+
+
+SETTLEMENT = case_of(
+    *(RunFor(3000), Begin(KeyLoss(1)), End(0), RunFor(3000)),
+    peers=3,
+    witnesses=1,
+    markets=tuple(replace(market, funds=gb.Funds(90, 9_000)) for market in MARKETS),
+    grants_s=1,
+)
+
+SABOTAGES_OF_SETTLEMENT = [
+    (move_a_members_cursor_past_the_period, "consecutive periods hold every trade once"),
+    (read_only_the_given_key, "consecutive periods hold every trade once"),
+    (forget_successions, "every peer knows which keys belong together"),
+    (renew_no_listing, "overlapping changes all take effect"),
+]
+
+
+@pytest.mark.long
+def test_settlement_is_exact_across_a_lost_key_and_overlapping_changes():
+    counts = check_case(SETTLEMENT)
+    assert counts["booked trades"] and counts["books over several keys"]
+    assert counts["overlapping changes"] == len(BYSTANDERS)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("sabotage", "rule"),
+    SABOTAGES_OF_SETTLEMENT,
+    ids=[row[0].__name__ for row in SABOTAGES_OF_SETTLEMENT],
+)
+def test_checker_detects_inexact_settlement(monkeypatch, sabotage, rule):
+    sabotage(monkeypatch.setattr)
+
+    with pytest.raises(Violation, match=re.escape(rule)):
+        for seed in range(20):
+            check_case(SETTLEMENT._replace(seed=seed))
 
 
 @pytest.mark.long
