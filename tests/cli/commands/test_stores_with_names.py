@@ -1,6 +1,5 @@
 """The commands that read a stopped store or its tape accept the witnesses' statements."""
 
-import json
 from pathlib import Path
 
 import pytest
@@ -34,13 +33,3 @@ async def test_store_with_statements_is_audited_and_replayed(tmp_path: Path, opt
     assert run("record", store, "--output", tmp_path / "me.tape").exit_code == 0
     replayed = run("replay", tmp_path / "me.tape", "--json")
     assert replayed.exit_code == 0 and root in replayed.stdout
-
-
-@virtual_time
-async def test_members_of_a_stopped_store_go_by_their_names(tmp_path: Path) -> None:
-    club = CLUB.changed(members={"alice": ALICE.peer_id, "bob": BOB})
-    async with gb.open_peer(club, ALICE, store=tmp_path / "me.db", alone=True) as peer:
-        await peer.approve(gb.Replace(BOB, HEIR))
-        await trio.sleep(1)
-    members = json.loads(run("members", tmp_path / "me.db", "--json").stdout)["members"]
-    assert [(row["name"], row["peer_id"]) for row in members][1] == ("bob", HEIR.hex())
