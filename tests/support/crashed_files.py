@@ -5,9 +5,11 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+from support.store_files import PAGE_BYTES, overwrite
+
 
 def interrupt_write(ledger: Path) -> None:
-    """Leave the ledger file half written, with the journal that undoes the write."""
+    """Leave the ledger file with a torn page, and with the journal that undoes the write."""
     files = [ledger, Path(f"{ledger}-journal")]
     with closing(sqlite3.connect(ledger, isolation_level=None)) as connection:
         connection.executescript(
@@ -16,6 +18,10 @@ def interrupt_write(ledger: Path) -> None:
         crashed = [path.read_bytes() for path in files]
     for path, content in zip(files, crashed, strict=True):
         path.write_bytes(content)
+    journal = crashed[1]
+    first_record = int.from_bytes(journal[20:24], "big")
+    torn_page = int.from_bytes(journal[first_record : first_record + 4], "big")
+    overwrite(ledger, (torn_page - 1) * PAGE_BYTES, bytes(PAGE_BYTES))
 
 
 def rewrite(path: Path, how: str) -> None:
