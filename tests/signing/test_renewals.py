@@ -8,6 +8,7 @@ from support.scenario import limit
 from support.trio_peers import keypair
 
 import gossipbook as gb
+from gossipbook.gossip.interface import Submit
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal
@@ -228,6 +229,37 @@ def test_sole_witness_completes_its_changes_after_a_crash(delay_s):
     cluster.restart(0)
     cluster.run_for(8)
     assert (raised(tea(cluster)), tea(cluster).closes) == ([0, 1, 2, 3, 4], gb.HALTED)
+
+
+def test_renewal_is_signed_once_a_full_disk_has_room():
+    cluster = cluster_of(4)
+    approve(cluster, [0], HALT)
+    cluster.run_for(1)
+    cluster.set_store_failing(0, True)
+    approve(cluster, [1, 2, 3], funding(0))
+    cluster.run_for(4)
+    approve(cluster, [1, 2], HALT)
+    cluster.run_for(4)
+    assert (raised(tea(cluster)), tea(cluster).closes) == ([0], None)
+    cluster.set_store_failing(0, False)
+    cluster.run_for(5)
+    assert tea(cluster).closes == gb.HALTED
+
+
+def test_renewal_does_not_supersede_a_later_change_that_is_still_queued():
+    cluster = cluster_of(4)
+    witness = cluster.peers[0]
+    approve(cluster, [0], HALT)
+    cluster.run_for(1)
+    later = witness._approval(listing(closes=LATER), force=False)
+    approve(cluster, [1, 2, 3], funding(0))
+    for token in range(
+        1_000, 1_200
+    ):  # these keep the witness's store busy until the revision has arrived
+        cluster._give(witness, Submit(-token, (), b"filler"))
+    cluster._give(witness, Submit(-2_000, (), later))
+    cluster.run_for(10)
+    assert [market.closes for market, _, _ in witness.listings] == [LATER]
 
 
 def test_approval_whose_entry_was_pruned_is_renewed_after_a_restart():
