@@ -435,6 +435,8 @@ class Side(PeerView):
                 case interface.Emit(event):
                     if isinstance(event, Update):
                         self.readers[event.market].read(event)
+                case interface.Submitted(token) | interface.Refused(token) if token < 0:
+                    pass  # the answer to an approval that the peer has submitted by itself
                 case interface.Submitted(token):
                     assert self.submits.pop(token, None), "a reply to an unknown submit"
                     assert self.on_disk[output.seq] == output.entry_id, (

@@ -87,6 +87,8 @@ def test_query_equals_a_filter_over_all_trades(count, start, limit, keys, after,
     assert list(zip(page.numbers, page, strict=True)) == list(expected.items())[:limit]
     rest = read(snapshot, blocks, start=page.next, **filters)
     assert page + rest == list(expected.values())
+    if after is not None and not expected:
+        assert rest.next == end
     if after is None:
         assert rest.next == end
         assert rest.deferred == any(number > end and number not in later for number, _ in unread)

@@ -6,6 +6,7 @@ amounts follow.
 
 from __future__ import annotations
 
+import csv
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from decimal import Decimal
@@ -45,7 +46,9 @@ async def test_peer_reads_the_terms_and_ledgers_that_the_release_stored(
 def test_exports_equal_those_of_the_release(packed: Path, tmp_path: Path) -> None:
     released = load_store(packed, tmp_path)
     for name, options in (("export", []), ("net export", ["--net"])):
-        assert command("trades", released.store, *options).splitlines() == released.recorded[name]
+        recorded = list(csv.reader(released.recorded[name]))
+        rows = csv.reader(command("trades", released.store, *options).splitlines())
+        assert [row[: len(recorded[0])] for row in rows] == recorded, "columns are only appended"
 
 
 @virtual_time

@@ -132,7 +132,7 @@ def _selected_keys(peer: gb.Peer, query: requests.LedgerQuery) -> Keys:
 
 def _unresolved(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
     """Return the field `unresolved`, if the selected member may have keys that are unknown."""
-    keys = [] if query.member is None else peer._unresolved_keys()
+    keys = [] if query.member is None else peer.replica.unstated_keys()
     return {"unresolved": [key.hex() for key in keys]} if keys else {}
 
 

@@ -16,8 +16,9 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.prompt.pipe import Pipe, read_lines
-from gossipbook.cli.replay.tape import _write_trades
+from gossipbook.cli.replay.tape import TRADE_COLUMNS, _write_trades
 from gossipbook.market_data import Candles
+from gossipbook.util.csv_writer import CsvWriter
 
 KEY = gb.Keypair.from_seed(bytes(32)).peer_id.hex()
 MARKET = '[[markets]]\nsymbol = "TEA"\n'
@@ -132,8 +133,9 @@ def test_formulas_and_control_characters_from_files_are_escaped(tmp_path: Path) 
     order = gb.LimitOrder("=1+1", "buy", price="0.0000000007", quantity=1)
     cluster.submit(0, [order, gb.MarketOrder("=1+1", "sell", quantity=1)])
     text = StringIO()
-    _write_trades(text, cluster.peers[0].trades("=1+1"))
-    _, market, taker, _, price, *_ = text.getvalue().split(",")
+    writer = CsvWriter(text, TRADE_COLUMNS, numeric={"price"})
+    _write_trades(writer, cluster.peers[0].trades("=1+1"))
+    _, market, taker, _, price, *_ = text.getvalue().splitlines()[1].split(",")
     assert (market, taker[:6], price) == ("'=1+1", "'=1+1/", "0.0000000007")
 
 

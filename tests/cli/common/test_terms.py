@@ -261,8 +261,7 @@ def test_store_commands_support_funds_replaced_keys_and_halts(
     rows = [json.loads(line) for line in run("trades", store, "--net", "--json").splitlines()]
     assert {row["member_key"]: (row["quantity"], row["cash"]) for row in rows} == {
         ALICE.peer_id.hex(): ("2", "-60"),
-        BOB.peer_id.hex(): ("2", "-20"),
-        HEIR.peer_id.hex(): ("-4", "80"),
+        HEIR.peer_id.hex(): ("-2", "60"),  # with the 2 that bob's first key bought for 20
     }
     assert HEIR.peer_id.hex() in run("members", store)
     run("record", store, "--output", tape)
