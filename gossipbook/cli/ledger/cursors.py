@@ -5,6 +5,9 @@ member = ["ca93..."]    # with --member: the keys whose trades were exported
 
 [next]
 "TEA" = 812
+
+[last]                  # the trade before each cursor, which a continuation may have lost
+"TEA" = "811 1d30423cc0faf1ed1ee26530 2026-01-09T14:02:11.051+00:00"
 """
 
 import json
@@ -25,6 +28,8 @@ class Cursors(NamedTuple):
     network: str
     member: Sequence[str]
     next: Mapping[str, int]
+    last: Mapping[str, str]
+    """The number, id and time of the trade before each cursor, where it is known."""
 
 
 def load_cursors(path: Path, *, networks: Sequence[str], keys: Sequence[gb.PeerId]) -> Cursors:
@@ -34,13 +39,13 @@ def load_cursors(path: Path, *, networks: Sequence[str], keys: Sequence[gb.PeerI
     are those of the exported member. Raises UsageError if the file is invalid, cannot be replaced
     later, or belongs to another export.
     """
-    if not os.access(path.resolve().parent, os.W_OK):
+    if not os.access(_target(path).parent, os.W_OK):
         raise gb.UsageError(f"{path} cannot be written; choose a file in a writable folder")
     member = [key.hex() for key in keys]
     try:
         saved = _parsed(read_table(path))
     except FileNotFoundError:
-        return Cursors(networks[0], member, {})
+        return Cursors(networks[0], member, {}, {})
     except OSError as error:
         raise gb.UsageError(f"{path} cannot be read: {error.strerror}") from None
     except gb.UsageError as error:
@@ -60,10 +65,10 @@ def save_cursors(path: Path, cursors: Cursors) -> None:
     lines = [f'network = "{cursors.network}"']
     if cursors.member:
         lines.append(f"member = {json.dumps(list(cursors.member))}")
-    lines += ["", "[next]"]
-    for symbol, number in cursors.next.items():
-        lines.append(f"{json.dumps(symbol, ensure_ascii=False)} = {number}")
-    target = path.resolve()  # keeps a symbolic link
+    for name, table in (("next", cursors.next), ("last", cursors.last)):
+        lines += ["", f"[{name}]"]
+        lines += [f"{json.dumps(symbol)} = {json.dumps(table[symbol])}" for symbol in table]
+    target = _target(path)
     temporary = target.with_name(f"{target.name}.new")
     try:
         with open(temporary, "w", encoding="utf-8") as file:
@@ -78,17 +83,30 @@ def save_cursors(path: Path, cursors: Cursors) -> None:
     sync_folder(target.parent)
 
 
+def _target(path: Path) -> Path:
+    """Follow symbolic links, so that saving keeps them. A loop of links does not raise here."""
+    return Path(os.path.realpath(path))
+
+
 def _parsed(table: dict[str, Any]) -> Cursors:
     if unknown := sorted(table.keys() - set(Cursors._fields)):
         raise gb.UsageError(f"unknown key {unknown[0][:40]!r}; name a new file, or an earlier one")
-    match {"member": [], **table}:
-        case {"network": str(network), "member": list(member), "next": dict(numbers)} if all(
-            isinstance(key, str) for key in member
-        ):
+    match {"member": [], "last": {}, **table}:
+        case {
+            "network": str(network),
+            "member": list(member),
+            "next": dict(numbers),
+            "last": dict(last),
+        } if all(isinstance(key, str) for key in member):
             for symbol, number in numbers.items():
                 if type(number) is not int or number < 0:
                     raise gb.UsageError(
                         f"{symbol[:40]!r} has the cursor {number!r:.40}; write a trade's number"
                     )
-            return Cursors(network, member, numbers)
+            for symbol, trade in last.items():
+                if not isinstance(trade, str):
+                    raise gb.UsageError(
+                        f"{symbol[:40]!r} has no trade in `[last]`; move a cursor to `[next]`"
+                    )
+            return Cursors(network, member, numbers, last)
     raise gb.UsageError("it needs `network` and `[next]`; name a new file, or an earlier one")

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
-from math import inf
 
 import gossipbook as gb
 from gossipbook.cli.common.settlement import (
@@ -14,7 +13,6 @@ from gossipbook.cli.common.settlement import (
     net_rows,
     trade_row,
 )
-from gossipbook.cli.ledger.cursors import Cursors
 from gossipbook.cli.ledger.source import LedgerSource
 from gossipbook.genesis import time_at
 from gossipbook.ledger.query import Query, Reading, Snapshot
@@ -90,33 +88,9 @@ class Export:
             yield state.stall
         if state.is_stopped and before is not None and time_at(state.sealed_ms) < before:
             yield (
-                f"the peer is stopped, and knows nothing final after "
-                f"{exact(time_at(state.sealed_ms))}; start it to get any later trades"
+                f"the store has nothing final after {exact(time_at(state.sealed_ms))}; if the peer "
+                "is stopped, start it to get any later trades"
             )
-
-    def warnings_of_cursors(self, saved: Cursors) -> Iterator[str]:
-        """Yield how this export fails to continue the one that ``saved`` its cursors."""
-        added = tuple(key for key in self._query.keys if key.hex() not in saved.member)
-        for snapshot in self._snapshots:
-            symbol = snapshot.symbol
-            start, cursor = self._starts[symbol], saved.next.get(symbol)
-            if cursor not in (None, start):
-                yield f"--start moves the cursor of {symbol} from {cursor} to {start}"
-            if added and (number := self._first_trade_of(added, snapshot)) < start:
-                yield (
-                    f"earlier exports lack trades that this member made in {symbol} with another "
-                    f"key; export again with --market {symbol} --start {number}"
-                )
-
-    def _first_trade_of(self, keys: tuple[gb.PeerId, ...], snapshot: Snapshot) -> float:
-        """Return the number of the keys' first readable trade, or infinity."""
-        start = snapshot.first
-        while True:
-            reading = Reading(snapshot, Query(start=start, keys=keys, limit=1))
-            try:
-                return next(self._source.trades(snapshot.symbol, reading), (inf,))[0]
-            except gb.HistoryForgotten:
-                start = reading.pending.end
 
     def notes(self) -> Iterator[str]:
         """Yield what the exhausted rows have left to the next export."""

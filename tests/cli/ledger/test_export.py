@@ -29,6 +29,7 @@ from support.trio_peers import at_address, keypair
 from support.virtual_time import real_time
 
 import gossipbook as gb
+from gossipbook.cli.commands.trades import trades
 from gossipbook.cli.prompt import control_socket, ledger_requests
 
 needs_sockets = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="needs Unix sockets")
@@ -66,11 +67,36 @@ def nets(result):
 def test_cursor_file_continues_every_market(store, cursors, written):
     export = partial(run, "trades", store, "--cursors", cursors)
     first = export("--before", written[1][2].time.isoformat())
-    assert (numbers(first), first.stderr) == ([("TEA", 0), ("TEA", 1)], "TEA: read trades 0 to 1\n")
+    assert numbers(first) == [("TEA", 0), ("TEA", 1)]
+    assert first.stderr.splitlines() == [
+        f"note: {cursors} has no cursors yet, so this export continues no earlier one",
+        "TEA: read trades 0 to 1",
+    ]
     assert numbers(export("--market", "=1+1")) == [("'=1+1", 0)]
     assert numbers(export()) == [("TEA", 2), ("TEA", 3), ("TEA", 4)]
-    assert numbers(export()) == []
-    assert cursors.read_text().endswith('[next]\n"TEA" = 5\n"IDLE" = 0\n"=1+1" = 1\n')
+    repeated = export()
+    assert numbers(repeated) == [] and repeated.stderr.startswith("no new trades were read")
+    assert '[next]\n"TEA" = 5\n"IDLE" = 0\n"=1+1" = 1\n' in cursors.read_text()
+
+
+def test_edited_cursor_is_used_and_a_misspelled_market_is_reported(store, cursors):
+    run("trades", store, "--cursors", cursors)
+    edited = cursors.read_text().replace('"TEA" = 5', "TEA = 4").replace("IDLE", "idle")
+    cursors.write_text(edited)
+    result = run("trades", store, "--cursors", cursors)
+    assert numbers(result) == [("TEA", 4)] and "has 'idle', but this peer has no" in result.stderr
+
+
+def test_loop_of_links_is_refused_as_a_cursor_file(store, cursors):
+    cursors.symlink_to(cursors)
+    result = run("trades", store, "--cursors", cursors)
+    assert result.exit_code == 2 and "cannot be read" in result.stderr
+
+
+def test_closed_stdout_is_refused(store, monkeypatch):
+    monkeypatch.setattr(sys, "stdout", None)
+    with pytest.raises(gb.UsageError, match="stdout is closed"):
+        trades.main([str(store)], standalone_mode=False)
 
 
 def test_start_moves_a_saved_cursor_with_a_warning(store, cursors):
@@ -125,6 +151,7 @@ def test_cursors_of_one_filter_are_refused_for_another(store, cursors, first, se
         ('network = "00"\n[next]\n', "another network"),
         ('network = "00"\n[next]\nTEA = -1\n', "'TEA' has the cursor -1"),
         ('network = "00"\n[next]\nTEA = true\n', "'TEA' has the cursor True"),
+        ('network = "00"\n[next]\n[last]\nTEA = 3\n', "move a cursor to `[next]`"),
     ],
 )
 def test_wrong_cursor_file_is_refused_and_kept(store, cursors, text, message):
@@ -168,6 +195,66 @@ def test_late_trade_is_exported_once_in_the_next_period(tmp_path, cursors):
     assert numbers(first) == [] and "they belong to the next export" in first.stderr
     assert numbers(run("trades", store, "--cursors", cursors)) == [("TEA", 0), ("TEA", 1)]
     assert numbers(run("trades", store, "--before", prompt.time.isoformat())) == [("TEA", 1)]
+
+
+# ------------------------------------------------------------------ continuations
+
+
+def trade_alone(store, count, genesis=CO_OP, start_s=0):
+    async def main():
+        async with gb.open_peer(
+            genesis,
+            keypair(1),
+            store=store,
+            alone=True,
+            clock=lambda: 1_800_000_000 + start_s + trio.current_time(),
+        ) as alice:
+            for _ in range(count):
+                await deal(alice, alice, "buy", "3", "1")
+                await pass_checkpoints(alice, 1)
+
+    in_virtual_time(main)
+
+
+def continue_from(store, new_trades):
+    network = store.with_name("next.network")
+    assert run("continue", store, "--accept-loss", "--output", network).exit_code == 0
+    trade_alone(store, new_trades, gb.Genesis.load(network), start_s=7_200)
+
+
+@pytest.fixture
+def exported(tmp_path, cursors):
+    """A store whose two trades are exported, and a copy that has only the first."""
+    (tmp_path / "live").mkdir()
+    trade_alone(store := tmp_path / "live" / "me.db", 1)
+    older = copy_store(store, tmp_path / "older")
+    trade_alone(store, 1, start_s=3_600)
+    assert numbers(run("trades", store, "--cursors", cursors)) == [("TEA", 0), ("TEA", 1)]
+    return store, older
+
+
+def test_cursors_hold_in_a_continuation(exported, cursors):
+    continue_from(exported[0], 1)
+    result = run("trades", exported[0], "--cursors", cursors)
+    assert (numbers(result), result.stderr) == ([("TEA", 2)], "TEA: read trades 2 to 2\n")
+
+
+@pytest.mark.parametrize("new_trades", [0, 2])
+def test_cursor_is_refused_if_a_continuation_has_lost_its_last_trade(exported, cursors, new_trades):
+    continue_from(exported[1], new_trades)
+    export = partial(run, "trades", exported[1], "--cursors", cursors)
+    refused = export()
+    assert (refused.exit_code, refused.stdout) == (2, "")
+    assert "trade 1 of TEA was exported, but is not in this ledger" in refused.stderr
+    assert len(numbers(export("--market", "TEA", "--start", 1))) == new_trades
+    assert numbers(export()) == []
+
+
+def test_cursor_that_cannot_be_checked_in_a_continuation_gets_a_warning(exported, cursors):
+    continue_from(exported[0], 0)
+    change_block(exported[0], 1, DELETE)
+    result = run("trades", exported[0], "--cursors", cursors)
+    assert numbers(result) == [] and "trade 1 of TEA cannot be read" in result.stderr
 
 
 # ------------------------------------------------------------------ members with several keys
@@ -216,10 +303,11 @@ def test_cursors_of_a_member_survive_the_replacement_of_its_key(replaced, cursor
     assert "warning" not in second.stderr
 
 
-def test_key_that_earlier_exports_did_not_cover_is_reported(replaced, cursors):
+@pytest.mark.parametrize("options", [[], ["--market", "IDLE"]])
+def test_key_that_earlier_exports_did_not_cover_is_reported(replaced, cursors, options):
     run("trades", replaced[1], "--member", "bob", "--cursors", cursors)
     cursors.write_text(cursors.read_text().replace(f', "{BOB.hex()}"', ""))
-    result = run("trades", replaced[1], "--member", "bob", "--cursors", cursors)
+    result = run("trades", replaced[1], "--member", "bob", "--cursors", cursors, *options)
     assert "with another key; export again with --market TEA --start 0" in result.stderr
 
 

@@ -1,0 +1,109 @@
+"""A series of exports: checks that saved cursors still hold in a ledger, and advances them."""
+
+from collections.abc import Iterator, Mapping
+from math import inf
+
+import gossipbook as gb
+from gossipbook.cli.ledger.cursors import Cursors
+from gossipbook.cli.ledger.source import LedgerSource
+from gossipbook.ledger.query import Query, Reading, Snapshot
+from gossipbook.services.json_fields import exact
+
+
+class Series:
+    """The exports that have ``saved`` their cursors. ``keys`` are those of their member, if any."""
+
+    def __init__(self, source: LedgerSource, saved: Cursors, keys: tuple[gb.PeerId, ...]) -> None:
+        self._source = source
+        self._saved = saved
+        self._keys = keys
+        self._snapshots = {snapshot.symbol: snapshot for snapshot in source.snapshots}
+
+    def start_of(self, symbol: str) -> int:
+        """Return the number at which the earlier exports of a market have ended."""
+        return self._saved.next.get(symbol, self._snapshots[symbol].first)
+
+    def check(self, starts: Mapping[str, int]) -> list[str]:
+        """Return warnings of how an export from ``starts`` fails to continue the series. Raises
+        UsageError if a saved cursor would skip trades.
+        """
+        warnings = [
+            f"the cursor file has {symbol[:40]!r}, but this peer has no such market; check the "
+            "spelling, or let the peer catch up"
+            for symbol in self._saved.next
+            if symbol not in self._snapshots
+        ]
+        for symbol, start in starts.items():
+            if (cursor := self._saved.next.get(symbol)) == start:
+                warnings += self._check_last_trade(self._snapshots[symbol], start)
+            elif cursor is not None:
+                warnings.append(f"--start moves the cursor of {symbol} from {cursor} to {start}")
+        return [*warnings, *self._warnings_of_added_keys(starts)]
+
+    def advanced(self, ends: Mapping[str, int]) -> Cursors:
+        """Return the cursors after an export that has read these markets up to ``ends``."""
+        saved, last = self._saved, dict(self._saved.last)
+        for symbol, end in ends.items():
+            if end != saved.next.get(symbol):
+                last.pop(symbol, None)
+                if trade := self._describe_trade(self._snapshots[symbol], end - 1):
+                    last[symbol] = trade
+        member = [key.hex() for key in self._keys]
+        return Cursors(self._source.state.networks[0], member, {**saved.next, **ends}, last)
+
+    def _check_last_trade(self, snapshot: Snapshot, cursor: int) -> Iterator[str]:
+        """A continuation that has lost final trades gives their numbers to new ones."""
+        symbol, number = snapshot.symbol, cursor - 1
+        expected = self._saved.last.get(symbol, "")
+        if not expected.startswith(f"{number} "):  # no trade yet, or a cursor that was edited
+            return
+        found = self._describe_trade(snapshot, number)
+        is_continued = self._saved.network != self._source.state.networks[0]
+        if found not in (None, expected) or (is_continued and cursor > snapshot.end):
+            raise gb.UsageError(
+                f"trade {number} of {symbol} was exported, but is not in this ledger: the network "
+                "was continued from an earlier state, and new trades reuse the numbers of lost "
+                "ones. Compare the earlier exports with one without --cursors, and then add "
+                f"--market {symbol} --start NUMBER, with the first number at which they differ"
+            )
+        if found is None and is_continued:
+            yield (
+                f"the network was continued, and trade {number} of {symbol} cannot be read; if it "
+                "was lost in the continuation, this export skips the trades that took its place"
+            )
+
+    def _describe_trade(self, snapshot: Snapshot, number: int) -> str | None:
+        """Return text that identifies a trade, or None if it cannot be read. The id alone would
+        not, because the ids of lost orders are reused.
+        """
+        if not snapshot.first <= number < snapshot.end:
+            return None
+        reading = Reading(snapshot, Query(start=number, limit=1))
+        try:
+            _, trade = next(self._source.trades(snapshot.symbol, reading))
+        except gb.HistoryForgotten:
+            return None
+        return f"{number} {trade.id} {exact(trade.time)}"
+
+    def _warnings_of_added_keys(self, starts: Mapping[str, int]) -> Iterator[str]:
+        """Check every market, since the saved cursors will no longer show which keys are new."""
+        added = tuple(key for key in self._keys if key.hex() not in self._saved.member)
+        for symbol, snapshot in self._snapshots.items():
+            if not added or symbol not in self._saved.next:
+                continue
+            number = self._first_trade_of(added, snapshot)
+            if number < starts.get(symbol, self.start_of(symbol)):
+                yield (
+                    f"earlier exports lack trades that this member made in {symbol} with another "
+                    f"key; export again with --market {symbol} --start {number}"
+                )
+
+    def _first_trade_of(self, keys: tuple[gb.PeerId, ...], snapshot: Snapshot) -> float:
+        """Return the number of the keys' first readable trade, or infinity."""
+        start = snapshot.first
+        while True:
+            reading = Reading(snapshot, Query(start=start, keys=keys, limit=1))
+            try:
+                return next(self._source.trades(snapshot.symbol, reading), (inf,))[0]
+            except gb.HistoryForgotten:
+                start = reading.pending.end
