@@ -1,5 +1,6 @@
 """`gossipbook replay`: replays an exported log, matching test cases, LOBSTER or CSV orders."""
 
+import os
 from typing import TextIO
 
 import click
@@ -61,6 +62,8 @@ def replay(
             raise click.UsageError("replay a tape on its own; name one file")
         if peers is not None:
             raise click.UsageError("--peers does not apply to a tape, which records its authors")
+        if trades is not None and _is_same_file(trades.name, files[0]):
+            raise click.UsageError("--trades would overwrite the tape; name another file")
         passed = replay_tape(
             files[0],
             check_signatures=not trust,
@@ -74,3 +77,7 @@ def replay(
     else:
         passed = replay_cases(files, peers=peers, seed=seed, as_json=as_json)
     raise SystemExit(0 if passed else 1)
+
+
+def _is_same_file(output: str, tape: str) -> bool:
+    return os.path.exists(output) and os.path.samefile(output, tape)

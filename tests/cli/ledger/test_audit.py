@@ -205,6 +205,20 @@ def test_archive_replays_from_genesis_across_market_changes(store: Path) -> None
     assert replay_trades(store) == (["2.50", "2.40", "2.505", "3.000", "7", "2.001"], "")
 
 
+def test_replay_refuses_to_overwrite_its_tape(store: Path) -> None:
+    run("record", store)
+    recorded = (tape := Path(f"{store}.tape")).read_bytes()
+    result = run("replay", tape, "--trades", tape)
+    assert result.exit_code == 2 and "would overwrite the tape" in result.stderr
+    assert tape.read_bytes() == recorded
+
+
+def test_replay_writes_trades_with_a_decimal_comma(store: Path) -> None:
+    run("record", store)
+    result = run("replay", f"{store}.tape", "--trades", "-", "--decimal-comma")
+    assert result.stdout.splitlines()[1].endswith(";2,50;10;buy")
+
+
 def test_replay_warns_of_tentative_trades_and_can_omit_them(tmp_path: Path) -> None:
     async def main() -> None:
         async with gb.open_peer(CO_OP, keypair(2), store=store, alone=True) as bob:
