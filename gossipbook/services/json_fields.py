@@ -119,7 +119,14 @@ def position_fields(
             f"{peer.genesis.name!r} has no witnesses, so no trade is final; leave out final"
         )
     owner = {"market": symbol, "peer_id": author.hex(), "name": peer.all_names.get(author)}
-    return {**owner, **pick(position, *POSITION_FIELDS), "final": final, "next": cursor}
+    amounts = pick(position, *POSITION_FIELDS)
+    return {**owner, **amounts, "final": final, "next": cursor, **other_keys_fields(peer, author)}
+
+
+def other_keys_fields(peer: PeerView, author: PeerId) -> Fields:
+    """Return the field `other_keys` for an answer about one key, if its member has others."""
+    others = [key.hex() for key in peer.keys_of(author) if key != author]
+    return {"other_keys": others} if others else {}
 
 
 def market_fields(market: Market) -> Fields:

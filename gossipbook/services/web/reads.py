@@ -9,6 +9,7 @@ from gossipbook.services.json_fields import (
     available_fields,
     fill_fields,
     order_fields,
+    other_keys_fields,
     position_fields,
     trade_fields,
 )
@@ -57,7 +58,7 @@ async def fills(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
     """
     peer = pages.peer
     keys = _selected_keys(peer, query) or (peer.peer_id,)
-    unresolved = _unresolved(peer, query)  # at the same seal as the keys
+    omitted = _omitted_keys(peer, query, keys)  # at the same seal as the keys
     page = await pages.read(query, keys)
     found = [
         fill | {"number": number}
@@ -66,18 +67,19 @@ async def fills(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
         if author in keys
         for fill in fill_fields(peer, trade, author)
     ]
-    return {"fills": found, **page.extent, **unresolved}
+    return {"fills": found, **page.extent, **omitted}
 
 
 async def ledger(pages: LedgerPages, query: requests.LedgerQuery) -> Fields:
     """All final trades of a market, oldest first, paginated like `GET /api/fills`."""
     peer = pages.peer
-    keys, unresolved = _selected_keys(peer, query), _unresolved(peer, query)
+    keys = _selected_keys(peer, query)
+    omitted = _omitted_keys(peer, query, keys)
     page = await pages.read(query, keys)
     found = [
         trade_fields(trade, peer.peer_id) | {"number": number} for number, trade in page.trades
     ]
-    return {"trades": found, **page.extent, "first": page.first, **unresolved}
+    return {"trades": found, **page.extent, "first": page.first, **omitted}
 
 
 async def book(peer: gb.Peer, query: requests.BookQuery) -> Fields:
@@ -130,10 +132,14 @@ def _selected_keys(peer: gb.Peer, query: requests.LedgerQuery) -> Keys:
     return () if author is None else (author,)
 
 
-def _unresolved(peer: gb.Peer, query: requests.LedgerQuery) -> Fields:
-    """Return the field `unresolved`, if the selected member may have keys that are unknown."""
-    keys = [] if query.member is None else peer.replica.unstated_keys()
-    return {"unresolved": [key.hex() for key in keys]} if keys else {}
+def _omitted_keys(peer: gb.Peer, query: requests.LedgerQuery, keys: Keys) -> Fields:
+    """Return the field `other_keys` or `unresolved`, if the member of the selected ``keys`` has
+    others, or may have.
+    """
+    if query.member is None:
+        return other_keys_fields(peer, keys[0]) if keys else {}
+    unresolved = [key.hex() for key in peer.replica.unstated_keys()]
+    return {"unresolved": unresolved} if unresolved else {}
 
 
 def _key_of(peer: gb.Peer, text: str | None, parameter: str = "author") -> gb.PeerId | None:

@@ -25,6 +25,9 @@ MissingBefore = Annotated[
 Unresolved = Annotated[
     list[str], Meta(description="with `member`: retired keys whose successors are unknown, if any")
 ]
+OtherKeys = Annotated[
+    list[str], Meta(description="the member's keys that this response does not cover, if any")
+]
 Echo = Annotated[int | str, Meta(description="the request's `client_id`; absent if it had none")]
 MarketState = Literal["pre-open", "open", "closed", "halted"]
 Level = Annotated[list[Amount], Meta(min_length=2, max_length=2, description="price, quantity")]
@@ -108,6 +111,7 @@ class _Page(TypedDict):
     deferred: NotRequired[Deferred]
     missing_before: NotRequired[MissingBefore]
     unresolved: NotRequired[Unresolved]
+    other_keys: NotRequired[OtherKeys]
 
 
 class LedgerPage(_Page):
@@ -157,6 +161,7 @@ class Position(TypedDict):
     average_sell_price: Amount | None
     final: bool
     next: Cursor | None
+    other_keys: NotRequired[OtherKeys]
 
 
 Positions = list[Position] | Position

@@ -12,7 +12,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.services.web import reads
 from gossipbook.services.web.ledger_pages import HistoryForgotten, HistoryUnavailable, LedgerPages
-from gossipbook.services.web.requests import LedgerQuery
+from gossipbook.services.web.requests import LedgerQuery, PositionQuery
 
 pytestmark = virtual_time
 
@@ -128,7 +128,9 @@ async def test_without_a_link_only_trades_beyond_the_own_retention_are_gone():
         assert (await fills(LedgerPages(ann), last=50))["missing_before"] == 3
 
 
-async def test_member_selects_the_fills_of_all_its_keys():
+@asynccontextmanager
+async def successor_of_ben():
+    """Yield the peer whose key has replaced Ben's. Each of the two keys has made one trade."""
     club = Club()
     async with club.peer(1) as ann:
         await ann.place(tea("sell", "10.00", 9))
@@ -136,16 +138,46 @@ async def test_member_selects_the_fills_of_all_its_keys():
             await ben.place(tea("buy", "10.00", 1))
         async with club.peer(3) as successor:
             await ann.approve(gb.Replace(BEN, CAT))
-            await until(lambda: len(successor.keys_of(CAT)) == 2, "the key is replaced")
+            await until(lambda: BEN not in successor.membership.members, "the key is replaced")
             await successor.place(tea("buy", "10.00", 1))
-            pages = LedgerPages(successor)
-            for query in ({}, {"last": 50}):
-                assert (await fills(pages, **query))["fills"] == [1]
-                assert (await fills(pages, author=BEN.hex(), **query))["fills"] == [0]
-                for member in ("ben", BEN.hex(), CAT.hex()):
-                    assert (await fills(pages, member=member, **query))["fills"] == [0, 1]
-            with pytest.raises(gb.UsageError, match="not both"):
-                await fills(pages, author="ben", member="ben")
+            yield successor
+
+
+async def test_member_selects_the_fills_of_all_its_keys():
+    async with successor_of_ben() as successor:
+        pages = LedgerPages(successor)
+        for query in ({}, {"last": 50}):
+            assert (await fills(pages, **query))["fills"] == [1]
+            assert (await fills(pages, author=BEN.hex(), **query))["fills"] == [0]
+            for member in ("ben", BEN.hex(), CAT.hex()):
+                assert await fills(pages, member=member, **query) == {"fills": [0, 1], "next": 2}
+        with pytest.raises(gb.UsageError, match="not both"):
+            await fills(pages, author="ben", member="ben")
+
+
+async def test_response_about_one_key_names_the_other_keys_of_its_member():
+    async with successor_of_ben() as successor:
+        pages = LedgerPages(successor)
+        for author, others in (("ben", [BEN.hex()]), (BEN.hex(), [CAT.hex()]), ("ann", None)):
+            responses = [
+                await fills(pages, author=author),
+                await reads.ledger(pages, LedgerQuery("TEA", author=author)),
+                await reads.position(successor, PositionQuery("TEA", author=author)),
+            ]
+            assert [response.get("other_keys") for response in responses] == [others] * 3
+        assert (await fills(pages))["other_keys"] == [BEN.hex()]
+        assert "other_keys" not in await reads.ledger(pages, LedgerQuery("TEA"))
+
+
+@pytest.mark.parametrize("read", [reads.fills, reads.ledger])
+async def test_page_of_a_member_names_retired_keys_without_a_known_successor(read, monkeypatch):
+    monkeypatch.setattr("gossipbook.replica.roster.Roster._hold", lambda *_: None)
+    async with successor_of_ben() as successor:
+        pages = LedgerPages(successor)
+        for query in ({}, {"last": 50}):
+            page = await read(pages, LedgerQuery("TEA", member=CAT.hex(), **query))
+            assert page["unresolved"] == [BEN.hex()]
+            assert "unresolved" not in await read(pages, LedgerQuery("TEA", **query))
 
 
 async def test_cursor_stays_at_the_first_trade_that_before_leaves_out():
