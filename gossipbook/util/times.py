@@ -70,6 +70,8 @@ def _parse(text: str, require_zone: bool) -> datetime:
         return midnight
     time_of_day = _read_clock(clock)
     zone = text[clock.end() :].strip()
+    if len(clock["digits"]) <= 2 and re.fullmatch("-[0-9]{1,2}", zone):
+        raise UsageError(f"{zone} after an hour could be an offset or minutes")
     if require_zone and not zone:
         raise UsageError("it has no time zone")
     return midnight + (time_of_day - _read_offset(zone))

@@ -58,6 +58,7 @@ def test_time_without_zone_is_in_utc_unless_a_zone_is_required(text, fields, mis
         ("2030-01-31 17,5", "17,5 could mean a fraction of an hour"),
         ("2030-01-31 9.30", "9.30 could mean a fraction of an hour"),
         ("2030-01-31T17.30.00Z", "17.30 could mean a fraction of an hour"),
+        ("2030-01-31 09-15", "-15 after an hour could be an offset or minutes"),
         ("2030-01-31T17:30.5Z", "17:30.5 could mean a fraction of a minute"),
         ("2030-01-31T1730.5Z", "1730.5 could mean a fraction of a minute"),
         ("01/02/2026", "order of day, month and year"),
