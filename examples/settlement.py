@@ -33,15 +33,17 @@ async def settle(peer: gb.Peer, books: sqlite3.Connection) -> None:
     cursors = dict(books.execute("SELECT market, next FROM cursors"))
     for market in [market.symbol for market in peer.genesis.markets]:  # including new listings
         while page := await peer.ledger(market, cursors.get(market), limit=1_000):
+            payments = [payment(peer, trade) for trade in page]
             with books:  # one transaction
-                books.executemany("INSERT INTO payments VALUES (?, ?, ?, ?)", map(payment, page))
+                books.executemany("INSERT INTO payments VALUES (?, ?, ?, ?)", payments)
                 books.execute("REPLACE INTO cursors VALUES (?, ?)", (market, page.next))
             cursors[market] = page.next
             print(f"  {market}: {len(page)} settled, the next trade is number {page.next}")
 
 
-def payment(trade: gb.Trade) -> tuple[str, str, str, str]:
-    names = {fill.side: GENESIS.names[fill.order_id.author] for fill in trade.fills}
+def payment(peer: gb.Peer, trade: gb.Trade) -> tuple[str, str, str, str]:
+    keys = {fill.side: fill.order_id.author for fill in trade.fills}
+    names = {side: peer.all_names.get(key, key.hex()) for side, key in keys.items()}
     return trade.id, names["buy"], names["sell"], f"{trade.price * trade.quantity:f}"
 
 
