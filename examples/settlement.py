@@ -33,7 +33,7 @@ async def settle(peer: gb.Peer, books: sqlite3.Connection) -> None:
     cursors = dict(books.execute("SELECT market, next FROM cursors"))
     for market in [market.symbol for market in peer.genesis.markets]:  # including new listings
         while page := await peer.ledger(market, cursors.get(market), limit=1_000):
-            payments = [payment(peer, trade) for trade in page]
+            payments = (payment(peer, trade) for trade in page)
             with books:  # one transaction
                 books.executemany("INSERT INTO payments VALUES (?, ?, ?, ?)", payments)
                 books.execute("REPLACE INTO cursors VALUES (?, ?)", (market, page.next))

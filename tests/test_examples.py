@@ -268,10 +268,10 @@ async def test_settlement_that_fails_within_a_page_repeats_no_payment(
     settlement = load("settlement")
     payment = settlement.payment
 
-    def fail_at_second(trade: gb.Trade) -> Any:
+    def fail_at_second(peer: gb.Peer, trade: gb.Trade) -> Any:
         if trade.quantity == 2:
             raise OSError("the disk is full")
-        return payment(trade)
+        return payment(peer, trade)
 
     async with gb.open_peer(settlement.GENESIS, settlement.KEYS["alice"]) as peer:
         await peer.place([limit("sell", "10", 6), *[limit("buy", "10", n) for n in (1, 2, 3)]])
