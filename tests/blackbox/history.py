@@ -101,6 +101,7 @@ class Books:
     """What a treasurer has booked of one market, for everybody or for one member."""
 
     cursor: int = 0
+    keys: set[gb.PeerId] = field(default_factory=set)
     trades: list[tuple[int, gb.Trade]] = field(default_factory=list)
     deferrals: int = 0
     """How often a period was closed without a late trade."""

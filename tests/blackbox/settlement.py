@@ -53,8 +53,10 @@ async def close_period(
     """Book the trades up to ``end``, as the guide to the ledger says."""
     limit = random.choice((None, 1, 4, 50))
     while True:
+        keys = () if member is None else peer.keys_of(member)
+        await _follow_keys(peer, market, keys, books)
         page = await peer.ledger(market, books.cursor, limit=limit, member=member, before=end)
-        if page.unresolved:
+        if page.unresolved or (keys and keys != peer.keys_of(member)):
             return
         is_in_period = end is None or all(trade.time < end for trade in page)
         require(is_in_period, "a period holds no later trade", f"{market} before {end}: {page}")
@@ -63,6 +65,17 @@ async def close_period(
         books.deferrals += page.deferred
         if not page:
             return
+
+
+async def _follow_keys(
+    peer: gb.Peer, market: str, keys: tuple[gb.PeerId, ...], books: Books
+) -> None:
+    """Begin the books again if the member has gained a key that traded before their cursor."""
+    for key in sorted(set(keys) - books.keys) if books.cursor else ():
+        first = await peer.ledger(market, author=key, limit=1)
+        if first and first.numbers[0] < books.cursor:
+            books.cursor, books.trades = 0, []
+    books.keys.update(keys)
 
 
 async def grant_funds(peer: gb.Peer, history: History, time_s: float | None) -> None:
