@@ -3,13 +3,15 @@
 The store is copied before the ledger. A peer writes a ledger block before it prunes that block's
 trades from the store, so each final trade is in at least one of the two copies.
 
-The copies need no write-ahead log or journal. The folder gets its name only when it is complete.
+The copies need no write-ahead log or journal. The folder gets its name only when it is complete and
+verified.
 """
 
 import os
 import shutil
 import sqlite3
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -19,6 +21,7 @@ from gossipbook.storage.offline_peer import existing_store, open_copy
 from gossipbook.storage.sqlite.archive import archive_files
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.snapshot import copy_database
+from gossipbook.storage.sqlite.store import references_blocks
 from gossipbook.util.disk import sync_descriptor, sync_folder
 
 
@@ -29,9 +32,11 @@ class CorruptStore(StoreError):
         super().__init__(f"{problem}; start or restart its peer, which repairs it, and try again")
 
 
-def back_up(store: Path, folder: Path) -> Path:
-    """Create ``folder``, readable only by this user, with a backup of the store. Return the path of
-    the store's copy. Raises StoreError, and then leaves nothing behind.
+@contextmanager
+def back_up(store: Path, folder: Path) -> Iterator[Path]:
+    """Copy the store, and yield the copy's path for further checks. If the block succeeds, the
+    backup becomes ``folder``, readable only by this user. Raises StoreError. An error leaves
+    nothing behind.
     """
     original = existing_store(store)
     if os.path.lexists(folder):
@@ -45,7 +50,8 @@ def back_up(store: Path, folder: Path) -> Path:
             _copy_ledger(original, copy)
             _verify_and_mark(original, copy)
             _copy_companions(store, original, copy)
-            _sync(unfinished)
+            yield copy
+            _protect_and_sync(unfinished)
             os.rename(unfinished, folder)
         except BaseException:
             shutil.rmtree(unfinished, ignore_errors=True)
@@ -53,7 +59,6 @@ def back_up(store: Path, folder: Path) -> Path:
         sync_folder(folder.parent)
     except (OSError, sqlite3.Error) as error:
         raise StoreError(f"{store} cannot be copied to {folder}: {explain(error)}") from error
-    return folder / original.name
 
 
 def _verify_and_mark(store: Path, copy: Path) -> None:
@@ -63,6 +68,8 @@ def _verify_and_mark(store: Path, copy: Path) -> None:
             file.turn_into_backup(stored)
     if stored.damage:
         raise CorruptStore(f"{store} is corrupt ({stored.damage[0]})")
+    if references_blocks(stored.checkpoint) and not ledger_path(copy).exists():
+        raise CorruptStore(f"{ledger_path(store)} is missing")
     Path(f"{copy}.lock").unlink(missing_ok=True)
 
 
@@ -83,8 +90,10 @@ def _copy_companions(given: Path, store: Path, copy: Path) -> None:
             shutil.copyfile(path, f"{copy}{path.suffix}")
 
 
-def _sync(folder: Path) -> None:
+def _protect_and_sync(folder: Path) -> None:
     for path in folder.iterdir():
+        with suppress(OSError):  # some removable media have no permissions
+            path.chmod(0o600)  # a restore copies the files out of the private folder
         with open(path, "rb+") as file:
             sync_descriptor(file.fileno())
     sync_folder(folder)

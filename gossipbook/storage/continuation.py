@@ -27,7 +27,7 @@ from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
 from gossipbook.storage.sqlite.database import LogFile
-from gossipbook.storage.sqlite.files import absolute
+from gossipbook.storage.sqlite.files import absolute, lock, unlock
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
 from gossipbook.util.disk import sync_descriptor, sync_folder
@@ -102,7 +102,7 @@ def continue_network(
             file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))
             with closing(LedgerFile(ledger_path(file.path))) as ledger:
                 ledger.put(following.blocks)
-            file.go_on(following.genesis, following.write)
+            file.go_on(following.genesis, following.write, is_founder=True)
         # Last, so that the file never describes a network that has not begun.
         os.replace(temporary, network_file)
         sync_folder(temporary.parent)
@@ -136,7 +136,7 @@ def _is_already_continued(
     if words:
         return all(word.is_good(before.networks[0]) for word in words)
     is_new = stored.checkpoint is None or stored.checkpoint.number <= before.number
-    return is_new and not stored.seals
+    return is_new and not stored.seals and not stored.own_suspect  # a backup may lack the seals
 
 
 def _write_temporary(genesis: Genesis, path: Path) -> Path:
@@ -165,7 +165,11 @@ def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredStat
     path = absolute(Path(store))
     if not path.is_file():
         raise StoreError(f"there is no store at {os.fspath(store)}")
-    genesis, peer_id = owner_of(path)
+    lock_file = lock(path)  # reading the file beside a peer in this process would drop its locks
+    try:
+        genesis, peer_id = owner_of(path)
+    finally:
+        unlock(lock_file)
     try:
         with closing(LogFile(path, genesis, peer_id)) as file:
             # Repairing here would let a second attempt run on what is left of the store.

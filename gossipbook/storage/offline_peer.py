@@ -2,7 +2,8 @@
 
 Opening an SQLite file can change it, and a corrupt file must stay as it was found. The store is
 therefore read from a snapshot (``sqlite/snapshot.py``). That writes nothing next to the store and
-takes no lock, so the files may be read-only, and their peer may be running.
+takes no lock, so the files may be read-only, and their peer may be running in another process. (In
+this one, closing a store file would drop the POSIX locks that the peer's SQLite has on it.)
 
 An archive (the history kept by ``keep="all"``) is read from the earliest checkpoint that has no gap
 after it.
@@ -129,7 +130,7 @@ class StoredLedger:
     peer: StoredPeer
     file: LedgerFile
     newest_block: bytes | None = None
-    """The newest block that the ledger file had when the store was read."""
+    """The newest block that the ledger file had before the store was read."""
 
     @property
     def mismatch(self) -> str | None:
@@ -180,10 +181,11 @@ def open_whole_store(path: str | Path) -> Iterator[tuple[StoredPeer, StoredLedge
     """Yield the result of ``read_store``, and the store's ledger. Raises the same errors."""
     path = existing_store(path)
     with closing(LedgerFile(ledger_path(path), repairs=False)) as blocks:
+        newest_block = blocks.newest()  # before the snapshot, because a running peer adds more
         with _snapshot(path) as (file, genesis):
-            ledger = _read_ledger(file, genesis, blocks)
-            peer = _with_archive(ledger.peer, file, path)
-        yield peer, ledger
+            recent = StoredPeer(genesis, file.peer_id, file.read())
+            peer = _with_archive(recent, file, path)
+        yield peer, StoredLedger(recent, blocks, newest_block)
 
 
 @contextmanager
@@ -193,9 +195,10 @@ def open_ledger(path: str | Path) -> Iterator[StoredLedger]:
     """
     path = existing_store(path)
     with closing(LedgerFile(ledger_path(path), repairs=False)) as blocks:
+        newest_block = blocks.newest()  # before the snapshot, because a running peer adds more
         with _snapshot(path) as (file, genesis):
-            ledger = _read_ledger(file, genesis, blocks)
-        yield ledger
+            peer = StoredPeer(genesis, file.peer_id, file.read())
+        yield StoredLedger(peer, blocks, newest_block)
 
 
 def existing_store(path: str | Path) -> Path:
@@ -203,11 +206,6 @@ def existing_store(path: str | Path) -> Path:
     if not Path(path).is_file():
         raise StoreError(f"there is no store at {path}")
     return absolute(Path(path))
-
-
-def _read_ledger(file: LogFile, genesis: Genesis, blocks: LedgerFile) -> StoredLedger:
-    newest_block = blocks.newest()  # first, because a running peer adds more
-    return StoredLedger(StoredPeer(genesis, file.peer_id, file.read()), blocks, newest_block)
 
 
 def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:

@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -20,6 +21,7 @@ from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
 from gossipbook.storage import backup
+from gossipbook.storage.sqlite import snapshot
 from gossipbook.storage.sqlite.ledger_file import LedgerFile
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="the manual's steps need a POSIX shell")
@@ -150,17 +152,44 @@ def test_restored_peer_signs_only_after_its_later_entries_have_returned():
     run_in_virtual_time(main)
 
 
-def test_last_peer_trades_again_in_a_continued_network():
+async def trade_in_next_network():
+    genesis = gb.Genesis.load("next.network")
+    async with gb.open_peer(genesis, WITNESS, store=STORE, alone=True) as alice:
+        await trade(alice, 1)
+        return await numbers(alice)
+
+
+@pytest.mark.parametrize("was_just_continued", [False, True])
+def test_last_peer_trades_again_in_a_continued_network(was_just_continued):
     trade_alone(4)
+    if was_just_continued:
+        gb.continue_network(STORE, "second.network")
     follow(BACK_UP + RESTORE + CONTINUE)
+    assert run_in_virtual_time(trade_in_next_network) == [*range(25)]
 
-    async def main():
-        genesis = gb.Genesis.load("next.network")
-        async with gb.open_peer(genesis, WITNESS, store=STORE, alone=True) as alice:
-            await trade(alice, 1)
-            return await numbers(alice)
 
-    assert run_in_virtual_time(main) == [*range(25)]
+def test_backup_from_before_a_continuation_does_not_sign_in_the_next_network():
+    trade_alone(4)
+    follow(BACK_UP + CONTINUE)
+    run_in_virtual_time(trade_in_next_network)
+    follow(RESTORE)
+    with pytest.raises(gb.OwnHeadUnconfirmed, match="comes from a backup"):
+        run_in_virtual_time(trade_in_next_network)
+
+
+def test_second_restore_keeps_the_files_that_the_first_replaced():
+    trade_alone(4)
+    follow(BACK_UP)
+    trade_alone(2)
+    follow(RESTORE + RESTORE)
+    counts = [len(exported(run("trades", store))) for store in Path().glob("replaced*/alice.db")]
+    assert sorted(counts) == [20, 30]
+
+
+def test_restored_files_are_private():
+    trade_alone(4)
+    follow(BACK_UP + RESTORE)
+    assert {path.stat().st_mode & 0o777 for path in Path().glob("alice.db*")} == {0o600}
 
 
 def test_backup_has_names_and_archives_but_no_secrets():
@@ -191,6 +220,17 @@ def test_peer_that_prunes_between_the_two_copies_loses_no_trade(monkeypatch):
 # -------------------------------------------------------------------- refusals
 
 
+def test_continue_beside_a_peer_in_this_process_leaves_its_locks():
+    def try_to_continue():
+        with pytest.raises(gb.StoreError, match="in use"):
+            gb.continue_network(STORE, "next.network")
+        read = f"import sqlite3; sqlite3.connect('{STORE}', 0).execute('SELECT * FROM meta')"
+        reader = subprocess.run([sys.executable, "-c", read], capture_output=True, text=True)
+        assert "database is locked" in reader.stderr
+
+    trade_alone(1, then=try_to_continue)
+
+
 def test_existing_folder_is_not_overwritten():
     trade_alone(1)
     follow(BACK_UP)
@@ -210,7 +250,16 @@ def test_corrupt_block_fails_the_backup():
     trade_alone(6)
     tamper(LEDGER, "UPDATE blocks SET data = x'00' WHERE rowid = 1")
     result = run("backup", STORE, BACKUP)
-    assert result.exit_code == 1 and "the backup is incomplete" in result.stderr
+    assert result.exit_code == 1 and "no backup was made" in result.stderr
+    assert "backed up" not in result.stdout and os.listdir(BACKUP.parent) == []
+
+
+def test_missing_ledger_fails_the_backup():
+    trade_alone(6)
+    LEDGER.unlink()
+    result = run("backup", STORE, BACKUP)
+    assert result.exit_code == 1 and "alice.db.ledger is missing" in result.stderr
+    assert os.listdir(BACKUP.parent) == []
 
 
 # -------------------------------------------------------------------- files that do not match
@@ -232,6 +281,7 @@ def test_backup_copied_over_crashed_files_is_not_destroyed(caplog):
         trade_alone(0)
     assert STORE.read_bytes() == (BACKUP / STORE).read_bytes()
     Path("alice.db-wal").unlink()
+    caplog.clear()
 
     async def read():
         async with open_alice() as alice:
@@ -250,6 +300,20 @@ def test_ledger_older_than_its_store_is_reported():
     result = run("trades", STORE)
     assert result.exit_code == 1 and "restore a newer ledger file" in result.stderr
     assert "may be older than the store" in run("audit", STORE).stdout
+
+
+@pytest.mark.parametrize("command", ["trades", "audit"])
+def test_peer_that_trades_during_a_read_causes_no_mismatch(monkeypatch, command):
+    copy_database = snapshot.copy_database
+
+    def copy_and_trade(*paths):
+        copy_database(*paths)
+        trade_alone(4)
+
+    trade_alone(4, crash=True)
+    monkeypatch.setattr(snapshot, "copy_database", copy_and_trade)
+    result = run(command, STORE)
+    assert result.exit_code == 0 and "older than" not in result.stdout + result.stderr
 
 
 def test_ledger_newer_than_its_store_is_reported(caplog):

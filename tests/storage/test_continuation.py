@@ -87,7 +87,7 @@ def test_witness_cannot_give_its_last_word_again_after_store_repair(stores: list
 def test_lost_votes_stay_marked_as_lost_after_interrupted_continuation(
     stores: list[Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(*arguments: object) -> None:
+    def fail(*arguments: object, **options: object) -> None:
         raise OSError(28, "No space left on device")
 
     with closing(LogFile(stores[0], CLUB, KEYS[0].peer_id)) as file:

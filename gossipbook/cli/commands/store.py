@@ -109,17 +109,18 @@ def backup(store: str, folder: Path) -> None:
     The peer may be running. The copy holds every final trade that the store has at this moment. A
     peer that is started from the copy signs nothing until another peer has confirmed its log.
 
-    Exits with 1 if the store or its ledger is corrupt.
+    Exits with 1, and makes no backup, if the store or its ledger is corrupt.
     """
     try:
-        with open_ledger(back_up(Path(store), folder)) as stored_ledger:
-            ledger = audit_ledger(stored_ledger)
+        with back_up(Path(store), folder) as copy:
+            with open_ledger(copy) as stored_ledger:
+                ledger = audit_ledger(stored_ledger)
+            if ledger.problems:
+                print_lines(Line(f"DAMAGED: {problem}") for problem in ledger.problems)
+                raise click.ClickException(f"no backup was made. {ledger.verdict()}")
     except CorruptStore as error:
         raise click.ClickException(printable(f"no backup was made: {error}")) from None
     print_lines(map(Line, [f"{store} is backed up in {folder}", *ledger.lines()]))
-    if ledger.problems:
-        print_lines(Line(f"DAMAGED: {problem}") for problem in ledger.problems)
-        raise click.ClickException(f"the backup is incomplete. {ledger.verdict()}")
 
 
 # ---------------------------------------------------------------- tapes

@@ -145,7 +145,7 @@ class OpenSqliteStore:
             prunes_archive = not self._keep_all and self._file.has_archive()
         except sqlite3.Error as error:
             raise StoreError(f"{self._path} cannot be synced: {explain(error)}") from error
-        if _references_blocks(self.stored.checkpoint):
+        if references_blocks(self.stored.checkpoint):
             self.ledger.file.expect()
         if prunes_archive:
             log.warning(
@@ -205,7 +205,7 @@ class OpenSqliteStore:
         """Persist the write durably. Raises WriteRolledBack or WriteUndecided."""
         if self.before_write is not None:
             await self.before_write()
-        if _references_blocks(write.checkpoint):
+        if references_blocks(write.checkpoint):
             # After state sync, create the file so that the next start does not report it missing.
             with suppress(StoreError):
                 await self.ledger.create()
@@ -290,7 +290,7 @@ class OpenSqliteStore:
             raise WriteUndecided(f"{self._path} cannot be opened again: {error}") from error
 
 
-def _references_blocks(checkpoint: Checkpoint | None) -> bool:
+def references_blocks(checkpoint: Checkpoint | None) -> bool:
     """Return whether the checkpoint refers to ledger blocks. If so, a ledger file must exist."""
     extension = checkpoint.extension if checkpoint else None
     return extension is not None and any(ledger.roots for ledger in extension.ledgers)
