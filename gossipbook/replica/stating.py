@@ -1,6 +1,6 @@
 """Checks an operator's change of the roster, and turns it into the statement that proposes it."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis.network import require_member_name
@@ -13,6 +13,7 @@ from gossipbook.replica.statements import (
     Claim,
     Kind,
     Statement,
+    decode_statements,
     encode_statements,
 )
 
@@ -64,17 +65,33 @@ def succession_approval(change: MemberChange, replica: Replica) -> bytes | None:
     return _proposal(roster, Kind.PROPOSED_SUCCESSOR, old, new)
 
 
-def require_roster_survives(change: MemberChange, replica: Replica) -> None:
-    """Raise UsageError if a change would leave no witness that knows the roster."""
+def require_supersedes(approval: bytes, unsealed: Iterable[bytes]) -> None:
+    """Raise UsageError if a proposal could be ignored in favour of one of the witness's
+    ``unsealed`` approvals. Versions follow what holds, so they do not order the two.
+    """
+    for kind, key, claim in decode_statements(approval):
+        for payload in unsealed:
+            for earlier in decode_statements(payload):
+                if (earlier.kind, earlier.key) == (kind, key) and earlier.claim > claim:
+                    raise UsageError(
+                        f"this witness's earlier approval about {short(key)} is not final yet, and "
+                        "could prevail; approve this one again once it is final"
+                    )
+
+
+def roster_warning(change: MemberChange, replica: Replica) -> str:
+    """Return the sentences to add to the refusal of a change whose new witness is not linked, if no
+    other witness could teach it the roster. A linked one has learned it like any peer.
+    """
     is_only_witness = isinstance(change, Replace) and (
         replica.sealed.membership.witnesses == (change.old,)
     )
     if is_only_witness and any(claim.value for _, _, claim in replica.roster.held_statements()):
-        raise UsageError(
-            f"if you {change}, no witness is left that knows the members' names and earlier keys. "
-            "First admit the new key as a witness and start its peer, then replace the old key; or "
-            "force the approval, and name the members again"
+        return (
+            ". The new witness might also never learn the members' names and earlier keys. To "
+            "keep them, let its peer catch up first; if members are listed, admit it for that"
         )
+    return ""
 
 
 def _leads_to(roster: Roster, start: PeerId, goal: PeerId) -> bool:

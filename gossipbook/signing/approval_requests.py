@@ -164,12 +164,8 @@ class ApprovalRequests:
 
     def _own_unsealed_changes(self) -> list[MemberChange]:
         """Return the membership changes that we have approved since the latest seal."""
-        payloads, log = self._own.waiting_approvals, self._replica.logs.get(self._own_id)
-        if log is not None:
-            unsealed = log.between(log.sealed_length, log.length)
-            payloads += [entry.payload for entry in unsealed if entry.kind == KIND_APPROVAL]
         changes = []
-        for payload in payloads:
+        for payload in self._own.unsealed_approvals:
             with suppress(EncodingError):
                 changes.append(decode_change(payload))
         return changes

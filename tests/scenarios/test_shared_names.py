@@ -159,19 +159,21 @@ def test_statements_displace_no_pending_approval():
     assert [listing.market.symbol for listing in peer.listings] == ["JAM", "HAM"]
 
 
-def test_only_witness_must_hand_over_the_roster_before_it_is_replaced():
+def test_linked_successor_of_the_only_witness_takes_over_the_roster():
     cluster = network(peers=2, witnesses=1)
     old = cluster.peers[0].peer_id
     approve(cluster, [0], gb.Name(old, "alice"))
+    lost, found = replace_key(cluster, 1, [0])
     prune(cluster)
-    with pytest.raises(gb.UsageError, match="First admit the new key as a witness"):
+    with pytest.raises(gb.UsageError, match=r"too few witnesses.*never learn the members' names"):
         cluster.approve(0, gb.Replace(old, GUEST))
     heir = newcomer(cluster)
-    approve(cluster, [0], gb.Admit(heir.peer_id, witness=True))
     approve(cluster, [0], gb.Replace(old, heir.peer_id))
     cluster.crash(0)
     prune(cluster, 1)
-    assert newcomer(cluster).all_names == {old: "alice", heir.peer_id: "alice"}
+    peer = newcomer(cluster)
+    assert peer.all_names == {old: "alice", heir.peer_id: "alice"}
+    assert peer.keys_of(lost) == (found, lost)
 
 
 def test_successor_of_the_only_witness_knows_whom_it_succeeds():
@@ -249,3 +251,13 @@ def test_repetition_does_not_undo_a_newer_proposal():
     assert peer.replica.checkpoints[-1].number == number + 1
     proposals = peer.replica.roster.proposals(peer.membership)
     assert [change.name for change, _, _ in proposals] == ["second"]
+
+
+def test_name_that_would_lose_to_an_unsealed_one_is_refused():
+    cluster = network(peers=2, witnesses=1)
+    cluster.approve(0, gb.Name(GUEST, "zed"))
+    with pytest.raises(gb.UsageError, match="is not final yet"):
+        cluster.approve(0, gb.Name(GUEST, "abe"))
+    cluster.run_for(1)
+    approve(cluster, [0], gb.Name(GUEST, "abe"))
+    assert names_of(cluster, GUEST) == {"abe"}
