@@ -30,6 +30,9 @@ from gossipbook.replica.market_change import MarketChange, describe_term
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.rescale import Units
 
+MAX_TERMS_NAMED = 6
+"""The most terms that a reason names: all fields of a market, which come first, and some funds."""
+
 
 class Overruled(NamedTuple):
     """An approved market that is no longer renewed, and why."""
@@ -64,6 +67,8 @@ class OwnListings:
         self._witness = witness
         self._open: list[_OpenChange] = []
         self._overruled: list[tuple[_OpenChange, str]] = []
+        self._standing: dict[Market, _OpenChange] = {}  # approvals that may count, wanted or not
+        self._next_revision = 0
         self._read_length = 0
         self.read_log()
         self.follow_revisions()
@@ -119,13 +124,14 @@ class OwnListings:
             earlier[-1].seq = seq
             return
         for known in earlier:
-            is_renewed = known.change == new.change
+            is_renewed = known.change == new.change or _is_renewed_by(known, new)
             known.change, superseded = known.change.split_by(new.change)
             if is_renewed or superseded:
                 new.superseded += filter(None, [*known.superseded, superseded])
             if is_renewed or (superseded and not known.change):
                 self._close(known)
         self._open.append(new)
+        self._standing[market] = new
 
     def _close(self, ended: _OpenChange) -> None:
         self._open = [known for known in self._open if known is not ended]
@@ -137,7 +143,7 @@ class OwnListings:
         approval was withdrawn to make room for others.
         """
         self._follow_until(len(self._replica.genesis.revisions))
-        if not self._open:
+        if not (self._open or self._standing):
             return
         counted = {approval.market for approval in self._replica.table.approvals_of(self._witness)}
         sealed_length = self._replica.logs[self._witness].sealed_length
@@ -146,15 +152,55 @@ class OwnListings:
             for known in self._open
             if known.is_outdated or known.seq >= sealed_length or known.signed in counted
         ]
+        self._standing = {
+            market: known
+            for market, known in self._standing.items()
+            if known.seq >= sealed_length or market in counted
+        }
 
     def _follow_until(self, end: int) -> None:
         revisions = self._replica.genesis.revisions
-        for known in self._open:
-            for revision in revisions[known.next_revision : end]:
-                if revision.symbol == known.signed.symbol and not self._survives(known, revision):
+        start = min([self._next_revision, *(known.next_revision for known in self._open)])
+        for number, revision in enumerate(revisions[start:end], start):
+            concerned = [
+                known
+                for known in self._open
+                if known.next_revision <= number and known.signed.symbol == revision.symbol
+            ]
+            if number >= self._next_revision:
+                self._report_if_unwanted(number, concerned)
+            for known in concerned:
+                if not self._survives(known, revision):
                     self._close(known)
-                    break
+        for known in self._open:
             known.next_revision = max(known.next_revision, end)
+        self._next_revision = max(self._next_revision, end)
+
+    def _report_if_unwanted(self, number: int, wanted: Iterable[_OpenChange]) -> None:
+        """Report a revision that the witness has approved, but that changes a term which it no
+        longer wants changed. No approval can be withdrawn, so a slow witness may still complete the
+        quorum of one that a later change has overtaken.
+        """
+        revisions = self._replica.genesis.revisions
+        revision = revisions[number]
+        approval = self._standing.get(revision)
+        if approval is None or approval.next_revision > number:
+            return
+        earlier = (
+            known for known in reversed(revisions[:number]) if known.symbol == revision.symbol
+        )
+        if (previous := next(earlier, None)) is None:
+            return
+        unwanted = MarketChange.between(previous, revision)
+        for known in wanted:
+            for change in (known.change, *known.superseded):
+                unwanted = unwanted.without(change)
+        if lost := MarketChange.between(revision, previous).split_by(unwanted)[1]:
+            terms = " and ".join(map(describe_term, [*unwanted.values][:MAX_TERMS_NAMED]))
+            reason = f"an outdated listing has taken effect late, and has changed {terms}"
+            self._overruled.append(
+                (_OpenChange(lost, previous, approval.seq, None, number), reason)
+            )
 
     def _survives(self, known: _OpenChange, revision: Market) -> bool:
         """Compare a change with the next revision of its market, and return whether it is open."""
@@ -186,6 +232,12 @@ class OwnListings:
                     self._overruled.append((known, f"another listing took effect first: {error}"))
                     self._close(known)
         return [*dict.fromkeys(markets)]
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a revision may have voided an approval that has not been renewed yet."""
+        count = len(self._replica.genesis.revisions)
+        return any(known.is_outdated or known.next_revision < count for known in self._open)
 
     def take_overruled(self) -> list[Overruled]:
         """Return the changes that were overruled since the last call, and are not in force."""
@@ -222,6 +274,17 @@ def merged(change: MarketChange, market: Market) -> Market:
     revision = change.applied_to(market)
     Units.between(market, revision)
     return revision
+
+
+def _is_renewed_by(known: _OpenChange, new: _OpenChange) -> bool:
+    """Return whether ``new`` is the renewal of ``known``, although it may change more terms: a halt
+    also removes an opening time that was set in the meantime.
+    """
+    if new.base is None or not known.is_outdated or known.change.without(new.change):
+        return False
+    with suppress(UsageError):
+        return known.change.applied_to(new.base) == new.signed
+    return False
 
 
 def position_after(base: Market | None, revisions: tuple[Market, ...]) -> int:

@@ -13,6 +13,7 @@ from gossipbook.identity import PeerId
 from gossipbook.replica.listing import encode_listing
 from gossipbook.replica.own_listings import OwnListings
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 
 RETRY_US = 1_000_000
@@ -22,11 +23,20 @@ RETRY_US = 1_000_000
 class Renewals:
     """Submits the renewed approvals, and reports the changes that another listing has overruled."""
 
-    def __init__(self, *, own_id: PeerId, replica: Replica, outbox: Outbox, own: OwnLog) -> None:
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        outbox: Outbox,
+        own: OwnLog,
+        head_check: HeadCheck,
+    ) -> None:
         self._own_id = own_id
         self._replica = replica
         self._outbox = outbox
         self._own = own
+        self._head_check = head_check
         self._listings = OwnListings(replica, own_id)
         self._checked_at: tuple[int, int, int] | None = None
         self._submitted: list[Market] = []
@@ -37,6 +47,12 @@ class Renewals:
         is neither listed nor approved.
         """
         return self._listings.expected(symbol, self._own.waiting_approvals)
+
+    def needs_history(self) -> bool:
+        """Return whether pruning could remove the only record of a change, because its renewal is
+        still to be signed. That ends when the signing queue has drained.
+        """
+        return self._listings.is_behind and bool(self._own.waiting_approvals)
 
     def after_step(self) -> None:
         """Follow new seals and own entries, and submit the renewals that they require."""
@@ -65,4 +81,6 @@ class Renewals:
         follow a later change of the same term, and supersede it.
         """
         own = self._own
-        return own.is_recovered and own.guard.is_granted and not own.waiting_approvals
+        return (
+            own.is_recovered and not own.waiting_approvals and self._head_check.may_sign_unasked()
+        )

@@ -27,17 +27,27 @@ from gossipbook.replica.statements import (
     decode_statements,
     encode_statements,
 )
+from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 
 
 class RosterRepeater:
     """Submits a witness's repetitions of the roster, and any peer's requests for them."""
 
-    def __init__(self, *, own_id: PeerId, replica: Replica, outbox: Outbox, own: OwnLog) -> None:
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        outbox: Outbox,
+        own: OwnLog,
+        head_check: HeadCheck,
+    ) -> None:
         self._own_id = own_id
         self._replica = replica
         self._outbox = outbox
         self._own = own
+        self._head_check = head_check
         self._stated: dict[tuple[Kind, PeerId], Claim] = {}  # in our log, in this round
         self._read_length = 0
         self._round_number = -1  # the checkpoint after which the round began
@@ -49,7 +59,9 @@ class RosterRepeater:
         """Submit what is due. It looks once per seal, so that a failing store causes no loop."""
         replica, own = self._replica, self._own
         position = replica.sealed.number, replica.checkpoints[-1].number
-        if position == self._position or not (own.is_recovered and own.guard.is_granted):
+        if position == self._position or not own.is_recovered:
+            return
+        if not self._head_check.may_sign_unasked():
             return
         self._position = position
         if replica.roster.has_skipped_history:

@@ -13,7 +13,7 @@ recompute our checkpoint from the previous one, and install the result if it has
 result is unchanged but a quorum has signed another root, we fetch the certified checkpoint.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import pairwise, takewhile
 from typing import Any, NamedTuple
 
@@ -31,6 +31,7 @@ from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.sync.retention import PIN_US, Pins
 
+RETRY_PRUNING_US = 250_000
 MAX_STATE_VOTES = 900
 MAX_ROOTS = 4
 """The maximum number of votes for different Merkle roots that are kept per witness and checkpoint.
@@ -95,6 +96,8 @@ class Checkpoints:
         """The numbers of the checkpoints that have been recomputed."""
         self._seen: Checkpoint | None = None
         self.pins = Pins()
+        self.is_history_needed: Callable[[], bool] = lambda: False
+        """Returns whether another component needs pruning to wait a little."""
         outbox.add_timer("prune", self.prune)
         self.latest_of = PerLink(lambda _: 0)
         """The number of the checkpoint up to which all the remote peer's checkpoints are certified.
@@ -275,7 +278,9 @@ class Checkpoints:
             self._outbox.after("prune", PIN_US)
         if begin is first or replica.unwritten.until(begin.number):
             return
-        if replica.is_worth_pruning(begin):
+        if self.is_history_needed():
+            self._outbox.after("prune", RETRY_PRUNING_US)
+        elif replica.is_worth_pruning(begin):
             replica.prune_before(begin)
             self.save_oldest()
 

@@ -580,6 +580,23 @@ def test_signing_needs_more_confirmations_than_duplicate_key_reports(
     assert ("another process uses this key" in str(obstacle)) == (confirming < 2)
 
 
+@pytest.mark.parametrize(("length", "is_confirming"), [(None, False), (1, True), (2, False)])
+def test_new_link_has_time_to_object_before_a_signer_signs_unasked(
+    length: int | None, is_confirming: bool
+) -> None:
+    peer = Peer()
+    peer.submit(1)
+    head_check, head = peer.protocol._head_check, peer.protocol.replica.head(key(1).peer_id)
+    assert head_check.may_sign_unasked()
+    peer.link(1, 2, b"", dialled=False)
+    if length is not None:
+        peer.receive(1, YourHead(head._replace(length=length)))
+    assert head_check.may_sign_unasked() == is_confirming
+    peer.now_us += CONFIG.confirm_timeout_us
+    peer.protocol.apply_now(peer.now())
+    assert head_check.may_sign_unasked()
+
+
 def test_duplicate_key_report_blocks_only_a_peer_that_has_not_signed() -> None:
     peer = Peer(alone=False)
     peer.link(1, 2, b"", dialled=False)

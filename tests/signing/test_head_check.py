@@ -185,6 +185,21 @@ def test_plain_members_that_report_a_second_process_do_not_stop_votes():
         club.submit(0, ORDER)
 
 
+@pytest.mark.parametrize("witnesses", [1, 4])
+def test_plain_members_that_report_a_second_process_do_not_stop_unasked_entries(witnesses):
+    club = Club(2 * witnesses, witnesses=witnesses)
+    club.run_for(2)
+    club.peers[0].place(ORDER)
+    for liar in range(witnesses, 2 * witnesses):
+        club.lie(
+            liar, YourHead, lambda message, recipient: KeyInUse() if recipient == 0 else message
+        )
+        club.reboot(liar)
+    club.run_for(2)
+    head_check = club.peers[0].running._head_check
+    assert head_check._is_disputed_by_members() and head_check.may_sign_unasked()
+
+
 AUTHOR, HOLDER, *LIARS = range(3, 8)
 """Plain members, beside three witnesses."""
 

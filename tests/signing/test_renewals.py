@@ -143,6 +143,44 @@ def test_halt_follows_a_change_of_the_opening_time():
     assert (tea(cluster).opens, tea(cluster).closes) == (None, gb.HALTED)
 
 
+def test_pending_halt_is_renewed_once_after_a_change_of_the_opening_time():
+    cluster = cluster_of(4)
+    approve(cluster, [0], HALT)
+    approve(cluster, [1, 2, 3], listing(opens=LATER))
+    cluster.run_for(2)
+    assert own_log(cluster.peers[0]).length == 2
+    approve(cluster, [1, 2], HALT)
+    cluster.run_for(1)
+    assert (tea(cluster).opens, tea(cluster).closes) == (None, gb.HALTED)
+
+
+@pytest.mark.parametrize(
+    ("symbol", "changes"),
+    [
+        ("TEA", [listing(closes=LATER)]),
+        ("JAM", [funding(index, symbol="JAM") for index in range(3)]),
+    ],
+)
+def test_witnesses_are_told_if_their_outdated_approval_undoes_a_halt(symbol, changes):
+    cluster = cluster_of(4)
+    cluster.partition([2], [0, 1, 3, 4])
+    if symbol == "JAM":
+        approve(cluster, [3], changes[0])
+    approve(cluster, [0, 1, 2], *changes)
+    cluster.run_for(4)
+    approve(cluster, [0, 1, 3], listing(symbol=symbol, closes=gb.HALTED))
+    cluster.run_for(4)
+    halted = cluster.peers[0].genesis.market(symbol)
+    assert halted.closes == gb.HALTED and not any(map(overruled, cluster.peers))
+    cluster.heal()
+    cluster.run_for(10)
+    assert tea(cluster, symbol).closes != gb.HALTED
+    reason = "an outdated listing has taken effect late, and has changed `closes`"
+    for peer in cluster.peers[:2]:
+        assert overruled(peer) == [reason]
+        assert gb.ListingOverruled(halted, reason) in peer.events
+
+
 @pytest.mark.parametrize("witnesses", [1, 4])
 @pytest.mark.parametrize("position", range(3))
 def test_later_change_of_a_term_by_the_same_witness_ends_up_in_force(witnesses, position):
@@ -231,6 +269,26 @@ def test_sole_witness_completes_its_changes_after_a_crash(delay_s):
     assert (raised(tea(cluster)), tea(cluster).closes) == ([0, 1, 2, 3, 4], gb.HALTED)
 
 
+@pytest.mark.long
+def test_change_that_awaits_renewal_behind_a_busy_store_survives_a_crash():
+    cluster = cluster_of(1, every=2)
+    witness = cluster.peers[0]
+    first, halt, last = [
+        witness._approval(change, force=False) for change in (funding(0), HALT, funding(1))
+    ]
+    queue = [first, halt, *[b"filler"] * 150, last, *[b"filler"] * 400]
+    for token, approval in enumerate(queue, 1_000):
+        cluster._give(witness, Submit(-token, (), approval))
+    while witness.replica.head(witness.peer_id).length < len(queue) - 10:
+        cluster.step()
+    cluster.crash(0)
+    cluster.restart(0)
+    cluster.run_for(4)
+    assert (raised(tea(cluster)), tea(cluster).closes) == ([0, 1], gb.HALTED)
+    pass_checkpoints(cluster)
+    assert own_log(cluster.peers[0]).entries == [], "pruning resumes"
+
+
 def test_renewal_is_signed_once_a_full_disk_has_room():
     cluster = cluster_of(4)
     approve(cluster, [0], HALT)
@@ -253,13 +311,25 @@ def test_renewal_does_not_supersede_a_later_change_that_is_still_queued():
     cluster.run_for(1)
     later = witness._approval(listing(closes=LATER), force=False)
     approve(cluster, [1, 2, 3], funding(0))
-    for token in range(
-        1_000, 1_200
-    ):  # these keep the witness's store busy until the revision has arrived
+    for token in range(1_000, 1_200):  # these keep the store busy until the revision has arrived
         cluster._give(witness, Submit(-token, (), b"filler"))
     cluster._give(witness, Submit(-2_000, (), later))
     cluster.run_for(10)
     assert [market.closes for market, _, _ in witness.listings] == [LATER]
+
+
+def test_superseded_change_causes_no_renewal():
+    cluster = cluster_of(4)
+    witness = cluster.peers[0]
+    approve(cluster, [0], HALT)
+    cluster.run_for(1)
+    cluster.set_store_failing(0, True)
+    approve(cluster, [1, 2, 3], funding(0))
+    cluster.run_for(2.5)
+    cluster.set_store_failing(0, False)
+    approve(cluster, [0], listing(closes=LATER))
+    cluster.run_for(3)
+    assert own_log(witness).length == 2
 
 
 def test_approval_whose_entry_was_pruned_is_renewed_after_a_restart():
