@@ -33,8 +33,10 @@ from gossipbook.log.seal import MAX_LOGS, MAX_PROOFS
 ROLES = ("witness", "member")
 RULES_PER_RUN = 8
 FIELDS_PER_SHARD = 20
-RETRIES = 12
-"""How many other seeds are tried for a field that its first runs have left unchanged."""
+RETRIES = 36
+"""How many other seeds are tried for a field that its first runs have left unchanged. The liar
+sends some fields only if it leads a certain seal, which it does in one of eight tries.
+"""
 
 POSE_AS_OLD_RELEASE = Rule("Ping.token", "zero")
 CLAIM_OTHER_HEADS = Rule("News.heads.*.head_id", "random")

@@ -148,7 +148,7 @@ SABOTAGES = (
     Sabotage(
         "prunes before the ledger is written",
         "sync/checkpoints.py",
-        " and not replica.unwritten.until(begin.number):",
+        " or replica.unwritten.until(begin.number):",
         ":",
         killed,
         "trades are lost",
@@ -166,8 +166,8 @@ SABOTAGES = (
     Sabotage(
         "does not sync the deletion of the ledger's journal",
         "storage/sqlite/ledger_file.py",
-        "        sync_folder(self.path.parent)\n",
-        "",
+        "        sync_folder(self.path.parent)\n\n",
+        "\n",
         lambda case, call: killed_with_power_loss(case, call) and is_commit(call),
         "trades are lost",
         script="ledger-backlog",

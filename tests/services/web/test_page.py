@@ -99,7 +99,9 @@ def test_two_browser_pages_can_trade_despite_link_failures(browser: Browser) -> 
         bob.reload()
         expect(rolled_back).to_contain_text("rolled back")
         expect(bob.locator("#rollbacks")).to_contain_text(f"You did not buy 2 {MARKUP} at 100.0")
-        expect(bob.locator("#rollbacks")).to_contain_text("an earlier cancellation arrived late")
+        # Alice's cancellation reaches him either before the seal that puts it first, or with it.
+        reason = re.compile("an earlier cancellation arrived late|cancellations were delayed")
+        expect(bob.locator("#rollbacks")).to_contain_text(reason)
         bob.get_by_role("button", name="Dismiss").click()
         expect(bob.locator("#rollbacks")).to_be_hidden()
         expect(bob.locator("#bids")).to_contain_text("100.0")  # his order is open again
