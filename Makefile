@@ -16,7 +16,7 @@ export PIP_BUILD_CONSTRAINT = $(CONSTRAINTS)
 # Tests start hundreds of interpreters. Without cached bytecode, each would compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-long latest lowest constraints check check-js bench docs soak soak-crash soak-network soak-year fuzz setup clean
+.PHONY: help demo test test-long latest lowest constraints check check-js bench docs soak soak-tests soak-crash soak-network soak-year fuzz setup clean
 .DEFAULT_GOAL := help
 
 help:  ## list the targets
@@ -48,7 +48,7 @@ test: $(STAMP)  ## the tests (about two minutes on two cores)
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m "not long"
 
 test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processes, benchmarks, docs, the page in a browser
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m long
+	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m "long and not soak"
 
 $(VENV)/.long-installed: $(STAMP)
 	@$(PIP) --editable '.[browser,dataframes,dask,openapi]'
@@ -105,6 +105,9 @@ $(VENV)/.docs-installed: $(STAMP)
 
 soak: $(STAMP)  ## fault schedules by the hour, simulated, on real peers and with a Byzantine peer; resumable (SOAK_HOURS=1 SOAK_ONLY=)
 	$(BIN)/python -m tests.soak --hours $(or $(SOAK_HOURS),1) $(if $(SOAK_ONLY),--only $(SOAK_ONLY))
+
+soak-tests: $(STAMP)  ## the further seeds and statistical tests for which CI has no time
+	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m soak
 
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
 	$(BIN)/python -m tests.crash.soak --kills $(or $(CRASH_KILLS),1000) $(if $(CRASH_SCRIPTS),--scripts)

@@ -29,7 +29,8 @@ GENESIS = make_genesis(2)
 @pytest.mark.parametrize(
     ("witnesses", "shard"),
     repeated(
-        [(count, shard) for shard in range(SHARDS) for count in ((4,) if shard % 10 else (0, 4))]
+        [(count, shard) for shard in range(SHARDS) for count in ((4,) if shard % 10 else (0, 4))],
+        in_ci=3,
     ),
 )
 def test_fault_schedules_converge_to_the_reference_books(witnesses: int, shard: int) -> None:

@@ -33,7 +33,7 @@ def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(8, 104, 12)))
+@pytest.mark.parametrize("first", repeated(range(8, 104, 12), in_ci=4))
 def test_witness_that_repeatedly_loses_its_store_never_equivocates(first: int) -> None:
     assert sum(play_store_loss_scenario(number) for number in range(first, first + 12)) > 30
 

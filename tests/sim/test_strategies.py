@@ -193,7 +193,8 @@ def test_cluster_machine_runs_contain_trades_and_are_checked_after_convergence()
     assert sum(run.cluster.counters.messages_cut > 0 for run in counted) > 10
 
 
-@pytest.mark.long  # Hypothesis shrinks the failing run
+@pytest.mark.long
+@pytest.mark.soak  # Hypothesis shrinks the failing run
 def test_failure_that_requires_convergence_shrinks_to_few_steps() -> None:
     class NobodyTradesWithOthers(RecordingMachine):
         genesis = GENESIS

@@ -1,4 +1,4 @@
-"""Helpers that divide a test's parameters between ``make test`` and ``make test-long``."""
+"""Helpers that divide a test's parameters among ``make test``, ``test-long`` and ``soak-tests``."""
 
 from __future__ import annotations
 
@@ -8,12 +8,16 @@ from typing import Any
 import pytest
 
 
-def repeated(draws: Sequence[Any], *, first: int = 1) -> list[Any]:
+def repeated(draws: Sequence[Any], *, first: int = 1, in_ci: int | None = None) -> list[Any]:
     """Return ``draws`` as parameters for ``parametrize``. All but the first ``first`` of them are
-    marked as long tests.
+    marked as long tests, and all but the first ``in_ci`` are left to ``make soak-tests``.
     """
-    later = [draw if isinstance(draw, tuple) else (draw,) for draw in draws[first:]]
-    return [*draws[:first], *[pytest.param(*draw, marks=pytest.mark.long) for draw in later]]
+    later = []
+    for place, draw in enumerate(draws[first:], first):
+        is_soak = in_ci is not None and place >= in_ci
+        marks = [pytest.mark.long, pytest.mark.soak] if is_soak else [pytest.mark.long]
+        later.append(pytest.param(*(draw if isinstance(draw, tuple) else (draw,)), marks=marks))
+    return [*draws[:first], *later]
 
 
 def each(*rows: tuple[Any, ...]) -> list[tuple[Any, ...]]:

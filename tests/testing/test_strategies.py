@@ -227,13 +227,14 @@ def failing_schedule(bug, draw_seed, *, shrinks=False):
 
 
 @pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.parametrize("bug", ["restart", "timeout"])
 def test_planted_bug_is_found_with_at_least_nine_of_ten_seeds(bug):
     assert sum(failing_schedule(bug, draw_seed) is not None for draw_seed in range(10)) >= 9
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", ["restart", "timeout"])
+@pytest.mark.parametrize("bug", ["timeout", pytest.param("restart", marks=pytest.mark.soak)])
 def test_planted_bug_shrinks_to_three_faults(bug):
     shrunken = (failing_schedule(bug, draw_seed, shrinks=True) for draw_seed in range(10))
     assert len(next(filter(None, shrunken)).faults) <= 3
