@@ -3,11 +3,12 @@ a restart, a rollback or a network continuation.
 """
 
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
 from support.scenario import GENESIS, limit
-from support.trio_peers import keypair, linked_peers
+from support.trio_peers import at_address, keypair, linked_peers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -138,3 +139,18 @@ async def test_alone_and_rejoin_exclude_each_other() -> None:
     with pytest.raises(gb.UsageError, match="both alone"):
         async with gb.open_peer(genesis, keypair(1), alone=True, rejoin=True):
             pass
+
+
+async def test_cancelling_after_a_lost_store_waits_for_the_listing_of_an_orders_market():
+    genesis = GENESIS.changed(witnesses=[keypair(1).peer_id])
+    network = gb.MemoryNetwork(link=gb.Link(latency=(0.05, 0.05)))
+    member = partial(at_address, network, 2, "member", "witness", genesis=genesis)
+    async with at_address(network, 1, "witness", genesis=genesis, alone=True) as witness:
+        for _ in range(300):  # the seals before the listing take longer to fetch than the entries
+            await witness.place(gb.MarketOrder("ONE", "buy", quantity=1))
+        await witness.approve(gb.ListMarket(gb.Market("THREE")))
+        async with member() as first:
+            await first.wait_until_caught_up()
+            await first.place(gb.LimitOrder("THREE", "buy", price=1, quantity=1))
+        async with member() as second:
+            assert len(await second.cancel_orders()) == 1
