@@ -16,6 +16,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.genesis import EPOCH
 from gossipbook.market_data import Aggregate, Candle, Candles, Depth, Positions, Windows
+from gossipbook.replica.market import CLOCK_STEP_MS
 from gossipbook.sim.strategies import Schedule, ScheduleRun, fault_schedules, make_genesis
 
 GENESIS = make_genesis(1)
@@ -104,6 +105,8 @@ def test_incremental_aggregates_equal_those_of_the_final_history(shard: int) -> 
         for peer in run.cluster.peers:
             peer.replica.watched = True
         run.play()
+        # After a small step back of the clock, reads are that much behind the reported expiries.
+        run.cluster.run_for(CLOCK_STEP_MS / 1000)
         # A restarted peer reports all events again, and corrupt memory reports false ones.
         steady = [peer for peer in run.cluster.correct_peers if not peer.incarnation]
         busted += sum(check_followed(peer) for peer in steady if not peer.corrupted)
