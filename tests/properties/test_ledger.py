@@ -116,7 +116,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "an unknown revision voids only its command": (
         "replica.market_table.MarketTable._resolve",
         skip_unknown_revisions,
-        2,
+        8,
     ),
     "a block's hash is not checked": ("sync.block_exchange.block_id", lambda _: ANY, 8),
     "the upgrade seal's digest is not checked": (
