@@ -85,6 +85,8 @@ class ClockScenario:
             self.set_clock(at, self.right[at])
             cluster.run_for(0.5)
             assert pending.receipts, pending.error
+            if len(self.right) - 1 <= len(self.wrong) + 1:  # most clocks were not accurate
+                cluster.run_for(1)  # so the next pings must first replace those readings
         elif kind == "sleep":
             self.slept_s += 8 * HOURS
             for peer, off_s in enumerate([*self.right, *self.wrong]):
@@ -120,6 +122,7 @@ STEPS = (
 @pytest.mark.long
 @given(clocks(), st.integers(0, 999))
 @example(Clocks((0.0, 0.0), (0.6,), STEPS), 883)  # shifts an accurate clock by 1.18 s
+@example(Clocks((0.0, 0.0), (-3.0,), (("drift", 0, 0.6), ("glitch", 1, -3.0))), 0)
 def test_accurate_clocks_outvote_clocks_that_jump_drift_and_restart(
     drawn: Clocks, seed: int
 ) -> None:
