@@ -6,7 +6,12 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, table
 from gossipbook.cli.prompt.ledger_page import with_page_hints
 from gossipbook.identity import short
-from gossipbook.services.json_fields import extent_fields, fill_fields, position_fields
+from gossipbook.services.json_fields import (
+    extent_fields,
+    fill_fields,
+    other_keys_fields,
+    position_fields,
+)
 
 POSITION_COLUMNS = {
     "market": "market",
@@ -76,5 +81,5 @@ def _with_other_keys(answer: Answer, peer: gb.Peer, author: gb.PeerId) -> Answer
         f"this covers only the key {short(author)}, not {', '.join(map(short, others))}; "
         f"`gossipbook trades STORE --net --member {Names(peer).peer(author)}` covers all of them"
     )
-    fields = {**answer.fields, "other_keys": [key.hex() for key in others]}
+    fields = {**answer.fields, **other_keys_fields(peer, author)}
     return Answer([*answer.lines, Line(text, "bad")], fields)
