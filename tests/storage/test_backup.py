@@ -224,7 +224,8 @@ def test_continue_beside_a_peer_in_this_process_leaves_its_locks():
     def try_to_continue():
         with pytest.raises(gb.StoreError, match="in use"):
             gb.continue_network(STORE, "next.network")
-        read = f"import sqlite3; sqlite3.connect('{STORE}', 0).execute('SELECT * FROM meta')"
+        connect = f"sqlite3.connect('{STORE}', timeout=0)"
+        read = f"import sqlite3; {connect}.execute('SELECT * FROM meta')"
         reader = subprocess.run([sys.executable, "-c", read], capture_output=True, text=True)
         assert "database is locked" in reader.stderr
 

@@ -1,12 +1,17 @@
 """TOML is refused before parsing if it is past a limit, and a syntax error names its cause."""
 
 import re
+import sys
 import tomllib
 
 import pytest
 
 import gossipbook as gb
 from gossipbook.util.toml import parse_table
+
+before_toml_1_1 = pytest.mark.skipif(
+    sys.version_info >= (3, 15), reason="TOML 1.1 allows this, and Python 3.15 reads it"
+)
 
 
 @pytest.mark.parametrize(
@@ -75,8 +80,8 @@ def test_nesting_is_allowed_up_to_the_limit():
         ("[[markets]", "heading that is not closed"),
         ("[my members]", "key with spaces"),
         ("jörg = 1", "special characters"),
-        ("a = { cash = 1, }", "without a comma at its end"),
-        ("a = {\ncash = 1 }", "keep it on one line"),
+        pytest.param("a = { cash = 1, }", "without a comma at its end", marks=before_toml_1_1),
+        pytest.param("a = {\ncash = 1 }", "keep it on one line", marks=before_toml_1_1),
         ('a = "x", "y"', "square brackets"),
         ('a = ["x" "y"]', "lacks a comma"),
         ('a = ["x", "y"', "closing ]"),
