@@ -107,6 +107,7 @@ MEASURES = {
     "request_ms": Caption("request latency", "ms"),
     "request_p99_ms": Caption("request latency, p99", "ms"),
     "cpu_us_per_order": Caption("CPU time", "us per order and peer"),
+    "steady_cpu_us": Caption("CPU time, steady load", "us per order and peer"),
     "floor_us": Caption("lower bound", "us per order and peer"),
     "times_floor": Caption("ratio to lower bound"),
     "peak_mb": Caption("memory", "MB"),

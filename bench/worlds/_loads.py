@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from time import monotonic
 from typing import Any, NamedTuple
 
+import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._requests import Answer, percentile
 
+MARKET = gb.Market("BTC-USD", "0.01", "0.0001")
 START_DELAY_S = 0.1
 """The delay before all processes start their load together. It gives every process time to receive
 the start time.
@@ -55,11 +57,17 @@ def flood_measures(load: Flood, answers: Sequence[Answer]) -> Measures:
     }
 
 
-def steady_measures(visible_s: Sequence[float], final_s: Sequence[float]) -> Measures:
-    """Return the latency measures of an open-loop load."""
+def steady_measures(visible_s: Sequence[float], answers: Sequence[Answer]) -> Measures:
+    """Return the latency and CPU measures of an open-loop load.
+
+    ``answers`` has one item per node: the times to finality of its orders, and its CPU time.
+    """
+    final_s = [delay_s for answer in answers for delay_s in answer["final_s"]]
+    processor_s = sum(answer["processor_s"] for answer in answers)
     return {
         "visible_ms": [1_000 * delay_s for delay_s in visible_s],
-        "visible_p99_ms": 1_000 * percentile(visible_s, 99),
-        "final_s": list(final_s),
+        "visible_p99_ms": 1_000 * percentile(visible_s, 99) if visible_s else None,
+        "final_s": final_s,
         "final_p99_s": percentile(final_s, 99) if final_s else None,
+        "steady_cpu_us": 1e6 * processor_s / (len(final_s) * len(answers)) if final_s else None,
     }

@@ -12,6 +12,7 @@ import json
 import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from decimal import Decimal
 from functools import partial
 from hashlib import sha256
 from importlib import import_module
@@ -52,6 +53,7 @@ class PeerRequests:
         self._changes: list[tuple[float, str, str, str]] = []
         self._events: list[str] = []
         self._seen_s: dict[str, float] = {}
+        self._traded = Decimal(0)
 
     async def ask(self, operation: str, **arguments: Any) -> Any:
         """Dispatch a request by name: the in-process counterpart of ``PeerProcess.ask``."""
@@ -114,12 +116,13 @@ class PeerRequests:
         """Submit ``count`` random orders in batches of ``batch``.
 
         With ``orders_per_s``, submit at that rate from ``start_s``, without waiting for earlier
-        batches; otherwise submit sequentially. With ``until_final``, also wait for finality and
-        measure its latency.
+        batches; otherwise submit sequentially. With ``until_final``, call ``place`` instead of
+        ``submit``, and measure the time to finality.
         """
         submits = self._submits(batch, seed, until_final=until_final)
+        began_processor_s = process_time()
         await submits.flow(orders_per_s, start_s or monotonic(), count)
-        return submits.result()
+        return submits.result() | {"processor_s": process_time() - began_processor_s}
 
     async def start_trading(self, *, orders_per_s: float, batch: int = 1, seed: int = 1) -> Answer:
         """Start submitting random orders at a fixed rate in the background, until ``stop_trading``.
@@ -142,6 +145,11 @@ class PeerRequests:
 
     def _submits(self, batch: int, seed: int, **options: Any) -> _Submitter:
         return _Submitter(self.peer, random_orders(self.peer, seed), batch, **options)
+
+    async def start_reading(self) -> Answer:
+        """Start a subscriber that reads every update, and maintains the traded quantity."""
+        await self._nursery.start(self._read)
+        return {}
 
     async def watch(self) -> Answer:
         """Start recording when each command's first event reaches a subscriber."""
@@ -193,6 +201,7 @@ class PeerRequests:
             "peers": [peer_id.hex() for peer_id in peer.peers()],
             "changes": self._changes,  # (time, "up" or "down", peer id, reason)
             "events": self._events,
+            "traded": str(self._traded),  # according to ``start_reading``
             "processor_s": process_time(),
             "peak_memory_bytes": peak_memory_bytes(),
         }
@@ -233,6 +242,12 @@ class PeerRequests:
                     self._changes.append((monotonic(), "down", event.peer_id.hex(), event.reason))
                 elif not isinstance(event, gb.CaughtUp | gb.FellBehind):
                     self._events.append(repr(event))
+
+    async def _read(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        async with self.peer.subscribe(buffer=100_000) as updates:
+            task_status.started()
+            async for update in updates:
+                self._traded += _traded(update.events) - _traded(update.undone)
 
     async def _watch(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         async with self.peer.subscribe(buffer=100_000) as updates:
@@ -292,8 +307,13 @@ class _Submitter:
         await self._stopped.wait()
 
     async def _submit(self, size: int, due_s: float) -> None:
+        orders = list(islice(self._orders, size))
         try:
-            receipt = (await self._peer.submit(list(islice(self._orders, size))))[0]
+            if self._until_final:
+                receipt = (await self._peer.place(orders))[0].receipt
+                self._final_s.append(monotonic() - due_s)
+            else:
+                receipt = (await self._peer.submit(orders))[0]
         except gb.GossipbookError as error:
             self._failures.append(f"{type(error).__name__}: {error}")
             return
@@ -301,9 +321,6 @@ class _Submitter:
         self._submits.append((command.seq, command.index, due_s, monotonic()))
         if self._report:
             write_line({"acknowledged": receipt.entry_id.hex()})
-        if self._until_final:
-            await self._peer.wait_until_final(receipt)
-            self._final_s.append(monotonic() - due_s)
 
     def result(self) -> Answer:
         """Return the timings and failures in JSON-serializable form."""
@@ -313,6 +330,10 @@ class _Submitter:
             "failed": Counter(failure.split(":")[0] for failure in self._failures),
             "failures": self._failures[:10],
         }
+
+
+def _traded(events: Iterable[object]) -> Decimal:
+    return sum((event.quantity for event in events if isinstance(event, gb.Trade)), Decimal(0))
 
 
 def random_orders(peer: gb.Peer, seed: int) -> Iterator[gb.LimitOrder]:

@@ -187,9 +187,7 @@ def _steady_measures(load: Steady, answers: Sequence[Answer]) -> Measures:
         for number in range(load.share)
         for me in range(load.nodes)
     ]
-    return steady_measures(
-        visible_s, [delay_s for answer in answers for delay_s in answer["final_s"]]
-    )
+    return steady_measures(visible_s, answers)
 
 
 # ==================================================================== in the process of a node
@@ -255,13 +253,18 @@ class _Node:
             final_s.append(monotonic() - due_s)
 
         self._raft.addOnTickCallback(record_arrivals)
+        began_processor_s = process_time()
         for number in range(steady.share):
             _sleep_until(due_s := steady.due_s(self._me, number))
             self._list.append(record(self._me, number), callback=partial(record_commit, due_s))
         while len(seen_s) < self._nodes * (1 + steady.share):
             sleep(POLL_S)
         self._raft.removeOnTickCallback(record_arrivals)
-        return {"seen_s": dict(zip(self._list.rawData(), seen_s, strict=True)), "final_s": final_s}
+        return {
+            "processor_s": process_time() - began_processor_s,
+            "seen_s": dict(zip(self._list.rawData(), seen_s, strict=True)),
+            "final_s": final_s,
+        }
 
     def flood(self, load: Sequence[Any]) -> Answer:
         """Keep requests in flight until ``load.end_s``, then wait for the last one to commit."""

@@ -1,8 +1,8 @@
 """Throughput and latency of peer processes over TLS, or of another library under the same load.
 
-All peers are members and witnesses. Two loads can run in sequence:
+All trading peers are members and witnesses. Two loads can run in sequence, and both call ``place``:
 
-- ``steady``, an open loop: the peers submit single orders in round-robin order, at a fixed rate.
+- ``steady``, an open loop: the peers place single orders in round-robin order, at a fixed rate.
 - ``flood``, a closed loop: each peer keeps ``in_flight`` requests of ``batch`` orders pending. A
   request completes when it is final at its author, and the next starts immediately.
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Sequence
-from contextlib import nullcontext
+from decimal import Decimal
 from functools import partial
 from itertools import cycle, islice
 from pathlib import Path
@@ -25,9 +25,10 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._floor import floor_us
-from bench.worlds._loads import START_DELAY_S, Flood, flood_measures, steady_measures
+from bench.worlds._loads import MARKET, START_DELAY_S, Flood, flood_measures, steady_measures
 from bench.worlds._peer_processes import open_processes
 from bench.worlds._requests import (
+    POLL_S,
     Answer,
     ask_all,
     gather,
@@ -39,6 +40,7 @@ from bench.worlds._requests import (
 from bench.worlds._rivals import measure_rival
 
 OURS = "gossipbook"
+IDLE_ROLES = "none", "member", "witness"
 STALL_WARNING = "no trade becomes final"
 PREPARED_ORDERS = 16_384
 """The number of orders that are generated before the closed-loop load starts. The load cycles
@@ -52,7 +54,9 @@ SETTINGS: dict[str, Any] = {
     "directory": "",  # for the stores; by default the temporary directory
     "batch": 16,  # orders per request of the flood
     "in_flight": 256,  # pending requests per peer
-    "coalesce": False,  # whether requests may share an entry; if not, each has ``batch`` orders
+    "coalesce": True,  # whether requests may share an entry; if not, each has ``batch`` orders
+    "subscribers": False,  # whether each trading peer has a subscriber that reads every update
+    "idle": "none",  # a further peer that runs but never trades: "member" or "witness"
     "flood": {"seconds": 0.0},
     "steady": {"orders_per_s": 200.0, "seconds": 0.0},
 }
@@ -62,6 +66,8 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     """Run the configured loads on gossipbook or on a baseline library, and return the measures."""
     if not (settings["flood.seconds"] or settings["steady.seconds"]):
         raise gb.UsageError("nothing to do: set flood.seconds or steady.seconds")
+    if settings["idle"] not in IDLE_ROLES:
+        raise gb.UsageError(f"idle = {settings['idle']!r}; use one of {', '.join(IDLE_ROLES)}")
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         if settings["system"] == OURS:
             return trio.run(_measure, settings, seed, Path(name))
@@ -69,18 +75,21 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measures:
-    names = [f"peer-{number}" for number in range(settings["peers"])]
+    traders = settings["peers"]
+    names = [f"peer-{number}" for number in range(traders + (settings["idle"] != "none"))]
     members = [keypair_of(name).peer_id for name in names]
-    genesis = gb.Genesis("bench live", [gb.Market("BTC-USD", "0.01", "0.0001")], members=members)
+    witnesses = members if settings["idle"] == "witness" else members[:traders]
+    genesis = gb.Genesis("bench live", [MARKET], members=members, witnesses=witnesses)
     options = {"listen": "127.0.0.1:0"} | ({} if settings["durable"] else {"store": None})
     async with open_processes(folder, genesis) as processes:
         peers = await gather([partial(processes.start, name) for name in names])
         await open_linked(peers, [options] * len(peers))
-        await ask_all(peers, "submit", count=32, batch=4, until_final=True)  # to warm up
+        await ask_all(peers[:traders], "submit", count=32, batch=4, until_final=True)  # to warm up
         await wait_until_converged(peers)
         measures: Measures = {}
         if settings["steady.seconds"]:
-            measures |= await _steady(peers, settings, seed)
+            measures |= await _steady(peers[:traders], settings, seed)
+            await wait_until_converged(peers)
         if settings["flood.seconds"]:
             measures |= await _flood(peers, settings, seed)
         for peer in peers:  # a flood may stall finality: a warning that shows up as latency
@@ -91,14 +100,19 @@ async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measure
 
 async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> Measures:
     """Measure the rate of final orders, the request latency, and the CPU and memory cost."""
-    await ask_all(peers, "call", function="live:prepare", seed=seed)
+    traders = peers[: settings["peers"]]
+    await ask_all(traders, "call", function="live:prepare", seed=seed)
+    if settings["subscribers"]:
+        await ask_all(traders, "start_reading")
     before, load = await ask_all(peers, "status"), Flood.of(settings)
     answers = await ask_all(
-        peers, "call", function="live:flood", load=load, coalesce=settings["coalesce"]
+        traders, "call", function="live:flood", load=load, coalesce=settings["coalesce"]
     )
     measures, after = flood_measures(load, answers), await wait_until_converged(peers)
     assert after[0]["commands"] - before[0]["commands"] == measures["orders"]
-    least_us = floor_us(len(peers), load.batch)
+    if settings["subscribers"]:
+        await _wait_until_subscribers_agree(traders)
+    least_us = floor_us(len(traders), load.batch)
     return measures | {
         "floor_us": least_us,
         "times_floor": measures["cpu_us_per_order"] / least_us,
@@ -106,14 +120,22 @@ async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> M
     }
 
 
+async def _wait_until_subscribers_agree(peers: Sequence[Any]) -> None:
+    """Check that every subscriber has read all trades and all rollbacks."""
+    with trio.fail_after(10):
+        while len({Decimal(status["traded"]) for status in await ask_all(peers, "status")}) > 1:
+            await trio.sleep(POLL_S)
+
+
 async def _steady(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> Measures:
-    """Run the open-loop load, and measure two latencies from each order's scheduled submission. One
-    ends when all other peers have emitted the order, the other when the order is final at its
-    author.
+    """Run the open-loop load, and measure the CPU time and two latencies from each order's
+    scheduled submission. One ends when the order is final at its author. The other needs
+    subscribers, and ends when all other peers have emitted the order.
     """
     count = round(settings["steady.seconds"] * settings["steady.orders_per_s"])
     each_s = len(peers) / settings["steady.orders_per_s"]
-    await ask_all(peers, "watch")
+    if settings["subscribers"]:
+        await ask_all(peers, "watch")
     start_s = monotonic() + START_DELAY_S
     submitting = [
         partial(
@@ -128,18 +150,21 @@ async def _steady(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> 
         for number, peer in enumerate(peers)
     ]
     submitted = await gather(submitting)
+    assert not (failures := [text for answer in submitted for text in answer["failures"]]), failures
+    visible_s = await _visible_s(peers, submitted, count) if settings["subscribers"] else []
+    return steady_measures(visible_s, submitted)
+
+
+async def _visible_s(peers: Sequence[Any], submitted: Sequence[Answer], count: int) -> list[float]:
+    """Return, for each order, the time until the subscribers of all other peers had it."""
     seen = [answer["seen_s"] for answer in await ask_all(peers, "wait_until_seen", count=count)]
-    await wait_until_converged(peers)
     visible_s = []
     for number, (peer, answer) in enumerate(zip(peers, submitted, strict=True)):
-        assert not answer["failures"], answer["failures"]
         others = seen[:number] + seen[number + 1 :]
         for seq, index, due_s, _ in answer["submits"]:
             name = f"{peer.peer_id.hex()}:{seq}:{index}"
             visible_s.append(max(times[name] for times in others) - due_s)
-    return steady_measures(
-        visible_s, [delay_s for answer in submitted for delay_s in answer["final_s"]]
-    )
+    return visible_s
 
 
 # ==================================================================== in a peer's process
@@ -157,13 +182,18 @@ async def flood(peer: gb.Peer, load: Sequence[Any], coalesce: bool) -> Answer:
     """Keep requests in flight until ``load.end_s``, then wait until the last one is final."""
     batch, in_flight, start_s, end_s = load
     orders, latencies_s = cycle(_prepared), []
-    one_at_a_time = nullcontext() if coalesce else trio.Lock()
+    one_at_a_time = trio.Lock()
+
+    async def place_in_own_entry(request: list[gb.LimitOrder]) -> None:
+        async with one_at_a_time:
+            receipts = await peer.submit(request)
+        await peer.wait_until_final(receipts[-1])
+
+    place = peer.place if coalesce else place_in_own_entry
 
     async def request_until_end() -> None:
         while (began_s := monotonic()) < end_s:
-            async with one_at_a_time:
-                receipts = await peer.submit(list(islice(orders, batch)))
-            await peer.wait_until_final(receipts[-1])
+            await place(list(islice(orders, batch)))
             latencies_s.append(monotonic() - began_s)
 
     await trio.sleep(max(0.0, start_s - monotonic()))
