@@ -1,48 +1,107 @@
-"""`import gossipbook` is fast: optional heavy modules are imported on first use."""
+"""`import gossipbook` is fast: a program loads only the modules that it uses."""
+
+import ast
+from importlib import import_module
+from pathlib import Path
 
 import pytest
 from support.programs import run_python
 
-HEAVY = {
+import gossipbook
+
+BOOK = {"gossipbook.book.commands"}
+PROTOCOL = BOOK | {"gossipbook.protocol.machine"}
+PEER = PROTOCOL | {"trio"}
+HEAVY = PEER | {
     "cryptography",
+    "csv",
+    "html",
     "hypothesis",
     "sqlite3",
+    "gossipbook.market_data.windows",
     "gossipbook.sim",
-    "gossipbook.storage.sqlite.store",
-    "gossipbook.transport.tls",
+    "gossipbook.transport.memory",
 }
 
+TRADING = """
+import sys, tempfile, trio, trio.testing
+import gossipbook as gb
 
-def loaded_by(statements: str) -> set[str]:
-    """Return the heavy modules that a new interpreter has loaded after these statements."""
-    program = f"import sys; {statements}; print(*sys.modules)"
-    done = run_python("-c", program)
+async def trade(folder):
+    keypair = gb.Keypair.generate()
+    genesis = gb.Genesis("imports", [gb.Market("X")], members=[keypair.peer_id])
+    transport = gb.TlsTransport("127.0.0.1:0")
+    async with gb.open_peer(genesis, keypair, transport=transport, store=f"{folder}/db") as peer:
+        before = set(sys.modules)
+        for side in ("buy", "sell"):
+            await peer.place(gb.LimitOrder("X", side, price=1, quantity=1))
+        for name in set(gb.__all__) - set(sys.argv[1:]):
+            getattr(gb, name)
+    print(*set(sys.modules) - before)
+
+with tempfile.TemporaryDirectory() as folder:
+    trio.run(trade, folder)
+"""
+
+
+def output_of(program: str, *arguments: str) -> set[str]:
+    """Return the words that a program prints in a new interpreter."""
+    done = run_python("-c", program, *arguments)
     assert done.returncode == 0, done.stderr
-    return HEAVY & set(done.stdout.split())
+    return set(done.stdout.split())
 
 
 @pytest.mark.parametrize(
     ("statements", "expected"),
     [
-        ("import gossipbook as gb", set()),
-        ("import gossipbook as gb; dir(gb)", set()),
-        ("import gossipbook as gb; gb.sim.Cluster", {"gossipbook.sim"}),
-        ("from gossipbook import sim; sim.Cluster", {"gossipbook.sim"}),
-        ("import gossipbook.sim; gossipbook.sim.Cluster", {"gossipbook.sim"}),
-        ("import gossipbook as gb; gb.SqliteStore", {"gossipbook.storage.sqlite.store", "sqlite3"}),
-        ("from gossipbook import TlsTransport", {"gossipbook.transport.tls", "cryptography"}),
-        ("from gossipbook import *; Peer, sim, TlsTransport, SqliteStore", HEAVY - {"hypothesis"}),
+        ("dir(gb); gb.Genesis, gb.Keypair, gb.UsageError", set()),
+        ("gb.LimitOrder, gb.market_data.Depth", BOOK),
+        ("gb.sim.Cluster", PROTOCOL | {"gossipbook.sim"}),
+        ("from gossipbook import open_peer", PEER),
+        ("gb.SqliteStore", BOOK | {"sqlite3", "trio"}),
+        ("gb.TlsTransport", BOOK | {"cryptography", "trio"}),
     ],
 )
 def test_heavy_modules_are_imported_lazily(statements: str, expected: set[str]) -> None:
-    assert loaded_by(statements) == expected
+    program = f"import sys, gossipbook as gb; {statements}; print(*sys.modules)"
+    assert HEAVY & output_of(program) == expected
 
 
-def test_every_public_name_resolves_and_is_listed_by_dir() -> None:
-    import gossipbook
+@pytest.mark.long
+def test_running_peer_imports_nothing() -> None:
+    """An import would block the event loop, and fail if no file descriptor is left."""
+    in_memory = ["Link", "MemoryNetwork", "MemoryTransport", "open_peers", "sim"]
+    assert output_of(TRADING, *in_memory, "continue_network", "last_word") == set()
 
-    assert set(gossipbook.__all__) <= set(dir(gossipbook))
-    for name in gossipbook.__all__:
-        assert getattr(gossipbook, name) is not None
-    with pytest.raises(AttributeError, match="'gossipbook' has no attribute 'Pear'"):
-        gossipbook.Pear  # type: ignore[attr-defined]  # noqa: B018
+
+def test_modules_are_attributes_after_a_plain_import() -> None:
+    paths = ["log.entry", "book.events", "histogram", "ledger.tree", "market_data.windows"]
+    program = "import gossipbook as gb\n" + "\n".join(f"print(gb.{p}.__name__)" for p in paths)
+    assert output_of(program) == {f"gossipbook.{path}" for path in paths}
+
+
+@pytest.mark.parametrize("name", ["gossipbook", "gossipbook.market_data"])
+def test_public_names_resolve_as_type_checkers_see_them(name: str) -> None:
+    package = import_module(name)
+    declared = {
+        alias.name: getattr(import_module(node.module), alias.name)
+        for node in ast.walk(ast.parse(Path(package.__file__).read_text()))
+        if isinstance(node, ast.ImportFrom)
+        for alias in node.names
+        if alias.name in package.__all__
+    }
+    imported = {}
+    exec(f"from {name} import *", {}, imported)
+    assert imported == declared
+
+
+def test_dir_lists_names_that_are_not_imported_yet() -> None:
+    listed = output_of("import gossipbook as gb; print(*dir(gb), *dir(gb.market_data))")
+    assert listed >= {*gossipbook.__all__, *gossipbook.market_data.__all__}
+
+
+@pytest.mark.parametrize("package", ["gossipbook", "gossipbook.book", "gossipbook.market_data"])
+@pytest.mark.parametrize("name", ["Pear", "__init__.py", "__pycache__", "no.such"])
+def test_unknown_name_raises_attribute_error(package: str, name: str) -> None:
+    with pytest.raises(AttributeError, match=f"'{package}' has no attribute '{name}'"):
+        getattr(import_module(package), name)

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from gossipbook.cli.replay.cases import MAX_INTEGER, Amend, Cancel, Case, Expect, Limit, Step, Trade
+from gossipbook.cli.replay.csv_records import cells_of, separator_of
 from gossipbook.cli.replay.table_columns import NAMES
 from gossipbook.cli.replay.table_rows import (
     Column,
@@ -28,7 +29,6 @@ from gossipbook.cli.replay.table_rows import (
 from gossipbook.cli.replay.table_words import is_side
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Side
-from gossipbook.util.text import cells_of, separator_of
 
 UNPLACED = "messages about orders that the file does not place"
 SUBMISSION, PARTIAL_CANCELLATION, DELETION, EXECUTION, *_, HALT = range(1, 8)

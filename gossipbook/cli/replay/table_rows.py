@@ -9,8 +9,9 @@ from typing import NamedTuple
 import click
 
 from gossipbook.cli.common.output import printable
+from gossipbook.cli.replay.csv_records import record_at
 from gossipbook.errors import UsageError
-from gossipbook.util.text import is_comment, record_at, too_long
+from gossipbook.util.text import is_comment, too_long
 
 MAX_TITLE_LINES = 20
 """The number of lines to search for the header, not counting comments and empty lines."""
