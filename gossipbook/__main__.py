@@ -13,6 +13,8 @@ def main() -> None:
     """Run the command line and exit with its status."""
     try:
         from gossipbook.cli.app import gossipbook
+
+        gossipbook(prog_name="gossipbook")  # imports the subcommand
     except ModuleNotFoundError as error:
         missing = (error.name or "").partition(".")[0]
         if missing not in _NEEDED:
@@ -23,7 +25,6 @@ def main() -> None:
             file=sys.stderr,
         )
         sys.exit(2)
-    gossipbook(prog_name="gossipbook")
 
 
 if __name__ == "__main__":

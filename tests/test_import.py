@@ -105,3 +105,19 @@ def test_dir_lists_names_that_are_not_imported_yet() -> None:
 def test_unknown_name_raises_attribute_error(package: str, name: str) -> None:
     with pytest.raises(AttributeError, match=f"'{package}' has no attribute '{name}'"):
         getattr(import_module(package), name)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "unused"),
+    [
+        (["--help"], {*HEAVY, "msgspec", "rich"}),
+        (["peer", "--help"], {"gossipbook.sim", "msgspec", "rich"}),
+    ],
+)
+def test_command_line_imports_only_the_subcommand(arguments: list[str], unused: set[str]) -> None:
+    program = (
+        "import atexit, sys; atexit.register(lambda: print(*sys.modules)); "
+        "from gossipbook.__main__ import main; main()"
+    )
+    printed = output_of(program, *arguments)
+    assert "gossipbook.cli.app" in printed and not unused & printed

@@ -11,14 +11,7 @@ from typing import Any
 import click
 
 from gossipbook import __version__
-from gossipbook.cli.commands.ask import ask
-from gossipbook.cli.commands.continuation import continue_with, print_last_word
-from gossipbook.cli.commands.demo import demo, simulate
-from gossipbook.cli.commands.genesis import genesis
-from gossipbook.cli.commands.peer import peer
-from gossipbook.cli.commands.replay import replay
-from gossipbook.cli.commands.store import audit, backup, keygen, members, record
-from gossipbook.cli.commands.trades import trades
+from gossipbook.cli.commands.catalog import SUBCOMMANDS, LazyCommands
 from gossipbook.cli.common.start_failure import PermanentFailure, TransientFailure
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.storage.environment import condition_of, explain, is_transient
@@ -32,8 +25,14 @@ class Commands(click.Group):
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
         """Run a command, with the control characters in all of its output escaped."""
+        gc.set_threshold(50_000, 20, 100)  # most objects are long-lived, so collect rarely
         with escaping_output():
             return super().main(*args, **kwargs)
+
+    def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the subcommands without importing them."""
+        with formatter.section("Commands"):
+            formatter.write_dl([(name, command.summary) for name, command in SUBCOMMANDS.items()])
 
     def invoke(self, context: click.Context) -> Any:
         try:
@@ -55,7 +54,9 @@ def _failure(error: Exception, message: str) -> click.ClickException:
     return TransientFailure(message) if is_transient(error) else PermanentFailure(message)
 
 
-@click.group(cls=Commands, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=Commands, commands=LazyCommands(), context_settings={"help_option_names": ["-h", "--help"]}
+)
 @click.version_option(__version__)
 def gossipbook() -> None:
     """A peer-to-peer order book: signed logs, gossip, price-time matching.
@@ -63,23 +64,3 @@ def gossipbook() -> None:
     To run a market on several machines, use `genesis` once, then `keygen` and `peer` on each. Only
     `peer` connects to other machines.
     """
-    gc.set_threshold(50_000, 20, 100)  # most objects are long-lived, so collect rarely
-
-
-for command in (
-    ask,
-    audit,
-    backup,
-    continue_with,
-    demo,
-    genesis,
-    keygen,
-    members,
-    peer,
-    record,
-    replay,
-    print_last_word,
-    simulate,
-    trades,
-):
-    gossipbook.add_command(command)

@@ -1,12 +1,16 @@
 """The top-level command: help, version, and the error for a missing dependency."""
 
+import pkgutil
 import sys
+from importlib import import_module
 
+import click
 import pytest
 from click.testing import CliRunner
 
 import gossipbook as gb
 from gossipbook.__main__ import main
+from gossipbook.cli import commands
 from gossipbook.cli.app import gossipbook
 
 
@@ -26,8 +30,21 @@ def test_version_option_prints_package_version():
     assert shown.output == f"gossipbook, version {gb.__version__}\n"
 
 
-@pytest.mark.parametrize("missing", ["click", "msgspec", "rich"])
-def test_missing_dependency_is_reported_with_install_command(monkeypatch, capsys, missing):
+def test_every_command_is_listed_under_its_own_name():
+    defined = {
+        value.name: value
+        for module in pkgutil.iter_modules(commands.__path__, f"{commands.__name__}.")
+        for value in vars(import_module(module.name)).values()
+        if isinstance(value, click.Command)
+    }
+    assert dict(gossipbook.commands) == defined
+
+
+@pytest.mark.parametrize(
+    ("missing", "command"), [("click", "peer"), ("msgspec", "replay"), ("rich", "demo")]
+)
+def test_missing_dependency_is_reported_with_install_command(monkeypatch, capsys, missing, command):
+    monkeypatch.setattr(sys, "argv", ["gossipbook", command, "--help"])
     monkeypatch.setattr(gb, "cli", gb.cli)  # a failed import would leave a partial package
     for name in [name for name in sys.modules if name.startswith("gossipbook.cli")]:
         monkeypatch.delitem(sys.modules, name)

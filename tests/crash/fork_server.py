@@ -16,6 +16,7 @@ import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -24,6 +25,9 @@ TESTS = Path(__file__).parent.parent
 
 HANG_TIMEOUT_S = 60.0
 """The time after which a process that is still running is considered hung."""
+
+PRELOADED = ("gossipbook.peer.open_peers", "gossipbook.storage.continuation")
+"""Modules that gossipbook imports on first use, so that every forked process would import them."""
 
 
 @dataclass(frozen=True)
@@ -80,6 +84,9 @@ def serve() -> None:
     import gc
 
     from crash import child, continuation, ledger
+
+    for module in PRELOADED:
+        import_module(module)
 
     programs = dict.fromkeys(continuation.SCENARIOS, continuation)
     programs |= dict.fromkeys(ledger.SCENARIOS, ledger)
