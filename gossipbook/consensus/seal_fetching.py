@@ -49,7 +49,7 @@ class EarlySeal(NamedTuple):
         return len(self.data) + len(self.votes)
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Requests:
     window: Window = field(default_factory=Window)
     # By the first seal of the expected reply.

@@ -102,7 +102,7 @@ def _is_cut_off(witness: WitnessStatus) -> bool:
     return witness.lacks_quorum or witness.absence == "unreachable"
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class StallReports:
     """Decides when an ongoing stall is reported again. Each new cause is reported once, after it
     has lasted for ``steady_us``. A stall is also reported when it starts to require an operator.

@@ -31,7 +31,7 @@ RETURN_TRIPS = 4
 """The round trips added to ``RETURN_US``: one to detect the loss, and three for a handshake."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class _Holder:
     """The one process that may sign with a key that several processes use. We confirm the log only
     to this process.

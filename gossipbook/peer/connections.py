@@ -48,7 +48,7 @@ round-trip time of its links is added.
 """
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, repr=False)
 class _Link:
     """A connection and its send queue."""
 

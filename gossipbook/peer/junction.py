@@ -27,14 +27,14 @@ CALL_AGAIN_S = CALL_AGAIN_US / 1e6
 BURST_S = BURST_US / 1e6
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _End:
     leg: Leg
     scope: trio.CancelScope
     other: "_End | None" = None
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Rate:
     bytes_per_s: int
     _busy_until_s: float = 0

@@ -15,7 +15,7 @@ from gossipbook.storage.interface import LedgerStore
 log = logging.getLogger("gossipbook.storage")
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Load:
     done: trio.Event = field(default_factory=trio.Event)
     answer: gossip.BlockLoaded | None = None

@@ -106,7 +106,7 @@ class _Fill(NamedTuple):
     lots: int
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class MissedOrders:
     """The orders of the peer ``owner`` that closed in one market during a gap. A gap is history
     that state sync has skipped. Amounts are in the units of ``market``, which is the market's

@@ -41,7 +41,7 @@ class _Visit(NamedTuple):
     reference: Reference
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Pass:
     queue: list[_Visit] = field(default_factory=list)  # a heap
     loading: int = 0

@@ -76,7 +76,7 @@ class Block(NamedTuple):
         return cls(read_bytes(id, 32), data)
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Fetch:
     began_us: int
     waiting: list[tuple[int, OnBlock]] = field(default_factory=list)  # (since when, callback)
@@ -85,7 +85,7 @@ class _Fetch:
     next_us: int = 0  # when to try another link
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _LinkState:
     budget: TokenBucket = field(default_factory=lambda: TokenBucket(2 * 1_000_000 // PACE_US))
     reads: int = 0  # store reads in progress for the link's requests

@@ -25,7 +25,7 @@ class _Request(NamedTuple):
     shared: Mark
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Source:
     """The chunk requests that are outstanding on one link, by chunk index."""
 

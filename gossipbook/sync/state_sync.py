@@ -134,7 +134,7 @@ class _Replay(NamedTuple):
     progress_us: int
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class _Target:
     """The checkpoint that a state sync downloads, or from which it replays."""
 

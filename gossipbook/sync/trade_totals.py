@@ -172,7 +172,7 @@ class SumsPart(NamedTuple):
         return part
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _Download:
     """The download of certified totals from one link."""
 
