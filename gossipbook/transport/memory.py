@@ -407,6 +407,8 @@ class _Pipe:
         self._end_us: float = inf  # when the close arrives at the reader
         self._abandoned = False  # the reader has closed
         self._reader = trio.lowlevel.ParkingLot()
+        self._alarm: trio.CancelScope | None = None  # ends the reader's wait at the next arrival
+        self._has_latency = False  # whether the latest frame took any time
         self.writers = trio.lowlevel.ParkingLot()
         """The sending tasks that are blocked until the reader frees buffer space."""
         network._pipes.add(self)
@@ -428,8 +430,16 @@ class _Pipe:
             heappush(self._arriving, (at_us, self._serial, frame))
             self._serial += 1
             self._unread_bytes += len(frame)
-        self._reader.unpark_all()
+            self._has_latency = at_us > now_us
+            self._wake_reader(at_us, now_us)
         return True
+
+    def _wake_reader(self, at_us: int, now_us: int) -> None:
+        """Have the reader run by ``at_us``. Moving its alarm saves it a task step now."""
+        if self._alarm is None or at_us <= now_us:
+            self._reader.unpark_all()
+        elif at_us / 1e6 < self._alarm.deadline:
+            self._alarm.deadline = at_us / 1e6
 
     @property
     def is_full(self) -> bool:
@@ -440,18 +450,25 @@ class _Pipe:
         """Wait for frames, and return all that have arrived. At the end of the stream, return no
         frames.
         """
-        if self._next_us() <= _now_us():
-            await trio.lowlevel.checkpoint()  # more may come while other tasks run
         while True:
+            await self._wait_for_arrival()
             now_us = _now_us()
             frames = self._arrived(now_us)
             if frames or self._end_us <= now_us or self._abandoned:
                 return frames
-            if self._next_us() == inf:  # avoid the cost of a cancel scope in the common case
-                await self._reader.park()
-            else:
-                with trio.CancelScope(deadline=self._next_us() / 1e6):
+
+    async def _wait_for_arrival(self) -> None:
+        next_us = self._next_us()
+        if self._abandoned or (next_us < inf and next_us <= _now_us()):
+            await trio.lowlevel.checkpoint()  # more may come while other tasks run
+        elif next_us == inf and not self._has_latency:  # an alarm would be a needless cost
+            await self._reader.park()
+        else:
+            try:
+                with trio.CancelScope(deadline=next_us / 1e6) as self._alarm:
                     await self._reader.park()
+            finally:
+                self._alarm = None
 
     def end(self) -> None:
         """Send the end-of-stream signal, which is delayed or lost like a frame."""
