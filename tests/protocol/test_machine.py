@@ -158,6 +158,55 @@ def test_peer_does_not_drop_live_links_after_being_suspended() -> None:
     assert outputs_of(peer.wait(2_000_000), DropLink), "a link that stays silent is dropped"
 
 
+def fire_timers(peer: Peer, delay_us: int) -> list[Output]:
+    """Advance the clock by ``delay_us``, firing the timer only when the protocol asks for it."""
+    until_us, outputs = peer.now_us + delay_us, peer.handle(TimerFired())
+    while (due_us := outputs_of(outputs, SetTimer)[-1].at_us) <= until_us:
+        peer.now_us = due_us
+        outputs += peer.handle(TimerFired())
+    peer.now_us = until_us
+    return outputs
+
+
+def peer_with_live_link(gap_us: int, pings: int) -> Peer:
+    """Return a peer that has received a ping every ``gap_us``, most recently just now."""
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=False)
+    for token in range(pings):
+        fire_timers(peer, gap_us)
+        peer.receive(1, Ping(token, 0))
+    return peer
+
+
+def test_idle_peer_wakes_only_for_pings_comparisons_and_addresses() -> None:
+    wakes = len(outputs_of(fire_timers(Peer(), 100_000_000), SetTimer))
+    assert 200 < wakes < 240  # a ping and a comparison each second, and rarer timers
+
+
+@pytest.mark.parametrize(("gap_us", "allowed_us"), [(250_000, 1_740_000), (500_000, 3_450_000)])
+def test_silent_link_is_dropped_within_a_quarter_second_of_phi_3(
+    gap_us: int, allowed_us: int
+) -> None:
+    peer = peer_with_live_link(gap_us, 150)  # phi is 3 after 3 / 0.434 gaps
+    assert not outputs_of(fire_timers(peer, allowed_us), DropLink)
+    assert outputs_of(fire_timers(peer, 270_000), DropLink)
+
+
+@pytest.mark.parametrize("pings", range(1, 9))  # for different phases of the timers
+def test_pause_that_ends_just_after_phi_3_closes_no_link(pings: int) -> None:
+    peer = peer_with_live_link(500_000, pings)
+    fire_timers(peer, 2_200_000)
+    peer.now_us += 1_300_000
+    assert not outputs_of(peer.handle(TimerFired()), DropLink)
+
+
+def test_submission_that_waits_for_the_clock_is_retried_within_a_quarter_second() -> None:
+    peer = Peer(config=GossipConfig(ping_us=60_000_000, compare_us=60_000_000))
+    peer.protocol.replica.clock.observe((START_MS + 2_100) << 16)  # 0.6 s beyond the tolerance
+    assert not outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)
+    assert outputs_of(fire_timers(peer, 850_000), Persist)
+
+
 def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
