@@ -24,7 +24,7 @@ SUBCOMMANDS = {
     ),
     "demo": Subcommand("demo", "demo", "Watch peers trade through faults in real time."),
     "genesis": Subcommand("genesis", "genesis", "Create a network file from a TOML file."),
-    "keygen": Subcommand("store", "keygen", "Generate a key, and save it in a file."),
+    "keygen": Subcommand("keygen", "keygen", "Generate a key, and save it in a file."),
     "last-word": Subcommand(
         "continuation", "print_last_word", "Sign a witness's final vote state for `continue`."
     ),

@@ -1,4 +1,4 @@
-"""The subcommands for a peer's files: `keygen`, `audit`, `backup`, `members` and `record`."""
+"""The subcommands for a peer's store: `audit`, `backup`, `members` and `record`."""
 
 import json
 import os
@@ -27,23 +27,6 @@ from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_
 from gossipbook.storage.tape import write_tape
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
-
-
-@click.command()
-@click.argument("file", type=click.Path(dir_okay=False))
-@click.option("--show", is_flag=True, help="Print the peer id of the existing key in FILE.")
-def keygen(file: str, show: bool) -> None:
-    """Generate a key and save it in FILE, readable only by you. Never overwrites a file.
-
-    Anyone who has the file can sign as this peer. Prints the peer id, by which a network identifies
-    its members.
-    """
-    if show:
-        keypair = gb.Keypair.load(file)
-    else:
-        keypair = gb.Keypair.generate()
-        keypair.save(file)
-    click.echo(keypair.peer_id.hex())
 
 
 # ---------------------------------------------------------------- audit
