@@ -4,6 +4,13 @@ Matching is cheap, but a late entry forces a rollback and replay, which is expen
 entries are applied in batches. The batches are largest if the books have no subscriber. An entry
 that arrives after an idle period is applied at once. An entry dated ahead of the local clock is
 held back until it is due.
+
+In a network with witnesses, an entry that waits for its seal is matched only once. So the unsealed
+entries (the tail) are matched early only
+
+- for a read of tentative state;
+- for a subscriber to tentative events, within a budget that a quiet market never exhausts;
+- while finality stalls, like all entries of a network without witnesses.
 """
 
 from gossipbook.gossip.config import GossipConfig
@@ -19,6 +26,20 @@ time is then checked again, because the clock may have been adjusted.
 EXPIRY_GAP_US = 10_000
 """The minimum interval between expiry checks, so that consecutive expiries are emitted together."""
 
+TAIL_COMMAND_US = 500
+"""The budget for matching the tail for subscribers grows by one command in this time. A command is
+charged when it is matched before its seal, and whenever it is rolled back. That takes up to a tenth
+of this time, most of it for events.
+"""
+
+TAIL_BURST_US = 512 * TAIL_COMMAND_US
+"""The largest budget that can be saved up: two full entries."""
+
+STALL_US = 2_000_000
+"""How long the tail waits for the next seal. An overloaded network can take a second for a seal,
+and matching the tail would slow it further.
+"""
+
 
 class ApplyScheduler:
     """The timers that apply pending entries to the order books, release future-dated entries when
@@ -30,25 +51,38 @@ class ApplyScheduler:
         self._config = config
         self._outbox = outbox
         self._applied_us = 0
-        outbox.add_timer("apply", self.apply_pending)
+        self._budget_from_us = -TAIL_BURST_US  # the budget for the tail is the time since then
+        self._awaited_seal = 0  # the number of the seal that the tail waits for
+        self._stalled_us = 0  # when that wait ends
+        outbox.add_timer("apply", self._apply_due)
         outbox.add_timer("release", self.release)
         outbox.add_timer("expiry", self.expire_orders)
 
-    def apply_pending(self, *, at_once: bool = False) -> None:
+    def apply_pending(self, *, at_once: bool = False, with_tail: bool = True) -> None:
         """Apply pending entries to the order books. Markets whose rollback and replay is being
-        rate-limited are skipped, unless ``at_once`` is set.
+        rate-limited are skipped, unless ``at_once`` is set. Without ``with_tail``, entries keep
+        waiting for their seals.
         """
-        if self._replica.has_pending_work:
-            self._apply(at_once=at_once)
+        replica = self._replica
+        if replica.has_pending_work if with_tail else replica.has_work_before_tail:
+            self._apply(at_once=at_once, with_tail=with_tail)
         self.expire_orders()
 
-    def _apply(self, *, at_once: bool) -> None:
+    def _apply_due(self) -> None:
+        tail_us = self._tail_due_us()
+        self.apply_pending(with_tail=tail_us is not None and tail_us <= self._outbox.now_us)
+        self.schedule()
+
+    def _apply(self, *, at_once: bool, with_tail: bool) -> None:
         replica, outbox = self._replica, self._outbox
         self._applied_us = outbox.now_us
+        early_count = replica.waiting_tail.command_count if with_tail else 0
         for update in replica.apply_pending(
-            now_us=outbox.now_us, local_ms=outbox.local_ms, at_once=at_once
+            now_us=outbox.now_us, local_ms=outbox.local_ms, at_once=at_once, with_tail=with_tail
         ):
             outbox.emit(update)
+        paid_us = self._affordable_us(early_count + replica.latest_undo)
+        self._budget_from_us = min(paid_us, outbox.now_us)  # no debt outlasts the load
         for market, error in replica.take_faults():
             cut = replica.sealed.number if replica.has_witnesses else outbox.local_ms // 1000
             outbox.emit(Divergence("healed", None, cut, market, None, None, b"", b"", error))
@@ -72,9 +106,9 @@ class ApplyScheduler:
         """
         replica = self._replica
         if replica.sealed.checkpoint_is_due:
-            self.apply_pending(at_once=True)
+            self.apply_pending(at_once=True, with_tail=False)
         elif replica.cuts.is_due:
-            self.apply_pending()
+            self.apply_pending(with_tail=False)
 
     def apply_for_cuts(self) -> None:
         """Apply pending entries, so that the books at recent cuts (log prefixes) can be compared
@@ -84,12 +118,14 @@ class ApplyScheduler:
         if not replica.cuts.are_up_to_date(outbox.local_ms) and (
             replica.watched or outbox.now_us >= self._unwatched_until_us()
         ):
-            self.apply_pending()
+            self.apply_pending(with_tail=False)
 
     def schedule(self) -> None:
         """Schedule the pending entries to be applied."""
         replica, config, now_us = self._replica, self._config, self._outbox.now_us
-        if not replica.has_pending_work:
+        if (tail_us := self._tail_due_us()) is not None:
+            self._outbox.at("apply", max(now_us, tail_us))
+        if not replica.has_work_before_tail:
             return
         if replica.watched:  # at once after an idle period, at regular intervals under load
             soon_us = max(now_us, self._applied_us + config.settle_us)
@@ -101,6 +137,27 @@ class ApplyScheduler:
         due_us = self._outbox.due_us("apply")
         if due_us is None or due_us > soon_us:
             self._outbox.at("apply", max(replica.next_apply_us() or 0, soon_us))
+
+    def _tail_due_us(self) -> int | None:
+        """Return when to match the entries that wait for their seals; None if there are none."""
+        replica, config, now_us = self._replica, self._config, self._outbox.now_us
+        command_count = replica.waiting_tail.command_count
+        if not command_count:
+            return None
+        if self._awaited_seal != replica.sealed.number + 1:
+            self._awaited_seal, self._stalled_us = replica.sealed.number + 1, now_us + STALL_US
+        if not replica.watched or replica.watched_only_final:
+            batched_us = self._applied_us + config.seal_gap_us
+            return max(self._stalled_us, batched_us, self._unwatched_until_us())
+        due_us = self._stalled_us
+        if command_count * TAIL_COMMAND_US <= TAIL_BURST_US:
+            due_us = min(due_us, self._affordable_us(command_count))
+        return max(due_us, self._applied_us + config.settle_us)
+
+    def _affordable_us(self, command_count: int) -> int:
+        """Return the time at which the budget for the tail covers this many commands."""
+        saved_from_us = max(self._budget_from_us, self._outbox.now_us - TAIL_BURST_US)
+        return saved_from_us + command_count * TAIL_COMMAND_US
 
     def _unwatched_until_us(self) -> int:
         """Return the time until which books without subscribers may stay stale, to reduce

@@ -112,7 +112,7 @@ class StoredPeer(PeerView):
         replica.apply_pending(now_us=0, local_ms=local_ms)
         return replica
 
-    def _current_replica(self) -> Replica:
+    def _current_replica(self, *, final: bool = False) -> Replica:
         return self.replica
 
     def _local_ms(self) -> int:

@@ -213,7 +213,7 @@ class Side(PeerView):
     def running(self) -> GossipProtocol:
         return self.protocol
 
-    def _current_replica(self) -> Replica:
+    def _current_replica(self, *, final: bool = False) -> Replica:
         self.apply_pending()
         return self.protocol.replica
 

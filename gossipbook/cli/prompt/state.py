@@ -30,7 +30,7 @@ class SessionState:
         return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]
 
     def trade_count(self, symbol: str) -> int:
-        return self.peer.replica.market(symbol).engine.totals.trades
+        return self.peer._current_replica().market(symbol).engine.totals.trades
 
     def open_orders(self, market: str | None = None) -> list[gb.OrderStatus]:
         """Return own open orders, oldest first; in all markets if ``market`` is None."""
