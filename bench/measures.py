@@ -99,6 +99,7 @@ MEASURES = {
     "place_per_s": Caption("sequential `place` calls", "1/s"),
     "priority_lost": Caption("priority inversions", "%"),
     "cpu_s": Caption("CPU time", "s"),
+    "total_cpu_s": Caption("CPU time with warm-up", "s"),
     "peer_memory_bytes": Caption("memory per peer", "bytes"),
     "entry_memory_bytes": Caption("memory per peer and entry", "bytes"),
     "trace": Caption("trace"),
@@ -172,6 +173,10 @@ MEASURES = {
     "roots_us": Caption("roots", "us per order"),
     "signatures": Caption("total, in signature checks"),
     "run_bytes": Caption("on the wire", "bytes per order"),
+    "import_ms": Caption("import", "ms"),
+    "import_times": Caption("import, ratio to trio's"),
+    "first_order_ms": Caption("up to the first order", "ms"),
+    "first_order_times": Caption("first order, ratio to trio's import"),
     # The ledger
     "trade_bytes": Caption("ledger file", "bytes per trade"),
     "first_page_ms": Caption("first 100 trades", "ms"),
@@ -203,6 +208,7 @@ MEASURES = {
     # Programs under faults
     "example_cpu_s": Caption("CPU time per example", "s"),
     "example_faults": Caption("faults per example"),
+    "examples_hash": Caption("examples"),
     # NAT and slow links
     "nat_final_s": Caption("time to finality, NAT", "s"),
     "mesh_final_s": Caption("time to finality, full mesh", "s"),

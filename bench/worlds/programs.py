@@ -5,10 +5,12 @@ schedules.
 from __future__ import annotations
 
 from contextlib import suppress
+from hashlib import sha256
 from importlib.util import find_spec
 from statistics import mean
 from time import process_time
 from typing import Any
+from unittest.mock import patch
 
 import trio
 
@@ -26,11 +28,12 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     if find_spec("gossipbook.testing") is None or find_spec("hypothesis") is None:
         raise MissingFeature("gossipbook.testing, or Hypothesis, which it needs")
     import hypothesis
+    from hypothesis.internal.conjecture import providers
 
     from gossipbook import testing
 
     strategy = testing.schedules(GENESIS, peers=settings["peers"], witnesses=settings["witnesses"])
-    fault_counts = []
+    schedules = []
 
     @hypothesis.seed(seed)
     @hypothesis.settings(
@@ -41,13 +44,21 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     )
     @hypothesis.given(schedule=strategy)
     def example(schedule: testing.Schedule) -> None:
-        fault_counts.append(len(schedule.faults))
+        schedules.append(schedule)
         testing.run_programs(schedule, GENESIS, {0: _buyer, 1: _seller}, store=settings["store"])
 
-    start_s = process_time()
-    example()
-    spent_s = process_time() - start_s
-    return {"example_cpu_s": spent_s / len(fault_counts), "example_faults": mean(fault_counts)}
+    # Hypothesis also draws constants from the source of local modules, which would give each
+    # commit different examples.
+    constants = providers._local_constants
+    with patch.object(providers, "_get_local_constants", lambda: constants):
+        start_s = process_time()
+        example()
+        spent_s = process_time() - start_s
+    return {
+        "example_cpu_s": spent_s / len(schedules),
+        "example_faults": mean(len(schedule.faults) for schedule in schedules),
+        "examples_hash": sha256(repr(schedules).encode()).hexdigest()[:8],
+    }
 
 
 async def _buyer(peer: gb.Peer) -> None:

@@ -119,7 +119,7 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder) -> Submit:
 
 def run_load(settings: dict[str, Any], seed: int) -> Measures:
     """Run the load and the scenario's events; measure the cost and the time to converge."""
-    empty_bytes = resident_bytes()
+    empty_bytes, created_s = resident_bytes(), process_time()
     names = settings["watch"]
     if unknown := set(names) - WATCHERS.keys():
         raise gb.UsageError(
@@ -168,6 +168,7 @@ def run_load(settings: dict[str, Any], seed: int) -> Measures:
     grown_bytes, entries = resident_bytes() - warm_bytes, max(1, len(flow.submits))
     measures |= {
         "cpu_s": process_time() - started_s,
+        "total_cpu_s": process_time() - created_s,
         "peer_memory_bytes": (warm_bytes - empty_bytes) / peers,
         "entry_memory_bytes": grown_bytes / (peers * entries),
         "trace": cluster.trace_hash.hex()[:16],
