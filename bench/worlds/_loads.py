@@ -15,6 +15,10 @@ START_DELAY_S = 0.1
 """The delay before all processes start their load together. It gives every process time to receive
 the start time.
 """
+PREPARED_ORDERS = 16_384
+"""The number of orders that are generated before the closed-loop load starts. The load cycles
+through these orders, so generating them is not part of the measurement.
+"""
 KEPT_LATENCIES = 1_000
 
 
@@ -35,6 +39,28 @@ class Flood(NamedTuple):
         start_s = monotonic() + START_DELAY_S
         end_s = start_s + settings["flood.seconds"]
         return cls(settings["batch"], settings["in_flight"], start_s, end_s)
+
+
+class Steady(NamedTuple):
+    """An open-loop load: the nodes take turns writing at a fixed rate. Each node writes ``share``
+    records.
+    """
+
+    nodes: int
+    share: int
+    per_s: float
+    start_s: float
+
+    @classmethod
+    def of(cls, settings: dict[str, Any]) -> Steady:
+        """Return the load for these settings, starting after ``START_DELAY_S``."""
+        nodes, per_s = settings["peers"], settings["steady.orders_per_s"]
+        share = round(settings["steady.seconds"] * per_s / nodes)
+        return cls(nodes, share, per_s, monotonic() + START_DELAY_S)
+
+    def due_s(self, node: int, number: int) -> float:
+        """Return the time at which ``node`` is scheduled to write its ``number``-th record."""
+        return self.start_s + (number * self.nodes + node) / self.per_s
 
 
 def flood_measures(load: Flood, answers: Sequence[Answer]) -> Measures:

@@ -338,14 +338,21 @@ def _traded(events: Iterable[object]) -> Decimal:
 
 def random_orders(peer: gb.Peer, seed: int) -> Iterator[gb.LimitOrder]:
     """Yield limit orders around one price, of which nearly half trade on arrival."""
-    market, random = peer.replica.genesis.markets[0], SeededRandom(seed).child(peer.peer_id.hex())
-    while True:
+    market = peer.replica.genesis.markets[0]
+    for side, ticks, lots in random_terms(peer.peer_id, seed):
         yield gb.LimitOrder(
             market.symbol,
-            ("buy", "sell")[random.below(2)],
-            price=market.ticks_to_price(6_400_000 + random.between(-6_000, 6_000)),
-            quantity=market.lots_to_quantity(random.between(1, 9_999)),
+            ("buy", "sell")[side],
+            price=market.ticks_to_price(ticks),
+            quantity=market.lots_to_quantity(lots),
         )
+
+
+def random_terms(author: gb.PeerId, seed: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the side, the price in ticks and the quantity in lots of an author's random orders."""
+    random = SeededRandom(seed).child(author.hex())
+    while True:
+        yield random.below(2), 6_400_000 + random.between(-6_000, 6_000), random.between(1, 9_999)
 
 
 # ==================================================================== helpers for harnesses

@@ -25,13 +25,13 @@ from itertools import cycle, islice
 from pathlib import Path
 from threading import Semaphore
 from time import monotonic, process_time, sleep
-from typing import Any, NamedTuple
+from typing import Any
 
 import trio
 
 import gossipbook as gb
 from bench.worlds import Measures, MissingFeature
-from bench.worlds._loads import START_DELAY_S, Flood, flood_measures, steady_measures
+from bench.worlds._loads import Flood, Steady, flood_measures, steady_measures
 from bench.worlds._peer_processes import open_processes
 from bench.worlds._requests import POLL_S, Answer, gather, tune_gc
 
@@ -47,34 +47,13 @@ PYSYNCOBJ: dict[str, dict[str, Any]] = {
 }
 
 
-class Steady(NamedTuple):
-    """An open-loop load: the nodes take turns writing at a fixed rate. Each node writes ``share``
-    records.
-    """
-
-    nodes: int
-    share: int
-    per_s: float
-    start_s: float
-
-    @classmethod
-    def of(cls, settings: dict[str, Any]) -> Steady:
-        """Return the load for these settings, starting after ``START_DELAY_S``."""
-        nodes, per_s = settings["peers"], settings["steady.orders_per_s"]
-        share = round(settings["steady.seconds"] * per_s / nodes)
-        return cls(nodes, share, per_s, monotonic() + START_DELAY_S)
-
-    def due_s(self, node: int, number: int) -> float:
-        """Return the time at which ``node`` is scheduled to write its ``number``-th record."""
-        return self.start_s + (number * self.nodes + node) / self.per_s
-
-
 async def measure_rival(settings: dict[str, Any], folder: Path) -> Measures:
     """Run the loads of ``live`` on another system. Raises MissingFeature if it is not installed."""
     system = settings["system"]
     if system not in {*PYSYNCOBJ, "pycrdt"}:
         raise gb.UsageError(
-            f"unknown system {system!r}; use one of {', '.join(PYSYNCOBJ)} or pycrdt"
+            f"unknown system {system!r}; use one of gossipbook, floor, {', '.join(PYSYNCOBJ)} "
+            "or pycrdt"
         )
     if find_spec("pycrdt" if system == "pycrdt" else "pysyncobj") is None:
         raise MissingFeature(f"{system}, which is not installed; run pip install -e '.[bench]'")

@@ -1,4 +1,4 @@
-"""Throughput and latency of peer processes over TLS, or of another library under the same load.
+"""Throughput and latency of peer processes over TLS, or of a baseline under the same load.
 
 All trading peers are members and witnesses. Two loads can run in sequence, and both call ``place``:
 
@@ -7,6 +7,7 @@ All trading peers are members and witnesses. Two loads can run in sequence, and 
   request completes when it is final at its author, and the next starts immediately.
 
 ``_rivals.py`` describes how the other libraries are configured, and when their requests complete.
+``_floor_node.py`` describes the floor: the same signatures, syncs and matching, and nothing else.
 """
 
 from __future__ import annotations
@@ -25,7 +26,15 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._floor import floor_us
-from bench.worlds._loads import MARKET, START_DELAY_S, Flood, flood_measures, steady_measures
+from bench.worlds._floor_system import measure_floor
+from bench.worlds._loads import (
+    MARKET,
+    PREPARED_ORDERS,
+    START_DELAY_S,
+    Flood,
+    flood_measures,
+    steady_measures,
+)
 from bench.worlds._peer_processes import open_processes
 from bench.worlds._requests import (
     POLL_S,
@@ -42,13 +51,9 @@ from bench.worlds._rivals import measure_rival
 OURS = "gossipbook"
 IDLE_ROLES = "none", "member", "witness"
 STALL_WARNING = "no trade becomes final"
-PREPARED_ORDERS = 16_384
-"""The number of orders that are generated before the closed-loop load starts. The load cycles
-through these orders, so generating them is not part of the measurement.
-"""
 
 SETTINGS: dict[str, Any] = {
-    "system": OURS,  # or a system in _rivals.py: "PySyncObj, tuned", "pycrdt"
+    "system": OURS,  # or "floor", or a system in _rivals.py: "PySyncObj, tuned", "pycrdt"
     "peers": 3,
     "durable": True,  # sync to disk before acknowledging; otherwise run in memory
     "directory": "",  # for the stores; by default the temporary directory
@@ -63,14 +68,18 @@ SETTINGS: dict[str, Any] = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Run the configured loads on gossipbook or on a baseline library, and return the measures."""
+    """Run the configured loads on gossipbook or on a baseline, and return the measures."""
     if not (settings["flood.seconds"] or settings["steady.seconds"]):
         raise gb.UsageError("nothing to do: set flood.seconds or steady.seconds")
     if settings["idle"] not in IDLE_ROLES:
         raise gb.UsageError(f"idle = {settings['idle']!r}; use one of {', '.join(IDLE_ROLES)}")
+    if settings["idle"] != "none" and settings["system"] != OURS:
+        raise gb.UsageError(f"{settings['system']} has no idle peers; set idle = 'none'")
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         if settings["system"] == OURS:
             return trio.run(_measure, settings, seed, Path(name))
+        if settings["system"] == "floor":
+            return trio.run(measure_floor, settings, seed, Path(name))
         return trio.run(measure_rival, settings, Path(name))
 
 
