@@ -228,9 +228,9 @@ class GossipConfig:
     the second, and four times as long for later ones. Slow links extend it to three round trips.
     """
     seal_gap_us: int = 100_000
-    """The minimum interval between the starts of consensus on consecutive seals. Each seal costs
-    two disk commits. If no entry arrived while the previous seal was being decided, the interval is
-    an eighth of this value.
+    """The longest pause from the start of consensus on one seal to the start on the next. Each seal
+    costs two disk commits. On fast links the pause shrinks to an eighth of this value, and it ends
+    as soon as all active authors are waiting for the next seal.
     """
     seal_resend_us: int = 200_000
     """After this long without a seal, all known votes are sent again. Slow links extend it."""

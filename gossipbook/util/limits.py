@@ -40,6 +40,10 @@ class TokenBucket:
         self._level -= amount * _TOKEN
         return True
 
+    def refund(self, amount: int) -> None:
+        """Return ``amount`` tokens, up to the burst size."""
+        self._level = min(self._capacity, self._level + amount * _TOKEN)
+
     def penalize(self, amount: int, now_us: float) -> None:
         """Take ``amount`` tokens even if fewer are left. The debt is capped at the burst size."""
         self.is_empty(now_us)

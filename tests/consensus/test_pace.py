@@ -6,8 +6,10 @@ import pytest
 from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
+from gossipbook.gossip.capabilities import Capability
 
 INSTANT = gb.Link((0, 0))
+LAN = gb.Link((0.0005, 0.0005))
 
 
 def members(count=4, **options):
@@ -24,6 +26,26 @@ def place(cluster, index=0):
     while not cluster.peers[index].is_final(receipt):
         cluster.step()
     return cluster.now - began
+
+
+def closed_loop(cluster, authors, seconds):
+    """Let each author submit its next order once the previous one is final. Return the number of
+    seals, and the median seconds from one order of an author to its next.
+    """
+    began, before = cluster.now, cluster.peers[0].finality.seal
+    pending = {index: (cluster.submit_nowait(index, limit()), began) for index in authors}
+    latencies = []
+    while cluster.now < began + seconds:
+        cluster.step()
+        for index, (submission, since) in pending.items():
+            if submission.receipts and cluster.peers[index].is_final(submission.receipts[0]):
+                latencies.append(cluster.now - since)
+                pending[index] = cluster.submit_nowait(index, limit()), cluster.now
+    return cluster.peers[0].finality.seal - before, median(latencies)
+
+
+def throttled(cluster):
+    return sum(peer.statistics().gossip.throttled_requests for peer in cluster.peers)
 
 
 @pytest.mark.parametrize("count", [1, 4])
@@ -45,6 +67,56 @@ def test_single_order_finalizes_in_four_message_delays():
     for _ in range(4):  # each witness leads once
         cluster.run_for(1)
         assert place(cluster) < 4 * 0.055 + 0.01
+
+
+@pytest.mark.parametrize("authors", [[0], [0, 1, 2], [0, 1, 2, 3]], ids=str)
+def test_authors_that_wait_for_each_seal_wait_for_no_timer(authors):
+    cluster = members(link=LAN, store_delay=(0, 0), config=gb.GossipConfig(requests_per_s=30))
+    seals, latency = closed_loop(cluster, authors, 0.08)
+    assert latency < 5 * 0.0005
+    assert seals > 30 and throttled(cluster) == 0  # the burst of a link's limit covers 15 seals
+
+
+def test_seals_stay_within_the_vote_limit_of_a_witness_that_needs_it():
+    cluster = members(link=LAN, store_delay=(0, 0))
+    cluster.peers[3].running._peering.announce(Capability.FAST_SEALS, False, at_once=True)
+    cluster.run_for(0.1)
+    seals, _ = closed_loop(cluster, [0], 0.2)
+    assert 12 < seals <= 0.2 * 100
+
+
+def test_author_that_was_alone_in_a_seal_cannot_overtake_another_one_later():
+    cluster = members(link=gb.Link((0.01, 0.01)), store_delay=(0, 0))
+    for _ in range(4):  # the author leads one of the seals
+        cluster.submit(0, limit(market="TWO"))
+        cluster.run_for(0.5)
+        earlier = cluster.submit(1, limit("sell"))
+        cluster.run_for(0.003)
+        cluster.submit(0, limit("buy"))
+        cluster.run_for(0.5)
+        assert cluster.peers[0].trades("ONE")[-1].maker == earlier.order_id
+        cluster.submit(2, limit(market="TWO"))  # three seals in all, so that the leader changes
+        cluster.run_for(0.5)
+
+
+def test_steady_load_on_fast_links_shares_seals():
+    cluster = members(link=LAN, store_delay=(0, 0))
+    before = cluster.peers[0].finality.seal
+    trade(cluster, 100, at=range(4), per_s=400)
+    assert 15 <= cluster.peers[0].finality.seal - before <= 21
+
+
+def test_entry_is_sealed_once_every_author_has_a_later_one():
+    cluster = members(link=gb.Link((0.005, 0.005)), store_delay=(0, 0))
+    assert place(cluster) > 0.023 + 3 * 0.005  # the minimum age, and three message delays
+    cluster.run_for(1)
+    began, first = cluster.now, cluster.submit_nowait(0, limit())
+    cluster.run_for(0.002)
+    for index in range(4):
+        cluster.submit_nowait(index, limit())
+    while not (first.receipts and cluster.peers[0].is_final(first.receipts[0])):
+        cluster.step()
+    assert cluster.now - began <= 0.002 + 4 * 0.005 + 0.001
 
 
 def test_steady_load_is_sealed_about_ten_times_a_second():

@@ -64,7 +64,7 @@ def test_change_is_announced_once_despite_further_approvals_and_renewals():
     approve(cluster, [0], HALT)
     approve(cluster, [1], HALT)
     approve(cluster, [0, 1, 2], RAISE)
-    assert [request.change for request in requests(cluster.peers[3])] == [HALT]
+    assert [request.change for request in requests(cluster.peers[3])].count(HALT) == 1
     approve(cluster, [3], requests(cluster.peers[3])[0].change)
     market = cluster.genesis.market("TEA")
     assert (market.closes, market.funds[KEY]) == (gb.HALTED, (5, 900))

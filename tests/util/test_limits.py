@@ -68,3 +68,10 @@ def test_drop_oldest_evicts_by_insertion_order() -> None:
     assert list(items) == ["d", "a"]
     drop_oldest(items, 5)
     assert list(items) == ["d", "a"]
+
+
+def test_refund_returns_tokens_up_to_the_burst_size():
+    bucket = TokenBucket(1, 3)
+    assert bucket.take(3, 0) and not bucket.take(1, 0)
+    bucket.refund(5)
+    assert [bucket.take(1, 0) for _ in range(4)] == [True, True, True, False]
