@@ -7,10 +7,11 @@ query's cost is proportional to its result. A rollback removes the undone comman
 from array import array
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import TypeAlias, final
 
+from gossipbook.book.level import Key
 from gossipbook.book.outcomes import History
 from gossipbook.book.payload import Placement
 from gossipbook.identity import PeerId
@@ -34,6 +35,8 @@ class Accounts:
         self._fills: dict[PeerId, array[int]] = {}
         self._orders: dict[PeerId, array[int]] = {}
         self._orders_covered: dict[PeerId, int] = {}
+        self._final_records: dict[Key, list[int]] = {}
+        self._final_records_covered: dict[PeerId, int] = {}
         self._sums = _RunningSums(history)
         self._final_sums = _RunningSums(history)
 
@@ -64,6 +67,20 @@ class Accounts:
                 indexed.append(position)
         self._orders_covered[author] = len(history)
         return indexed
+
+    def final_records(self, key: Key) -> Sequence[int]:
+        """Return the indexes of the history's final records about one order: its trades as the
+        maker, its replacements and its cancellation.
+        """
+        history, author = self._history, key[0]
+        covered = self._final_records_covered.get(author, 0)
+        end = history.first_record(history.final)
+        if covered < end:
+            for record, order_key in enumerate(history.keys[covered:end], covered):
+                if order_key[0] == author:
+                    self._final_records.setdefault(order_key, []).append(record)
+            self._final_records_covered[author] = end
+        return self._final_records.get(key, ())
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
         """Return the author's (lots bought, lots sold, cash spent, cash received). With ``final``,
@@ -98,6 +115,8 @@ class Accounts:
         """
         self._sums.roll_back(position)
         self._final_sums.roll_back(position)
+        if position < self._history.final:  # only to check or repair an engine
+            self._final_records, self._final_records_covered = {}, {}
         for author, covered in self._orders_covered.items():
             self._orders_covered[author] = min(covered, position)
             while self._orders[author] and self._orders[author][-1] >= position:

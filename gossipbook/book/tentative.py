@@ -27,7 +27,11 @@ class TentativeRecords:
         placed or replaced the taker's order.
         """
         history = self._history
-        self._move(min(history.final, len(history)), len(history))
+        end = len(history.outcomes)
+        if history.final >= end:
+            return 0
+        if (history.final, end) != (self._start, self._end):
+            self._move(history.final, end)
         return self._counts.get(key, 0)
 
     def roll_back(self, position: int) -> None:

@@ -21,6 +21,7 @@ from gossipbook.log.merge import merge_key
 from gossipbook.replica.audit import Audit
 from gossipbook.replica.market import NEVER, MarketReplica, ReplicaSettings
 from gossipbook.replica.sealed import SealedHistory
+from gossipbook.replica.waiting_tail import WaitingTail
 from gossipbook.util.limits import drop_oldest
 
 SCRUBBED_MARKETS_PER_S = 4
@@ -154,6 +155,7 @@ class SealCuts(Cuts):
     """
 
     _sealed: SealedHistory
+    _waiting_tail: WaitingTail
 
     def __post_init__(self) -> None:
         self._recorded_ms = self._sealed.time_ms
@@ -171,6 +173,7 @@ class SealCuts(Cuts):
             self._sealed.number
             and self._sealed.number not in self._noted
             and not self._sealed.checkpoint_is_due
+            and not self._waiting_tail.command_count
             and all(market.is_all_final for market in self._markets)
         ):
             self._retain_seal([market.engine.digest() for market in self._markets])

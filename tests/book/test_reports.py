@@ -1,6 +1,6 @@
 """Queries for order status, fills and trades."""
 
-from decimal import Decimal
+from decimal import Decimal, localcontext
 
 import pytest
 from reference.matching import random_commands
@@ -93,3 +93,43 @@ def test_tentative_no_op_replacement_leaves_final_status_unchanged() -> None:
     status = engine.final_order(key)
     assert status is not None
     assert (status.state, status.remaining, status.final) == ("open", 5, True)
+
+
+def test_fills_of_all_orders_take_one_pass_over_the_history():
+    class CountingKeys(list):
+        sliced = 0
+
+        def __getitem__(self, at):
+            found = super().__getitem__(at)
+            self.sliced += len(found) if isinstance(at, slice) else 0
+            return found
+
+    commands = [((A, seq, 0), Placement(0, seq % 2, 10, 1, GTC)) for seq in range(200)]
+    engine = engine_after(*commands)
+    engine.final_position = engine.position
+    keys = engine._history.keys = CountingKeys(engine._history.keys)
+    assert [len(engine.fills_of(key)) for key, _ in commands] == [1] * 200
+    assert keys.sliced == 100
+
+
+def test_fills_follow_a_rollback_of_final_commands():
+    sell, other = ((A, 0, 0), Placement(0, SELL, 10, 5, GTC)), (B, 0, 0)
+    engine = engine_after(sell, (other, Placement(0, BUY, 10, 1, GTC)))
+    engine.final_position = 2
+    assert len(engine.fills_of(sell[0])) == 1
+    engine.rewind(1)
+    engine.apply(other, Placement(0, BUY, 9, 1, GTC))
+    assert engine.fills_of(sell[0]) == []
+
+
+@pytest.mark.parametrize("size", ["1", "1000", "0.25", "0.000000000000000001", str(2**63 - 1)])
+@pytest.mark.parametrize("count", [1, 40, 2**63 - 1])
+def test_amounts_are_exact_and_have_the_decimals_of_their_unit(size, count):
+    market = Market("X", size, size)
+    engine = MatchingEngine(market)
+    engine.apply((A, 0, 0), Placement(0, BUY, count, count, GTC))
+    with localcontext(prec=2):
+        status = engine.order((A, 0, 0))
+    amounts = status.price, status.quantity, status.filled
+    expected = [market.ticks_to_price(units).as_tuple() for units in (count, count, 0)]
+    assert [amount.as_tuple() for amount in amounts] == expected

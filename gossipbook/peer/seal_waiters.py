@@ -1,0 +1,47 @@
+"""The tasks that wait for a seal. Under load there are hundreds, and a seal wakes only its own."""
+
+import trio
+
+from gossipbook.identity import PeerId
+from gossipbook.replica.replica import Replica
+
+
+class SealWaiters:
+    """The tasks that wait for the next seal, and those that wait for the seal of one entry."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._for_next = trio.lowlevel.ParkingLot()
+        self._by_entry: dict[tuple[PeerId, int], trio.lowlevel.ParkingLot] = {}
+
+    async def wait_for_next(self) -> None:
+        """Wait for the next seal, or for ``wake_all``."""
+        await self._for_next.park()
+
+    async def wait_for_entry(self, author: PeerId, seq: int) -> None:
+        """Wait for a seal that covers this entry, closes its log or ends the network, or for
+        ``wake_all``.
+        """
+        waiting = self._by_entry.get((author, seq))
+        if waiting is None:
+            waiting = self._by_entry[author, seq] = trio.lowlevel.ParkingLot()
+        await waiting.park()
+
+    def on_seal(self) -> None:
+        """Wake the tasks whose wait the latest seals have ended."""
+        if self._replica.sealed.listed:
+            self.wake_all()
+            return
+        self._for_next.unpark_all()
+        for (author, seq), waiting in list(self._by_entry.items()):
+            log = self._replica.logs.get(author)
+            if log is not None and (seq < log.sealed_length or log.is_closed):
+                waiting.unpark_all()
+            if not waiting:
+                del self._by_entry[author, seq]
+
+    def wake_all(self) -> None:
+        self._for_next.unpark_all()
+        for waiting in self._by_entry.values():
+            waiting.unpark_all()
+        self._by_entry.clear()
