@@ -124,3 +124,32 @@ async def test_closed_peer_returns_a_final_result_despite_rollback_throttling(
         await trio.sleep(1)
     status = await alice.wait_until_final(receipt)
     assert status is not None and (status.state, status.final) == ("open", True)
+
+
+async def test_orders_submitted_during_a_write_share_protocol_steps_and_an_entry(monkeypatch):
+    async with linked_peers(1, genesis=SEALED) as (peer,):
+        await peer.place(limit())
+        steps, finish = [], peer.running._finish
+        monkeypatch.setattr(peer.running, "_finish", lambda: steps.append(1) or finish())
+        async with trio.open_nursery() as nursery:
+            for _ in range(200):
+                nursery.start_soon(peer.place, limit())
+        assert len(peer.orders()) == 201 and peer.entry_count == 3
+        assert len(steps) < 40
+
+
+async def test_seal_wakes_only_the_calls_whose_entries_it_covers(monkeypatch):
+    network = gb.MemoryNetwork(link=gb.Link((0.1, 0.1)))
+    async with linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (peer, _, _):
+        await peer.place(limit())
+        waits, wait = [], peer._driver.sealed.wait_for_entry
+        monkeypatch.setattr(
+            peer._driver.sealed, "wait_for_entry", lambda *key: waits.append(key) or wait(*key)
+        )
+        first_seal = peer.replica.sealed.number
+        async with trio.open_nursery() as nursery:
+            for _ in range(20):
+                nursery.start_soon(peer.place, limit())
+                await trio.sleep(0.05)
+        assert peer.replica.sealed.number > first_seal + 2
+        assert len(waits) == 20
