@@ -69,12 +69,13 @@ class MixedNetwork:
         *,
         members: Sequence[str] = NAMES,
         witnesses: int = 4,
+        latency_s: tuple[float, float] = (0.005, 0.02),
         loss: float = 0.0,
         checkpoint_every: int = CHECKPOINT_EVERY,
     ) -> None:
         self.old = old
         self.folder = folder
-        self.transport = old.MemoryNetwork(link=old.Link(latency=(0.005, 0.02), loss=loss), seed=1)
+        self.transport = old.MemoryNetwork(link=old.Link(latency=latency_s, loss=loss), seed=1)
         self.file = folder / "club.network"
         old.Genesis(
             "club",

@@ -83,6 +83,18 @@ async def test_mixed_quorum_finalizes_consecutive_expiries(old: ModuleType, tmp_
         assert await network.check_settlement() == 0
 
 
+async def test_old_witness_ignores_no_vote_in_a_loop_of_orders_on_fast_links(
+    old: ModuleType, tmp_path: Path
+) -> None:
+    async with mixed_network(old, tmp_path, members=WITNESSES, latency_s=(0, 0)) as network:
+        await network.start(old, "alice")
+        await network.start(gb, "bob", "carol", "dave")
+        await trio.sleep(2)
+        for _ in range(220):
+            await network.place("carol", "buy", 1)
+        assert network["alice"].statistics().gossip.throttled_requests == 0
+
+
 async def test_witness_returns_to_the_old_release_with_the_same_store(
     old: ModuleType, tmp_path: Path
 ) -> None:
