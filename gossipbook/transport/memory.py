@@ -43,6 +43,7 @@ from gossipbook.transport.link_model import (
     link_between,
     trip_us,
 )
+from gossipbook.util.alarms import new_alarm
 
 __all__ = ["NetworkCounters"]
 
@@ -406,9 +407,7 @@ class _Pipe:
         self._unread_bytes = 0
         self._end_us: float = inf  # when the close arrives at the reader
         self._abandoned = False  # the reader has closed
-        self._reader = trio.lowlevel.ParkingLot()
-        self._alarm: trio.CancelScope | None = None  # ends the reader's wait at the next arrival
-        self._has_latency = False  # whether the latest frame took any time
+        self._reader = new_alarm()
         self.writers = trio.lowlevel.ParkingLot()
         """The sending tasks that are blocked until the reader frees buffer space."""
         network._pipes.add(self)
@@ -430,16 +429,15 @@ class _Pipe:
             heappush(self._arriving, (at_us, self._serial, frame))
             self._serial += 1
             self._unread_bytes += len(frame)
-            self._has_latency = at_us > now_us
             self._wake_reader(at_us, now_us)
         return True
 
-    def _wake_reader(self, at_us: int, now_us: int) -> None:
-        """Have the reader run by ``at_us``. Moving its alarm saves it a task step now."""
-        if self._alarm is None or at_us <= now_us:
-            self._reader.unpark_all()
-        elif at_us / 1e6 < self._alarm.deadline:
-            self._alarm.deadline = at_us / 1e6
+    def _wake_reader(self, at_us: float, now_us: int) -> None:
+        """Have the reader run by ``at_us``."""
+        if at_us <= now_us:
+            self._reader.ring()
+        elif at_us / 1e6 < self._reader.at_s:
+            self._reader.set(at_us / 1e6)
 
     @property
     def is_full(self) -> bool:
@@ -451,38 +449,31 @@ class _Pipe:
         frames.
         """
         while True:
-            await self._wait_for_arrival()
+            self._reader.set(inf)
+            if self._abandoned:
+                self._reader.ring()
+            elif (next_us := self._next_us()) < inf:
+                self._wake_reader(next_us, _now_us())
+            await self._reader.wait()  # even if frames are due: more may come meanwhile
             now_us = _now_us()
             frames = self._arrived(now_us)
             if frames or self._end_us <= now_us or self._abandoned:
                 return frames
 
-    async def _wait_for_arrival(self) -> None:
-        next_us = self._next_us()
-        if self._abandoned or (next_us < inf and next_us <= _now_us()):
-            await trio.lowlevel.checkpoint()  # more may come while other tasks run
-        elif next_us == inf and not self._has_latency:  # an alarm would be a needless cost
-            await self._reader.park()
-        else:
-            try:
-                with trio.CancelScope(deadline=next_us / 1e6) as self._alarm:
-                    await self._reader.park()
-            finally:
-                self._alarm = None
-
     def end(self) -> None:
         """Send the end-of-stream signal, which is delayed or lost like a frame."""
         if self._network.is_cut(self.sender, self.receiver):
             return
-        for at_us in self.model.arrivals(CLOSE_BYTES, _now_us())[:1]:
+        now_us = _now_us()
+        for at_us in self.model.arrivals(CLOSE_BYTES, now_us)[:1]:
             self._end_us = min(self._end_us, at_us)
-            self._reader.unpark_all()
+            self._wake_reader(at_us, now_us)
 
     def abandon(self) -> None:
         """Stop reading, and drop the frames in flight."""
         self._abandoned = True
         self._arriving.clear()
-        self._reader.unpark_all()
+        self._reader.ring()
         self.writers.unpark_all()
 
     def _next_us(self) -> float:
