@@ -85,6 +85,10 @@ def _decode_items(
             start = position
             position += head - 0x40
             append(data[start:position])
+        elif head == 0x58 and data[position] >= 24:  # keys, hashes and signatures
+            start = position + 1
+            position = start + data[position]
+            append(data[start:position])
         elif 0x58 <= head <= 0x5B:
             size, start = _argument(data, position, head - 0x58)
             position = start + size

@@ -43,7 +43,8 @@ def read_int(value: Any) -> int:
 
 def read_heads(packed: Any) -> tuple[Head, ...]:
     data = read_bytes(packed)
-    require(len(data) <= MAX_HEADS * HEAD_BYTES, f"a message has more than {MAX_HEADS} heads")
+    if len(data) > MAX_HEADS * HEAD_BYTES:
+        raise ProtocolViolation(f"a message has more than {MAX_HEADS} heads")
     return tuple(unpack_heads(data))
 
 

@@ -62,7 +62,9 @@ class WriteQueue:
         """Persist the queued batch, except for entries that were removed from the logs meanwhile.
         With ``is_probe``, write even an empty batch, to test whether the store has recovered.
         """
-        unsaved, self._unsaved = Write.merged([Write(), *self._unsaved]), []
+        if not (self._unsaved or is_probe):
+            return
+        unsaved, self._unsaved = Write.merged(self._unsaved or [Write()]), []
         logs = self._replica.logs
         current = [
             entry
@@ -71,7 +73,8 @@ class WriteQueue:
         ]
         if self.own_token is not None:  # our entry in flight may have the same seq as one of these
             own = [entry for entry in current if entry.author == self._own_id]
-            self._unsaved.append(Write(own))
+            if own:
+                self._unsaved.append(Write(own))
             current = [entry for entry in current if entry.author != self._own_id]
         high_water = self._replica.clock.high_water
         write = unsaved._replace(entries=current, clock_high_water=high_water)

@@ -107,6 +107,8 @@ class NetworkClock:
     def __init__(self) -> None:
         self.median_us = 0
         """How far the median clock is ahead of this machine's, in microseconds, uncapped."""
+        self.correction_us = 0
+        """The part of ``median_us`` by which the local clock is corrected."""
         self.jump_us = 0
         """The size of an unaccepted wall clock jump, negative if backwards; otherwise 0."""
         self.jump_deadline_us = 0
@@ -119,14 +121,15 @@ class NetworkClock:
 
     def detect_jump(self, now: Instant) -> None:
         """Detect whether the wall clock has jumped since the previous call."""
-        ahead_us, jump_before_us = now.wall_us - now.monotonic_us, self.jump_us
-        self.jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
-        if abs(self.jump_us) <= MAX_STEP_US:
-            self.accept_jump()
-            self._ahead_us = ahead_us
-        elif abs(self.jump_us - jump_before_us) > MAX_STEP_US:
+        ahead_us = now.wall_us - now.monotonic_us
+        jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
+        if -MAX_STEP_US <= jump_us <= MAX_STEP_US:
+            self._ahead_us, self.jump_us, self.is_jump_unconfirmed = ahead_us, 0, False
+            return
+        if abs(jump_us - self.jump_us) > MAX_STEP_US:
             self.jump_deadline_us = now.monotonic_us + JUMP_CONFIRMATION_US
             self.is_jump_unconfirmed = self._is_linked
+        self.jump_us = jump_us
 
     def accept_jump(self) -> None:
         """Accept the jump: the next reading of the wall clock becomes the new reference."""
@@ -137,10 +140,7 @@ class NetworkClock:
         self._is_linked = len(offsets_us) > 0
         self._middle_us = middle_offsets_us(offsets_us)
         self.median_us = median_offset_us(offsets_us)
-
-    @property
-    def correction_us(self) -> int:
-        return _bounded(self.median_us, MAX_CORRECTION_US)
+        self.correction_us = _bounded(self.median_us, MAX_CORRECTION_US)
 
     @property
     def skew_us(self) -> int:

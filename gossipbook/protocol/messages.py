@@ -72,8 +72,8 @@ _NUMBERS = {kind: number for number, kind in enumerate(KINDS)}
 
 def encode_message(message: Message) -> bytes:
     """Return the frame for ``message``."""
-    fields = getattr(message, "fields", lambda: message)
-    return encode([_NUMBERS[type(message)], *fields()])
+    fields = message.fields() if hasattr(message, "fields") else message
+    return encode([_NUMBERS[type(message)], *fields])
 
 
 def decode_message(data: bytes, *, max_size: int) -> Message:
@@ -84,11 +84,11 @@ def decode_message(data: bytes, *, max_size: int) -> Message:
     number = fields[0]
     if not 0 <= number < len(KINDS):
         raise ProtocolViolation(f"unknown message kind {number}")
+    kind, items = KINDS[number], fields[1:]
     try:
-        read = getattr(
-            KINDS[number], "read", lambda *numbers: KINDS[number](*map(read_int, numbers))
+        message: Message = (
+            kind.read(*items) if hasattr(kind, "read") else kind(*map(read_int, items))
         )
-        message: Message = read(*fields[1:])
     except (TypeError, ValueError, AttributeError, StructError, OverflowError):
         raise ProtocolViolation(f"malformed fields in a message of kind {number}") from None
     return message

@@ -116,7 +116,7 @@ class Backfill:
 
     def after_step(self) -> None:
         """Schedule loading the next block of the ledger. Runs after each protocol step."""
-        if self._may_step:
+        if self._pass.queue and self._may_step:
             self._outbox.at("backfill", max(self._step_us, self._outbox.now_us + 1))
 
     @property

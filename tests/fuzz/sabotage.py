@@ -145,7 +145,7 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "timers fired",
     ),
     "unknown authors are accepted without limit": (
-        replaced(Fetching, "_too_many_unknown", lambda *_: False),
+        replaced(Fetching, "_admit_unknown", lambda *_: True),
         "unknown authors claimed over a link",
     ),
     "bans are stored without limit": (

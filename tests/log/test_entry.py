@@ -189,6 +189,17 @@ def test_cache_of_decoded_entries_is_lru_and_bounded_in_bytes(
     second = decode_run(runs[1], NETWORK)  # evicted meanwhile
     assert second is decode_run(runs[1], NETWORK)
     assert decode_run(runs[0], OTHER_NETWORK) is not first
+    assert len(decode_run.encodings) == 3
+
+
+def test_received_run_is_forwarded_without_being_encoded_again() -> None:
+    author = TestAuthor(1)
+    written = [author.write(), author.write()]
+    run = encode_run(written)
+    decode_run.cache_clear()
+    received = decode_run(run, NETWORK)
+    assert encode_run(list(received)) is run
+    assert encode_run(received[:1]) == encode_run(written[:1])
 
 
 RUN = encode_run(chain(2))
