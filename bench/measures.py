@@ -118,6 +118,7 @@ MEASURES = {
     "running_mb": Caption("memory, running", "MB"),
     "started_mb": Caption("memory, restarted", "MB"),
     "store_mb": Caption("store size", "MB"),
+    "ledger_mb": Caption("ledger size", "MB"),
     "start_s": Caption("start time", "s"),
     "seen_s": Caption("time to link to all", "s"),
     "held_s": Caption("time to sync", "s"),

@@ -85,11 +85,13 @@ async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measure
             await _join(processes, peers, addresses[0], settings) for _ in range(settings["tries"])
         ]
     joining_ms = [ms for join in joins for ms in join["joining_ms"]]
+    ledger = [path for path in files if ".ledger" in path.name]
     return {
         "placed": status[0]["commands"],
         "running_mb": max(answer["peak_memory_bytes"] for answer in status) / 1e6,
         "started_mb": max(answer["peak_memory_bytes"] for answer in starts) / 1e6,
-        "store_mb": sum(path.stat().st_size for path in files) / 1e6,
+        "store_mb": sum(path.stat().st_size for path in files if path not in ledger) / 1e6,
+        "ledger_mb": sum(path.stat().st_size for path in ledger) / 1e6,
         "start_s": [start["start_s"] for start in starts],
         "seen_s": [join["seen_s"] for join in joins],
         "held_s": [join["held_s"] for join in joins],
