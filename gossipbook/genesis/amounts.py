@@ -6,7 +6,7 @@ All arithmetic is exact. It rounds only on request, and ignores the caller's dec
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from decimal import MAX_PREC, Context, Decimal
+from decimal import MAX_PREC, Context, Decimal, Overflow, Rounded
 from functools import partial
 from math import isfinite, ulp
 from operator import index
@@ -30,6 +30,7 @@ _MAX_TEXT_LENGTH: Final = 128
 _MAX_MAGNITUDE: Final = 64  # 2^63 ticks of the largest size, 2^63, are below 10^38
 _MAX_DENOMINATOR: Final = 10**_MAX_MAGNITUDE
 _EXACT: Final = Context(prec=MAX_PREC)
+_COUNTS: Final = Context(prec=40, Emax=19, traps=[Overflow, Rounded])
 
 
 class Unit(NamedTuple):
@@ -117,6 +118,20 @@ def multiples_of(size: Decimal) -> Callable[[int], Decimal]:
     `Unit.decimal`, and takes a third of the time.
     """
     return partial(_EXACT.multiply, size)
+
+
+def count_of(size: Decimal, value: object) -> int:
+    """Return `value` in units of `size` if it is a Decimal of 1 to 2^63-1 whole units, and
+    otherwise 0. This is a shortcut for `Unit.whole_units`, which decides all other cases.
+    """
+    if type(value) is not Decimal:
+        return 0
+    try:
+        quotient = _COUNTS.divide(value, size)
+        count = int(quotient)
+    except (ArithmeticError, ValueError):
+        return 0
+    return count if 0 < count <= MAX_INTEGER and count == quotient else 0
 
 
 def plain(value: object) -> object:

@@ -39,10 +39,10 @@ async def test_each_order_is_matched_once_if_nobody_reads_tentative_state(has_fi
     async with linked_peers(3, genesis=SEALED) as peers, AsyncExitStack() as stack:
         for peer in peers if has_final_subscriber else ():
             await stack.enter_async_context(peer.subscribe(final=True))
-        await place_concurrently(peers, CROSSING[:24], rounds=8)
+        await place_concurrently(peers, CROSSING[:24], rounds=10)
         await trio.sleep(1)
-        assert peers[0].checkpoint is not None
-        assert [matched(peer) for peer in peers] == [6 * 8 * 24] * 3
+        assert peers[0].replica.checkpoints[-1].number > 0
+        assert [matched(peer) for peer in peers] == [6 * 10 * 24] * 3
 
 
 async def test_reads_of_final_state_leave_unsealed_orders_waiting():
