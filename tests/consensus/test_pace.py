@@ -20,9 +20,9 @@ def members(count=4, **options):
     return cluster
 
 
-def place(cluster, index=0):
+def place(cluster, index=0, **order):
     """Submit an order, and return the seconds until it is final at its author."""
-    began, receipt = cluster.now, cluster.submit(index, limit())
+    began, receipt = cluster.now, cluster.submit(index, limit(**order))
     while not cluster.peers[index].is_final(receipt):
         cluster.step()
     return cluster.now - began
@@ -85,18 +85,30 @@ def test_seals_stay_within_the_vote_limit_of_a_witness_that_needs_it():
     assert 12 < seals <= 0.2 * 100
 
 
-def test_author_that_was_alone_in_a_seal_cannot_overtake_another_one_later():
+@pytest.mark.parametrize(
+    ("other_is_active", "pause_s"), [(True, 0), (False, 0.1)], ids=["active", "no response"]
+)
+def test_sole_author_of_a_seal_does_not_overtake_another_one(other_is_active, pause_s):
     cluster = members(link=gb.Link((0.01, 0.01)), store_delay=(0, 0))
-    for _ in range(4):  # the author leads one of the seals
-        cluster.submit(0, limit(market="TWO"))
-        cluster.run_for(0.5)
+    for _ in range(4):  # three seals each, so that the author leads the last one once
+        cluster.submit(1, limit(market="TWO"))
+        cluster.run_for(0.3 if other_is_active else 1.2)
+        place(cluster, market="TWO")
+        cluster.run_for(pause_s)
         earlier = cluster.submit(1, limit("sell"))
-        cluster.run_for(0.003)
+        cluster.run_for(0.002)
         cluster.submit(0, limit("buy"))
-        cluster.run_for(0.5)
+        cluster.run_for(0.3)
         assert cluster.peers[0].trades("ONE")[-1].maker == earlier.order_id
-        cluster.submit(2, limit(market="TWO"))  # three seals in all, so that the leader changes
-        cluster.run_for(0.5)
+
+
+def test_rounds_on_slow_disks_take_at_most_half_of_the_time():
+    cluster = members(link=LAN, store_delay=(0.01, 0.01))
+    before = cluster.peers[0].finality.seal
+    for number in range(100):
+        cluster.submit_nowait(number % 4, limit())
+        cluster.run_for(0.01)
+    assert cluster.peers[0].finality.seal - before <= 1 / (2 * 3 * 0.01)  # three commits a round
 
 
 def test_steady_load_on_fast_links_shares_seals():
