@@ -30,7 +30,7 @@ async def place_concurrently(peers, orders, *, rounds: int) -> None:
             await peer.place(orders)
 
     async with trio.open_nursery() as nursery:
-        for number, peer in enumerate(peers * 2):
+        for number, peer in enumerate(peers * 3):
             nursery.start_soon(place, peer, 0.02 * number)
 
 
@@ -39,10 +39,10 @@ async def test_each_order_is_matched_once_if_nobody_reads_tentative_state(has_fi
     async with linked_peers(3, genesis=SEALED) as peers, AsyncExitStack() as stack:
         for peer in peers if has_final_subscriber else ():
             await stack.enter_async_context(peer.subscribe(final=True))
-        await place_concurrently(peers, CROSSING[:24], rounds=10)
+        await place_concurrently(peers[:2], CROSSING[:48], rounds=5)  # the third only votes
         await trio.sleep(1)
         assert peers[0].replica.checkpoints[-1].number > 0
-        assert [matched(peer) for peer in peers] == [6 * 10 * 24] * 3
+        assert [matched(peer) for peer in peers] == [6 * 5 * 48] * 3
 
 
 async def test_reads_of_final_state_leave_unsealed_orders_waiting():
@@ -84,6 +84,18 @@ async def test_subscriber_gets_a_flood_when_it_is_sealed():
         events = [event for update in received for event in update.events]
         assert events == [event for update in received for event in update.final]
         assert len(events) == 4 * (256 + 128) and matched(peer) == 4 * 256
+
+
+async def test_budget_for_subscribers_grows_by_2000_commands_per_second():
+    async with linked_peers(2, genesis=SEALED) as (peer, _), peer.subscribe():
+        await trio.sleep(1)
+        for _ in range(3):
+            await peer.submit(CROSSING)
+            await trio.sleep(0.01)
+        await trio.sleep(0.09)
+        assert matched(peer) == 512
+        await trio.sleep(0.01)
+        assert matched(peer) == 768
 
 
 @pytest.mark.parametrize("is_watched", [False, True])
