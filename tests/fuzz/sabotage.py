@@ -96,6 +96,11 @@ def _fire_now(_: Any, self: ApplyScheduler) -> None:
         self._outbox.reset("release", self._outbox.now_us)
 
 
+def _count_without_limit(self: Fetching, link: Any) -> bool:
+    self.reliability[link].unknown_authors += 1
+    return True
+
+
 def _ban_without_limit(_: Any, self: AddressBook, peer_id: Any, now_us: int) -> None:
     self._banned_until_us[peer_id] = now_us + self._config.ban_us
 
@@ -145,7 +150,7 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "timers fired",
     ),
     "unknown authors are accepted without limit": (
-        replaced(Fetching, "_admit_unknown", lambda *_: True),
+        replaced(Fetching, "_admit_unknown", _count_without_limit),
         "unknown authors claimed over a link",
     ),
     "bans are stored without limit": (

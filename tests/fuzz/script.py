@@ -189,6 +189,13 @@ class Script:
         for _ in range(3):
             self.side.submit((Placement(0, 0, 100, 1, 0), Placement(0, 1, 100, 1, 0)))
             self._converge()
+        for _ in range(MAX_ROUNDS):
+            if self.side.replica.checkpoints[0].number > 0:
+                break
+            self.harness.advance(HOP_US)
+            self._complete_all_io()
+        else:
+            raise AssertionError("no history was pruned")
         if not stay_linked:
             for link in list(self.side.links):
                 self.side.lose(link)
