@@ -13,6 +13,8 @@ class SealWaiters:
         self._replica = replica
         self._for_next = trio.lowlevel.ParkingLot()
         self._by_entry: dict[tuple[PeerId, int], trio.lowlevel.ParkingLot] = {}
+        self.waking_count = 0
+        """The number of tasks that the seal of their entry has woken, and that have yet to run."""
 
     async def wait_for_next(self) -> None:
         """Wait for the next seal, or for ``wake_all``."""
@@ -26,6 +28,7 @@ class SealWaiters:
         if waiting is None:
             waiting = self._by_entry[author, seq] = trio.lowlevel.ParkingLot()
         await waiting.park()
+        self.waking_count -= 1
 
     def on_seal(self) -> None:
         """Wake the tasks whose wait the latest seals have ended."""
@@ -36,12 +39,12 @@ class SealWaiters:
         for (author, seq), waiting in list(self._by_entry.items()):
             log = self._replica.logs.get(author)
             if log is not None and (seq < log.sealed_length or log.is_closed):
-                waiting.unpark_all()
+                self.waking_count += len(waiting.unpark_all())
             if not waiting:
                 del self._by_entry[author, seq]
 
     def wake_all(self) -> None:
         self._for_next.unpark_all()
         for waiting in self._by_entry.values():
-            waiting.unpark_all()
+            self.waking_count += len(waiting.unpark_all())
         self._by_entry.clear()

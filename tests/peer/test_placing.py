@@ -138,6 +138,26 @@ async def test_orders_submitted_during_a_write_share_protocol_steps_and_an_entry
         assert len(steps) < 40
 
 
+@pytest.mark.parametrize("idle_count", [0, 17, 18, 19])
+async def test_calls_that_one_seal_completes_share_their_next_entry(idle_count):
+    """Even if the last of them submits nothing, the others are signed at once."""
+    async with linked_peers(1, genesis=SEALED) as (peer,):
+        receipt, entries, waits_s = await peer.submit(limit()), set(), []
+
+        async def respond(submits: bool) -> None:
+            await peer.wait_until_final(receipt)
+            if submits:
+                began_s = trio.current_time()
+                entries.add((await peer.submit(limit())).entry_id)
+                waits_s.append(trio.current_time() - began_s)
+
+        async with trio.open_nursery() as nursery:
+            for number in range(20):
+                nursery.start_soon(respond, number >= idle_count)
+        assert len(entries) == 1 and max(waits_s) < 0.001
+        assert peer._driver.sealed.waking_count == 0
+
+
 async def test_seal_wakes_only_the_calls_whose_entries_it_covers(monkeypatch):
     network = gb.MemoryNetwork(link=gb.Link((0.1, 0.1)))
     async with linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (peer, _, _):
