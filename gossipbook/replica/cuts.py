@@ -151,7 +151,7 @@ class Cuts:
 @dataclass(eq=False, kw_only=True)
 class SealCuts(Cuts):
     """Cuts for a network with witnesses: at the first seal of each second, and at the latest seal
-    while all markets are idle.
+    if all markets are idle after its second has ended.
     """
 
     _sealed: SealedHistory
@@ -169,8 +169,10 @@ class SealCuts(Cuts):
             self._retain_seal([market.as_sealed(MatchingEngine.digest) for market in self._markets])
 
     def _record(self, newest_second: int, count: int) -> None:
+        local_second = newest_second + self._settings.cut_delay_s
         if (
             self._sealed.number
+            and self._sealed.time_ms // 1000 != local_second  # or each pause would add a cut
             and self._sealed.number not in self._noted
             and not self._sealed.checkpoint_is_due
             and not self._waiting_tail.command_count
