@@ -21,7 +21,7 @@ from blackbox.checks import Checker
 from blackbox.history import History
 from blackbox.readers import Recorder, ledger_reader, subscribers
 from blackbox.reference import Reference
-from blackbox.settlement import grant_funds, treasurer
+from blackbox.settlement import grant_funds, treasurer, wait_for_grants
 from blackbox.tap import Tap
 from blackbox.terms import lower_funds, with_changes, with_terms
 from blackbox.trader import Trader
@@ -213,6 +213,7 @@ def check_case(case: Case) -> Counter[str]:
     ]
 
     async def check(peers: list[gb.Peer]) -> None:
+        await wait_for_grants(history, tap, peers)
         checker = Checker(history, tap, peers)
         await checker.check_all(listings)
         counts.update(_counts(history, checker.reference))

@@ -5,6 +5,7 @@ market overlap. Both are checked against the reference replay.
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -24,6 +25,7 @@ LAGS_S = 0, 0.01, 0.5, 2, 5
 """How long after its end a period is closed. Short lags make late trades miss their period."""
 
 ROSTER_S = 60.0
+GRANTS_S = 20.0
 """The time within which a converged peer must know the successor of every retired key."""
 
 BYSTANDERS = [gb.Keypair.from_seed(bytes([0xB0 + number]) * 32).peer_id for number in range(3)]
@@ -95,6 +97,33 @@ async def grant_funds(peer: gb.Peer, history: History, time_s: float | None) -> 
 # ------------------------------------------------------------------ checks
 
 
+async def wait_for_grants(history: History, tap: Tap, peers: list[gb.Peer]) -> None:
+    """Wait until overlapping changes have taken effect. They do so one by one, and the peers can be
+    equal in between.
+    """
+
+    def is_pending() -> bool:
+        funds = peers[0].genesis.markets[0].funds
+        return any(funds.get(key) != GRANT for key in _due_grants(history, tap, peers[0]))
+
+    with trio.move_on_after(GRANTS_S):
+        while is_pending():
+            await trio.sleep(1)
+            await gb.wait_until_equal(peers)
+
+
+def _due_grants(history: History, tap: Tap, peer: gb.Peer) -> Iterator[gb.PeerId]:
+    """Yield the keys whose funds a quorum approved, of witnesses that kept their seats and logs."""
+    for key, approvers in history.grants.items():
+        steady = [
+            witness
+            for witness in approvers
+            if witness in peer.membership.witnesses and tap.wiped_s(witness, after_s=0) == inf
+        ]
+        if len(steady) >= peer.membership.quorum:
+            yield key
+
+
 class SettlementChecker:
     def __init__(
         self, history: History, tap: Tap, peers: list[gb.Peer], reference: Reference
@@ -115,22 +144,15 @@ class SettlementChecker:
             await self._check_net(random.choice(self._peers), market)
 
     def _check_grants(self) -> None:
-        """Check the grants that a quorum approved, if those witnesses kept their seats and logs."""
-        membership, symbol = self._peers[0].membership, self._reference.genesis.markets[0].symbol
+        symbol = self._reference.genesis.markets[0].symbol
         revisions = [market for market in self._reference.revisions if market.symbol == symbol]
-        for key, approvers in self._history.grants.items():
-            steady = [
-                witness
-                for witness in approvers
-                if witness in membership.witnesses and self._tap.wiped_s(witness, after_s=0) == inf
-            ]
-            if len(steady) >= membership.quorum:
-                require(
-                    any(market.funds.get(key) == GRANT for market in revisions),
-                    "overlapping changes all take effect",
-                    f"{len(steady)} witnesses approved funds for {key.hex()[:8]}",
-                )
-                self._history.checked_grants += 1
+        for key in _due_grants(self._history, self._tap, self._peers[0]):
+            require(
+                any(market.funds.get(key) == GRANT for market in revisions),
+                "overlapping changes all take effect",
+                f"a quorum approved funds for {key.hex()[:8]}",
+            )
+            self._history.checked_grants += 1
 
     async def _check_members(self, peer: gb.Peer) -> None:
         expected = {key: self._keys_of(key) for key in self._history.keys}
