@@ -1,7 +1,12 @@
-"""A deterministic run leaves the process as it found it."""
+"""A deterministic run leaves the process as it found it, and lets the test move its clock."""
 
 import gc
+from math import inf
 
+import trio
+import trio.testing
+
+import gossipbook as gb
 from gossipbook.testing.determinism import run_deterministically
 
 
@@ -12,3 +17,19 @@ def test_garbage_collector_threshold_is_raised_only_during_a_run():
     before = gc.get_threshold()
     assert run_deterministically(main, seed=0, limit_s=1)
     assert gc.get_threshold() == before
+
+
+def test_frames_arrive_if_the_test_moves_the_clock():
+    async def main():
+        clock = trio.lowlevel.current_clock()
+        genesis = gb.Genesis("clock", [gb.Market("TEA")])
+        async with gb.open_peers(genesis, 2, link=gb.Link(latency=(0.01, 0.01))) as (alice, bob):
+            await alice.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+            clock.autojump_threshold = inf
+            for _ in range(3):
+                clock.jump(0.01)
+                await trio.testing.wait_all_tasks_blocked()
+            entry_count, clock.autojump_threshold = bob.entry_count, 0
+        assert entry_count == 1
+
+    assert run_deterministically(main, seed=0, limit_s=100)
