@@ -10,10 +10,11 @@ A seal costs the same for one entry as for many. Consecutive rounds therefore st
 which adapts to the duration of a round.
 
 Both waits are for further entries. None will come if the authors are themselves waiting for the
-seal (a closed loop), so both end once every active author has responded to the latest seal.
+seal (a closed loop). On fast links, both therefore end once every active author has responded to
+the seal of its previous entry with a new one.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
@@ -40,8 +41,16 @@ MAX_AUTHORS = 64
 FRESH_MS = 5
 """An entry up to this age was probably submitted in response to the latest seal."""
 
+RESPONSE_MS = 80
+"""The time that an author may take to respond to a seal. A full entry's results take about half."""
+
 ACTIVE_US = 1_000_000
 """An author counts as active for this long after each of its entries."""
+
+FAST_TRIP_US = 10_000
+"""Only below this round trip does a closed loop end the waits. They also protect the first entry
+of an idle member from being overtaken, and on slower links they are a small part of a round.
+"""
 
 SHORTEST_GAP_DIVISOR = 8
 """The shortest gap is this fraction of ``seal_gap_us``."""
@@ -55,12 +64,18 @@ bandwidth, and would save little of the time that a round takes anyway.
 """
 
 
-class _Arrival(NamedTuple):
-    """An author's estimated arrival delay, and the times of its latest entry."""
+@dataclass(slots=True, eq=False, repr=False)
+class _Author:
+    """What the recent entries of an author have shown."""
 
-    delay_ms: int
-    signed_ms: int
-    arrived_us: int
+    active_us: int = 0
+    """When its latest entry arrived, or was sealed."""
+    signed_ms: int = 0
+    """The time of its latest entry."""
+    delay_ms: int = 0
+    """The estimated arrival delay."""
+    response_ms: range = range(0)
+    """The times at which an entry would be a response to the seal of the previous one."""
 
 
 class SealPace:
@@ -73,61 +88,63 @@ class SealPace:
         self._config = config
         self._outbox = outbox
         self._peering = peering
-        self._arrivals: dict[PeerId, _Arrival] = {}
+        self._authors: dict[PeerId, _Author] = {}
         self._gap_ends_us = 0
         self._earliest_us = 0  # the earliest start of a round, even in a closed loop
-        self._waiting: list[PeerId] = []  # the authors that may be waiting for each seal
-        self._response_ms = range(0)  # the times of the entries that respond to that seal
+        self._are_links_fast = False
 
     def measure(self, entry: Entry) -> None:
         """Update an author's estimated arrival delay from the age of an entry that has just
         arrived. The estimate rises at once, and falls by at most a quarter per entry.
         """
+        author = self._mark_active(entry.author)
         age_ms = min(self._outbox.local_ms - entry.time_ms, MIN_AGE_MS)
-        before = self._arrivals.pop(entry.author, None)
-        delay_ms = max(age_ms, before.delay_ms * 3 // 4 if before else 0)
-        self._arrivals[entry.author] = _Arrival(delay_ms, entry.time_ms, self._outbox.now_us)
-        drop_oldest(self._arrivals, MAX_AUTHORS)
+        author.signed_ms, author.delay_ms = entry.time_ms, max(age_ms, author.delay_ms * 3 // 4)
 
-    def on_seal(self, seal: Seal, began_us: int | None) -> None:
-        """Set the waits for the next round. ``seal`` was just committed; its round began at
-        ``began_us``, or None if this peer took no part in it.
+    def _mark_active(self, key: PeerId) -> _Author:
+        author = self._authors[key] = self._authors.pop(key, None) or _Author()
+        author.active_us = self._outbox.now_us
+        drop_oldest(self._authors, MAX_AUTHORS)
+        return author
+
+    def on_seal(self, seal: Seal) -> None:
+        """Set the waits for the round after ``seal``, which was just committed."""
+        local_ms = self._outbox.local_ms
+        self._set_gap(took_us=max(0, local_ms - seal.time_ms) * 1_000)
+        self._are_links_fast = self._is_linked_to_every_author() and all(
+            link.clock.round_trip_us < FAST_TRIP_US for link in self._peering.links.values()
+        )
+        response_ms = range(max(seal.time_ms, local_ms - FRESH_MS), local_ms + RESPONSE_MS)
+        for log in seal.logs if self._are_links_fast else ():
+            self._mark_active(log.author).response_ms = response_ms
+
+    def _set_gap(self, *, took_us: int) -> None:
+        """Set the gap after a round that took this long from its proposal. The start of our own
+        view would be no measure: it includes the time for which the leader was waiting.
         """
-        now_us, local_ms = self._outbox.now_us, self._outbox.local_ms
-        began_us = began_us or now_us
-        took_us = now_us - began_us
+        began_us = self._outbox.now_us - took_us
         links = self._peering.witness_links()
-        oldest_ms = self._replica.oldest_unsealed_ms()
-        is_quiet = oldest_ms is None or oldest_ms >= local_ms - FRESH_MS
         gap_us = shortest_us = self._config.seal_gap_us // SHORTEST_GAP_DIVISOR
-        if not is_quiet:
+        oldest_ms = self._replica.oldest_unsealed_ms()
+        if oldest_ms is not None and oldest_ms < self._outbox.local_ms - FRESH_MS:
             trip_us = max((link.clock.round_trip_us for link in links), default=0)
             gap_us = max(gap_us, ROUNDS_PER_GAP * took_us, TRIPS_PER_GAP * trip_us)
         self._gap_ends_us = began_us + min(gap_us, self._config.seal_gap_us)
         is_unlimited = all(link.has(Capability.FAST_SEALS) for link in links)
-        self._earliest_us = began_us + (0 if is_unlimited else shortest_us)
-        authors = [log.author for log in seal.logs]
-        self._waiting = authors if is_quiet and self._are_alone(authors) else []
-        self._response_ms = range(seal.time_ms, local_ms + FRESH_MS + took_us // 1_000 + 1)
-
-    def _are_alone(self, authors: list[PeerId]) -> bool:
-        """Return whether nobody but these authors is active."""
-        since_us = self._outbox.now_us - ACTIVE_US
-        return all(
-            author in authors or arrival.arrived_us <= since_us
-            for author, arrival in self._arrivals.items()
-        )
+        self._earliest_us = self._outbox.now_us + (0 if is_unlimited else shortest_us)
 
     @property
     def _is_closed_loop(self) -> bool:
-        """Whether every active author had an entry in the latest seal, and has responded to that
-        seal with another one.
-        """
-        return bool(self._waiting) and all(map(self._has_responded, self._waiting))
+        """Whether the links are fast, and all active authors are waiting for the next seal."""
+        if not self._are_links_fast:
+            return False
+        since_us = self._outbox.now_us - ACTIVE_US
+        active = [key for key, author in self._authors.items() if author.active_us > since_us]
+        return bool(active) and all(map(self._has_responded, active))
 
-    def _has_responded(self, author: PeerId) -> bool:
-        entry = self._replica.first_unsealed(author)
-        return entry is not None and entry.time_ms in self._response_ms
+    def _has_responded(self, key: PeerId) -> bool:
+        entry = self._replica.first_unsealed(key)
+        return entry is not None and entry.time_ms in self._authors[key].response_ms
 
     def not_before_us(self) -> int:
         """Return the earliest time at which the next round may start."""
@@ -161,9 +178,9 @@ class SealPace:
         trips_ms = {link.peer_id: link.round_trip_us // 1_000 for link in links}
         since_us = self._outbox.now_us - DELAY_RETENTION_US
         delays = [
-            (arrival.signed_ms, max(arrival.delay_ms, trips_ms.pop(author, 0)))
-            for author, arrival in self._arrivals.items()
-            if arrival.arrived_us > since_us
+            (author.signed_ms, max(author.delay_ms, trips_ms.pop(key, 0)))
+            for key, author in self._authors.items()
+            if author.active_us > since_us
         ]
         delays.append((0, max(trips_ms.values(), default=0)))  # those that have not signed lately
         return [(signed_ms, min(MIN_AGE_MS, MARGIN_MS + 2 * ms)) for signed_ms, ms in delays]

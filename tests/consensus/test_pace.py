@@ -86,17 +86,19 @@ def test_seals_stay_within_the_vote_limit_of_a_witness_that_needs_it():
 
 
 @pytest.mark.parametrize(
-    ("other_is_active", "pause_s"), [(True, 0), (False, 0.1)], ids=["active", "no response"]
+    ("other_is_active", "pause_s", "latency_s"),
+    [(True, 0, 0.002), (False, 0.1, 0.002), (False, 0, 0.005)],
+    ids=["active", "no response", "slow links"],
 )
-def test_sole_author_of_a_seal_does_not_overtake_another_one(other_is_active, pause_s):
-    cluster = members(link=gb.Link((0.01, 0.01)), store_delay=(0, 0))
+def test_sole_author_of_a_seal_does_not_overtake_another_one(other_is_active, pause_s, latency_s):
+    cluster = members(link=gb.Link((latency_s, latency_s)), store_delay=(0, 0))
     for _ in range(4):  # three seals each, so that the author leads the last one once
         cluster.submit(1, limit(market="TWO"))
         cluster.run_for(0.3 if other_is_active else 1.2)
         place(cluster, market="TWO")
         cluster.run_for(pause_s)
         earlier = cluster.submit(1, limit("sell"))
-        cluster.run_for(0.002)
+        cluster.run_for(0.001)
         cluster.submit(0, limit("buy"))
         cluster.run_for(0.3)
         assert cluster.peers[0].trades("ONE")[-1].maker == earlier.order_id
