@@ -52,8 +52,13 @@ FAST_TRIP_US = 10_000
 of an idle member from being overtaken, and on slower links they are a small part of a round.
 """
 
+CLOSED_LOOP_GAP_US = 2_000
+"""The gap in a closed loop. Real rounds take longer; without it, a loop of orders would keep a
+virtual clock from ever advancing.
+"""
+
 SHORTEST_GAP_DIVISOR = 8
-"""The shortest gap is this fraction of ``seal_gap_us``."""
+"""Outside a closed loop, the shortest gap is this fraction of ``seal_gap_us``."""
 
 ROUNDS_PER_GAP = 2
 """Under load, consensus runs for at most half of the time."""
@@ -102,7 +107,7 @@ class SealPace:
         author.signed_ms, author.delay_ms = entry.time_ms, max(age_ms, author.delay_ms * 3 // 4)
 
     def _mark_active(self, key: PeerId) -> _Author:
-        author = self._authors[key] = self._authors.pop(key, None) or _Author()
+        author = self._authors[key] = self._authors.pop(key, _Author())
         author.active_us = self._outbox.now_us
         drop_oldest(self._authors, MAX_AUTHORS)
         return author
@@ -130,8 +135,10 @@ class SealPace:
             trip_us = max((link.clock.round_trip_us for link in links), default=0)
             gap_us = max(gap_us, ROUNDS_PER_GAP * took_us, TRIPS_PER_GAP * trip_us)
         self._gap_ends_us = began_us + min(gap_us, self._config.seal_gap_us)
-        is_unlimited = all(link.has(Capability.FAST_SEALS) for link in links)
-        self._earliest_us = self._outbox.now_us + (0 if is_unlimited else shortest_us)
+        if all(link.has(Capability.FAST_SEALS) for link in links):
+            self._earliest_us = began_us + min(CLOSED_LOOP_GAP_US, shortest_us)
+        else:
+            self._earliest_us = self._outbox.now_us + shortest_us
 
     @property
     def _is_closed_loop(self) -> bool:

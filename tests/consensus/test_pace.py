@@ -77,6 +77,11 @@ def test_authors_that_wait_for_each_seal_wait_for_no_timer(authors):
     assert seals > 30 and throttled(cluster) == 0  # the burst of a link's limit covers 15 seals
 
 
+def test_loop_of_orders_advances_virtual_time():
+    cluster = members(1, store_delay=(0, 0))
+    assert sum(place(cluster) for _ in range(10)) >= 10 * 0.002
+
+
 def test_seals_stay_within_the_vote_limit_of_a_witness_that_needs_it():
     cluster = members(link=LAN, store_delay=(0, 0))
     cluster.peers[3].running._peering.announce(Capability.FAST_SEALS, False, at_once=True)
