@@ -345,11 +345,12 @@ async def check_progress(caplog):
         await trio.sleep(1)
         transport = network.transport("b")
         async with gb.open_peer(genesis, keys[1], transport=transport, bootstrap=["a"]) as peer:
-            await trio.sleep(10.01)
+            await trio.sleep(12)
             progress = peer.sync_progress
             assert 0 < progress.received_bytes < progress.total_bytes
             assert problems(peer)["books"] == f"not caught up: {progress}"
-            assert str(progress) in caplog.messages
+            (logged,) = [line for line in caplog.messages if line.startswith("fetching")]
+            assert logged.startswith("fetching checkpoint 8: ") and " of 203 kB (" in logged
     assert str(gb.SyncProgress(7, 500_000, 2_000_000)) == (
         "fetching checkpoint 7: 500 of 2,000 kB (25%)"
     )

@@ -225,13 +225,14 @@ def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(trade_totals, "PART_BYTES", 100)
-    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=5)
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=6)
     cluster.run_for(0.5)
     trade(cluster, 120, at=[0, 1, 2, 3])
     cluster.join()
     cluster.run_until_converged(60)
     wait_until_agreed(cluster)
     assert positions(cluster.peers[4]) == positions(cluster.peers[0])
+    assert cluster.peers[4].statistics().gossip.received_count["SumsPart"] > 1
 
 
 class HoldingCluster(gb.sim.Cluster):

@@ -12,11 +12,15 @@ from gossipbook.testing.determinism import run_deterministically
 
 def test_garbage_collector_threshold_is_raised_only_during_a_run():
     async def main():
-        assert gc.get_threshold()[0] > before[0]
+        assert gc.get_threshold()[0] > 700
 
-    before = gc.get_threshold()
-    assert run_deterministically(main, seed=0, limit_s=1)
-    assert gc.get_threshold() == before
+    original = gc.get_threshold()
+    gc.set_threshold(700)  # an earlier test may have tuned the collector
+    try:
+        assert run_deterministically(main, seed=0, limit_s=1)
+        assert gc.get_threshold() == (700, *original[1:])
+    finally:
+        gc.set_threshold(*original)
 
 
 def test_frames_arrive_if_the_test_moves_the_clock():
