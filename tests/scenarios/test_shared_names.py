@@ -100,6 +100,7 @@ def test_roster_survives_pruning_and_a_restart_of_every_peer(checkpoint_every):
     approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
     old, new = replace_key(cluster, 4, range(3))
     approve(cluster, [2], gb.Name(new, "erin"))
+    cluster.run_for(3)  # the peer with the new key catches up
     prune(cluster)
     for peer in cluster.peers:
         cluster.crash(peer.index)
