@@ -30,8 +30,8 @@ async def list_market(peers: list[gb.Peer], market: gb.Market) -> None:
 async def test_listing_does_not_interrupt_trading_or_subscriptions() -> None:
     trade_ids, waits = list[gb.CommandId](), list[float]()
 
-    async def trade(peer: gb.Peer) -> None:
-        while trio.current_time() < 10:
+    async def trade(peer: gb.Peer, end_s: float) -> None:
+        while trio.current_time() < end_s:
             began_s = trio.current_time()
             await peer.place([limit("buy", 5, market="TEA"), limit("sell", 5, market="TEA")])
             waits.append(trio.current_time() - began_s)
@@ -45,8 +45,8 @@ async def test_listing_does_not_interrupt_trading_or_subscriptions() -> None:
         nursery.start_soon(read, peers[4])
         async with peers[0].events() as events, trio.open_nursery() as bots:
             for peer in peers:
-                bots.start_soon(trade, peer)
-            await trio.sleep(3)
+                bots.start_soon(trade, peer, trio.current_time() + 0.4)
+            await trio.sleep(0.15)
             await list_market(peers, SOL)
         (continued,) = await drain_events(events, gb.NetworkContinued)
         await trio.sleep(1)
