@@ -77,8 +77,11 @@ def played():
     def record_truth(cluster):
         if len(truth) < len(recorder.times_ms):
             alive = [peer for peer in cluster.peers if peer.alive]
+            # A read applies pending entries, which the frame does not show yet.
+            pending = {peer.index for peer in alive if peer.replica.has_pending_work}
             counts = {peer.index: peer.statistics() for peer in alive}
-            truth.append((counts, cluster.partitioned, {p.index for p in alive if not p.correct}))
+            forked = {peer.index for peer in alive if not peer.correct}
+            truth.append((counts, cluster.partitioned, forked, pending))
 
     cluster.on_step(record_truth)
     scenario = Scenario(
@@ -94,7 +97,8 @@ def test_each_frame_matches_the_clusters_counts_and_faults(played):
     _, recorder, _, truth = played
     assert len(truth) > 50
     seen = set()
-    for frame, (counts, cut_off, forked) in enumerate(truth):
+    assert sum(bool(pending) for *_, pending in truth) < len(truth) / 5
+    for frame, (counts, cut_off, forked, pending) in enumerate(truth):
         for index, (states, track) in enumerate(zip(recorder.states, recorder.counts, strict=True)):
             state = states.at(frame)
             seen.add(state)
@@ -103,7 +107,7 @@ def test_each_frame_matches_the_clusters_counts_and_faults(played):
             assert (state == "forked") == (index in forked)
             if state in ("up", "behind", "has proof"):
                 assert (state == "has proof") == bool(counts[index].fork_proofs)
-            if index in counts:
+            if index in counts.keys() - pending:
                 assert track.at(frame) == (counts[index].trades, counts[index].final_trades)
     assert seen == {None, "up", "behind", "cut off", "down", "forked", "has proof"}
 
