@@ -263,11 +263,15 @@ def test_trade_totals_are_requested_again_if_pruned_during_download(
 ) -> None:
     cluster = HoldingCluster(4, seed)
     cluster.holds = lambda message: isinstance(message, SumsPart)
+    trade(cluster, 60, at=range(4))
+    cluster.run_for(2)  # until every peer has pruned, so that the newcomer lacks the totals
     newcomer = cluster.peers[cluster.join()]
     while not cluster.held:
+        assert cluster.now < 30, "the newcomer fetches no trade totals"
         trade(cluster, 1, at=[0])
     latest = newcomer.replica.checkpoints[-1].number
     while newcomer.replica.checkpoints[0].number <= latest:
+        assert cluster.now < 60, "the newcomer does not prune"
         trade(cluster, 1, at=[0])
     cluster.holds = lambda message: False
     for part in cluster.held:
