@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import MAX_INTEGER, Encodable, Item, decode, encode
 from gossipbook.errors import EncodingError
-from gossipbook.genesis.network import is_member_name
+from gossipbook.genesis.member_names import is_member_name
 from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId
 
 _APPROVAL_KIND: Final = 6
@@ -85,7 +85,7 @@ def _read_row(row: Item) -> Statement | None:
         case [int(number), bytes(key), int(version), bytes(value)] if number < len(_KINDS):
             kind = _KINDS[number]
             if kind.held is Kind.NAME:
-                is_valid = is_member_name(value.decode("ascii", errors="replace"))
+                is_valid = is_member_name(value.decode(errors="replace"))
             else:
                 is_valid = len(value) in (0, PEER_ID_SIZE_BYTES) and value != key
             if is_valid and len(key) == PEER_ID_SIZE_BYTES:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from gossipbook.errors import UsageError
-from gossipbook.genesis.network import require_member_name
+from gossipbook.genesis.member_names import require_member_name
 from gossipbook.identity import PeerId, is_valid_peer_id, short
 from gossipbook.replica.membership import MemberChange, Remove, Replace
 from gossipbook.replica.replica import Replica

@@ -12,10 +12,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from gossipbook.genesis.member_names import is_member_name, name_key
 from gossipbook.identity import PeerId
 
-_LINE = re.compile(r"^([0-9a-f]{64}) ([A-Za-z0-9_.-]{1,32})\n", re.MULTILINE)
-_MAX_FILE_BYTES = 16 << 20  # 65,536 members take 6.4 MB
+_LINE = re.compile(r"^([0-9a-f]{64}) (.+)\n", re.MULTILINE)
+_MAX_FILE_BYTES = 16 << 20  # 65,536 members take at most 12.7 MB
 
 log = logging.getLogger("gossipbook.storage")
 
@@ -30,7 +31,7 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
     path = _path(store)
     temporary = Path(f"{path}.new")
     try:
-        temporary.write_text("".join(f"{key.hex()} {merged[key]}\n" for key in merged), "ascii")
+        temporary.write_text("".join(f"{key.hex()} {merged[key]}\n" for key in merged), "utf-8")
         os.replace(temporary, path)
     except OSError as error:
         log.warning("%s cannot be written, so exports may lack members' names: %s", path, error)
@@ -43,22 +44,23 @@ def load_member_names(store: Path) -> dict[PeerId, str]:
     file gives an empty result and a warning.
     """
     try:
-        with open(_path(store), encoding="ascii", errors="replace") as file:
+        with open(_path(store), encoding="utf-8", errors="replace") as file:
             text = file.read(_MAX_FILE_BYTES)
     except FileNotFoundError:
         return {}
     except OSError as error:
         log.warning("%s cannot be read, so members' names are missing: %s", _path(store), error)
         return {}
-    return {PeerId(bytes.fromhex(key)): name for key, name in _LINE.findall(text)}
+    rows = _LINE.findall(text)
+    return {PeerId(bytes.fromhex(key)): name for key, name in rows if is_member_name(name)}
 
 
 def renamed(old: Mapping[PeerId, str], new: Mapping[PeerId, str]) -> dict[PeerId, str]:
     """Merge two mappings from key to member name. An old item is dropped if ``new`` has the same
     key or the same name.
     """
-    taken = {name.lower() for name in new.values()}
-    return {**{key: name for key, name in old.items() if name.lower() not in taken}, **new}
+    taken = {name_key(name) for name in new.values()}
+    return {**{key: name for key, name in old.items() if name_key(name) not in taken}, **new}
 
 
 def _path(store: Path) -> Path:

@@ -38,7 +38,7 @@ from gossipbook.errors import (
     UsageError,
 )
 from gossipbook.genesis import Genesis
-from gossipbook.genesis.network import is_member_name
+from gossipbook.genesis.member_names import is_member_name
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import (
     NO_ENTRY,

@@ -267,7 +267,7 @@ def test_start_is_converted_to_milliseconds_since_1970() -> None:
 
 
 MANY_MARKETS = [Market(str(number)) for number in range(1025)]
-BAD_NAMES = ["", "-a", "a-", "a b", "ä", "a\n", "a\x1b[31m", "x" * 33, 7]
+BAD_NAMES = ["", "-a", "a-", "a b", "a\u200bb", "a\n", "a\x1b[31m", "x" * 33, 7]
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def test_largest_statements_fit_into_an_entry():
             [0, OLD, 1, name]
             for name in (b"", b"a b", b"=1", b"a\n", b"\x1b[2J", b"\xff", b"a" * 33)
         ],
-        [2, OLD, 1, "gïna".encode()],
+        [2, OLD, 1, "gi\u0308na".encode()],
         [1, OLD, 1, NEW[1:]],
         [3, OLD, 1, OLD],
     ],
