@@ -16,9 +16,9 @@ def with_names(following: Genesis, roster: Roster, founders: Mapping[PeerId, str
     names of that network's ``founders``. The names that ``following`` has itself prevail.
     """
     members = set(following.members or ())
-    remaining = {name: key for key, name in founders.items() if key in members}
+    remaining = {key: name for key, name in founders.items() if key in members}
     if remaining and not following.names:
-        following = following.named_like(Genesis(following.name, following.markets, remaining))
+        following = following._with_names(remaining)
     # A network file names only members, but a successor goes by the name of its retired key.
     statements = roster.held_statements() + [
         Statement(Kind.NAME, key, Claim(0, name.encode()))

@@ -9,7 +9,8 @@ unassigned code point counts as a letter (``is_member_name``).
 """
 
 import re
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, TypeVar
 from unicodedata import category, is_normalized, normalize
 
 from gossipbook.errors import InvalidGenesis
@@ -17,6 +18,11 @@ from gossipbook.genesis.amounts import shorten
 
 MAX_MEMBER_NAME_LENGTH: Final = 32
 """The most code points in a name. Each takes up to 4 bytes in UTF-8."""
+
+# No spelling of a name is longer, and normalizing a long run of marks takes quadratic time.
+_MAX_TYPED_LENGTH: Final = 1_024
+
+_Value = TypeVar("_Value")
 
 # A name's shape has one symbol per character: Letter, Mark, Digit, Separator, or ? if unassigned.
 _SYMBOLS: Final = {
@@ -53,12 +59,28 @@ def name_key(name: str) -> str:
     """Return the form in which names are compared. It ignores case, and variants such as ligatures
     and full-width letters (Unicode's compatibility caseless match), but not accents.
     """
+    if len(name) > _MAX_TYPED_LENGTH:
+        return name
     return normalize("NFKC", normalize("NFKD", normalize("NFD", name).casefold()).casefold())
 
 
 def composed(text: str) -> str:
-    """Return a text in NFC, without checking it. A value of another type is returned unchanged."""
-    return normalize("NFC", text) if type(text) is str else text
+    """Return a typed name in NFC, without checking it. Any other value is returned unchanged."""
+    may_be_name = type(text) is str and len(text) <= _MAX_TYPED_LENGTH
+    return normalize("NFC", text) if may_be_name else text
+
+
+def with_composed_names(by_name: Mapping[str, _Value]) -> dict[str, _Value]:
+    """Return a table with its names in NFC. Raises InvalidGenesis if two become the same."""
+    table: dict[str, _Value] = {}
+    for text, value in by_name.items():
+        if (name := composed(text)) in table:
+            raise InvalidGenesis(
+                f"member name {shorten(name)} is given twice, in different Unicode spellings; "
+                "remove one, or choose another name"
+            )
+        table[name] = value
+    return table
 
 
 def is_member_name(name: object) -> bool:

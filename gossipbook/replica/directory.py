@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
 from gossipbook.errors import UsageError
+from gossipbook.genesis.member_names import composed, name_key
 from gossipbook.identity import PeerId, is_valid_peer_id, short
 
 MAX_CANDIDATES = 10
@@ -25,11 +26,11 @@ def find_member(
 ) -> PeerId:
     """Return the key that a user means by ``text``. Raises UsageError unless there is just one.
 
-    The name of any of a member's keys means its latest key. An exact match wins over one that
-    ignores case. Hex digits mean that very key: all 64, or at least 8 of one of the ``known_keys``.
+    The name of any of a member's keys means its latest key. An exact match wins over one by
+    ``name_key``. Hex digits mean that very key: all 64, or at least 8 of one of the ``known_keys``.
     """
-    typed = text.lower()
-    alike = [key for key, name in names.items() if name.lower() == typed]
+    text, typed = composed(text), name_key(text)
+    alike = [key for key, name in names.items() if name_key(name) == typed]
     named = [key for key in alike if names[key] == text] or alike
     found = {keys_of(key)[0] for key in named}
     if not found and re.fullmatch("[0-9a-f]{8,64}", typed):
@@ -78,15 +79,15 @@ class Directory:
         return names
 
     def _with_shared(self, local: Mapping[PeerId, str]) -> dict[PeerId, str]:
-        """Add the shared names. One that another member has, in any case, gets a suffix."""
+        """Add the shared names. One that another member has, by ``name_key``, gets a suffix."""
         names = dict(local)
-        owners = {name.lower(): self.keys_of(key)[0] for key, name in local.items()}
+        owners = {name_key(name): self.keys_of(key)[0] for key, name in local.items()}
         for key, name in sorted(self._shared.items()):
             if key in local:
                 continue
             member = self.keys_of(key)[0]
             for candidate in (name, with_suffix(name, key)):
-                if owners.setdefault(candidate.lower(), member) == member:
+                if owners.setdefault(name_key(candidate), member) == member:
                     names[key] = candidate
                     break
         return names

@@ -22,8 +22,8 @@ _APPROVAL_KIND: Final = 6
 
 REPEAT_REQUEST: Final = encode([_APPROVAL_KIND])
 
-STATEMENTS_PER_ENTRY: Final = 800
-"""The number of statements that fit into an entry: each takes at most 79 bytes."""
+STATEMENTS_PER_ENTRY: Final = 370
+"""The number of statements that fit into an entry: each takes at most 175 bytes."""
 
 SEALED_VERSION: Final = MAX_INTEGER
 """The version of a succession that a sealed ``Replace`` has made. Nothing supersedes it."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from gossipbook.errors import UsageError
-from gossipbook.genesis.member_names import require_member_name
+from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import PeerId, is_valid_peer_id, short
 from gossipbook.replica.membership import MemberChange, Remove, Replace
 from gossipbook.replica.replica import Replica
@@ -23,10 +23,10 @@ def name_approval(change: Name, replica: Replica, founders: Mapping[PeerId, str]
 
     To approve the present name again withdraws the witness's proposal of another one.
     """
-    key, name, roster = change.key, change.name, replica.roster
+    key, roster = change.key, replica.roster
     if not is_valid_peer_id(key):
         raise UsageError(f"{key!r:.80} is not a public key; give the peer_id of a peer")
-    require_member_name(name)
+    name = normalized_name(change.name)
     if founders.get(key, name) != name:
         raise UsageError(
             f"the network file calls {short(key)} {founders[key]}, and that name prevails; to "
@@ -34,7 +34,7 @@ def name_approval(change: Name, replica: Replica, founders: Mapping[PeerId, str]
         )
     own_keys = set(roster.directory.keys_of(key))
     for other, taken in roster.directory.names(founders).items():
-        if taken.lower() == name.lower() and other not in own_keys:
+        if name_key(taken) == name_key(name) and other not in own_keys:
             raise UsageError(f"{taken} is the name of {other.hex()}; choose another")
     return _proposal(roster, Kind.PROPOSED_NAME, key, name.encode())
 

@@ -27,7 +27,10 @@ def test_encoding_matches_the_wire_format():
 
 
 def test_largest_statements_fit_into_an_entry():
-    statements = [Statement(Kind.SUCCESSOR, OLD, Claim(MAX_INTEGER, NEW))] * STATEMENTS_PER_ENTRY
+    longest_name = ("𠮷" * 32).encode()
+    assert len(longest_name) == 128
+    statements = [Statement(Kind.NAME, OLD, Claim(MAX_INTEGER, longest_name))]
+    statements *= STATEMENTS_PER_ENTRY
     data = encode_statements(statements)
     assert len(data) <= MAX_PAYLOAD_BYTES and decode_statements(data) == statements
 

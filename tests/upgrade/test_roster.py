@@ -94,7 +94,7 @@ async def test_statements_displace_no_pending_approval_at_0_4(
         await network.list_market(["alice"], "JAM")
         for number in range(70):
             await network["alice"].approve(gb.Name(keypair(number + 10).peer_id, f"m{number}"))
-        claim = Claim(1, b"n" * 32)
+        claim = Claim(1, ("𠮷" * 32).encode())
         full = [Statement(Kind.NAME, n.to_bytes(32), claim) for n in range(STATEMENTS_PER_ENTRY)]
         await network["alice"]._driver.submit((), encode_statements(full))
         await network.pass_checkpoints("dave")
@@ -102,6 +102,15 @@ async def test_statements_displace_no_pending_approval_at_0_4(
         dave = network["dave"]
         assert [proposal.change.key for proposal in dave.membership.proposals] == [FRANK]
         assert [listing.market.symbol for listing in dave.listings] == ["JAM"]
+
+
+def test_0_4_reads_a_network_file_without_its_non_ascii_names(
+    old: ModuleType, tmp_path: Path
+) -> None:
+    genesis = gb.Genesis("club", [gb.Market("TEA")], {"erin": ERIN, "José": FRANK})
+    genesis.save(tmp_path / "club.network")
+    loaded = old.Genesis.load(tmp_path / "club.network")
+    assert (loaded.network_id, loaded.names) == (genesis.network_id, {ERIN: "erin"})
 
 
 def test_0_4_reads_a_network_file_with_a_roster(old: ModuleType, tmp_path: Path) -> None:

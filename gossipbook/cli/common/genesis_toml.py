@@ -10,6 +10,7 @@ import gossipbook as gb
 from gossipbook.cli.common.market_toml import MARKET_KEYS, dotted_key, make_market, read_time
 from gossipbook.cli.common.output import printable
 from gossipbook.genesis.amounts import shorten
+from gossipbook.genesis.member_names import composed, name_key, with_composed_names
 from gossipbook.util.toml import read_table
 
 OPTIONS = "start members witnesses quorum checkpoint_every"
@@ -71,7 +72,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
                 f"witnesses = {shorten(witnesses)} is not a list of names; write "
                 'witnesses = ["alice", "bob"]'
             )
-        witnesses = [named.get(name) or _key_of(name, named) for name in witnesses]
+        witnesses = [named.get(composed(name)) or _key_of(name, named) for name in witnesses]
     given = {key: table[key] for key in ("quorum", "checkpoint_every") if key in table}
     markets = [make_market(market, named) for market in markets]
     return gb.Genesis(table["name"], markets, members, start, witnesses=witnesses, **given)
@@ -82,9 +83,9 @@ def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
 
     Raises UsageError if the item looks like a misspelt member name.
     """
-    near = get_close_matches(witness.lower(), [name.lower() for name in named], n=1)
+    near = get_close_matches(name_key(witness), [name_key(name) for name in named], n=1)
     for name in named:
-        if near and name.lower() == near[0]:
+        if near and name_key(name) == near[0]:
             raise gb.UsageError(
                 f"the witness {witness[:80]!r} is not among the members; is it {name}?"
             )
@@ -111,7 +112,7 @@ def read_members(table: dict[str, Any]) -> dict[str, bytes]:
             raise gb.UsageError(
                 f'members: a name with a dot needs quotes; write "{dotted_key(name, value)}" = "ID"'
             )
-    return {name: peer_id(digits) for name, digits in table.items()}
+    return {name: peer_id(digits) for name, digits in with_composed_names(table).items()}
 
 
 def peer_id(digits: object) -> bytes:

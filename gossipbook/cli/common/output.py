@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from itertools import repeat
 from typing import Any, Literal, NamedTuple, TypeAlias
+from unicodedata import category, east_asian_width
 
 import click
 
@@ -149,13 +150,27 @@ def table(
     for row in rows:
         values = ["-" if value is None else exact(value) for value in row]
         cells.append([f"{value:,}" if type(value) is int else str(value) for value in values])
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    widths = [max(map(display_width, column)) for column in zip(*cells, strict=True)]
     sides = [
         ">" if head.startswith(">") or all(isinstance(value, int) for value in column) else "<"
         for head, *column in zip(heads, *rows, strict=True)
     ]
-    texts = ["  ".join(map("{:{}{}}".format, row, sides, widths)).rstrip() for row in cells]
+    texts = ["  ".join(map(padded, row, sides, widths)).rstrip() for row in cells]
     return [Line(texts[0], "dim"), *map(Line, texts[1:], tones)]
+
+
+def padded(text: str, side: str, width: int) -> str:
+    """Align a text left ("<") or right (">") in ``width`` columns of a terminal."""
+    spaces = " " * (width - display_width(text))
+    return text + spaces if side == "<" else spaces + text
+
+
+def display_width(text: str) -> int:
+    """Return the columns that a text takes: two per wide character, none per nonspacing mark."""
+    if text.isascii():
+        return len(text)
+    spacing = [char for char in text if category(char) not in ("Mn", "Me", "Cf")]
+    return sum(2 if east_asian_width(char) in ("W", "F") else 1 for char in spacing)
 
 
 def printable(text: str) -> str:

@@ -6,7 +6,6 @@ The file is TOML, with the same ``[members]`` table as a network's description::
     "dave" = "ca93ac1705187071d67b83c7ff0efe8108e8ec4530575d7726879333dbdabe7c"
 """
 
-import json
 import logging
 import os
 from collections.abc import Mapping
@@ -14,6 +13,8 @@ from pathlib import Path
 
 import gossipbook as gb
 from gossipbook.cli.common.genesis_toml import read_members
+from gossipbook.genesis.member_names import name_key, normalized_name
+from gossipbook.genesis.network import stored_names
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.directory import with_suffix
 from gossipbook.util.toml import read_table
@@ -39,16 +40,17 @@ def assign_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
     Raises UsageError if the name is invalid or taken, or if the names file cannot be read or
     written.
     """
-    named = validate_names({name: key})
+    name = normalized_name(name)
+    named = stored_names({name: key})
     for other, known in peer.all_names.items():
         is_free = other in peer.keys_of(key) or peer.replica.is_retired(other)
-        if known.lower() == name.lower() and not is_free:
+        if name_key(known) == name_key(name) and not is_free:
             raise gb.UsageError(f"{name} is the name of {other.hex()}; choose another")
     if peer.all_names.get(key) == name:
         return
     for old, known in peer.names.items():
-        if known.lower() == name.lower() and old != key and peer.replica.is_retired(old):
-            named |= validate_names({with_suffix(known, old): old})
+        if name_key(known) == name_key(name) and old != key and peer.replica.is_retired(old):
+            named |= stored_names({with_suffix(known, old): old})
     require_free(peer, named)
     if store:
         write_names(store, read_names(store) | named)
@@ -62,7 +64,7 @@ def read_names(store: str) -> dict[gb.PeerId, str]:
         members = read_table(path).get("members")
         if not isinstance(members, dict):
             raise gb.UsageError('write [members] and below it dave = "ID"')
-        return validate_names(read_members(members))
+        return stored_names(read_members(members))
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:  # UsageError and decoding errors are ValueErrors
@@ -71,7 +73,7 @@ def read_names(store: str) -> dict[gb.PeerId, str]:
 
 def write_names(store: str, names: Mapping[gb.PeerId, str]) -> None:
     path = names_file(store)
-    lines = [f'{json.dumps(name)} = "{key.hex()}"\n' for key, name in names.items()]
+    lines = [f'"{name}" = "{key.hex()}"\n' for key, name in names.items()]
     temporary = path.with_name(f"{path.name}.new")
     try:
         temporary.write_text("".join(["[members]\n", *lines]), "utf-8")
@@ -82,18 +84,11 @@ def write_names(store: str, names: Mapping[gb.PeerId, str]) -> None:
 
 def require_free(peer: PeerView, names: Mapping[gb.PeerId, str]) -> None:
     """Raise UsageError if another member has one of these names."""
-    taken = {known.lower(): key for key, known in peer.names.items() if key not in names}
+    taken = {name_key(known): key for key, known in peer.names.items() if key not in names}
     for key, name in names.items():
-        if (other := taken.get(name.lower(), key)) != key:
+        if (other := taken.get(name_key(name), key)) != key:
             raise gb.UsageError(f"{name} is the name of {other.hex()}; choose another")
 
 
 def names_file(store: str) -> Path:
     return Path(f"{store}.names")
-
-
-def validate_names(members: Mapping[str, bytes]) -> dict[gb.PeerId, str]:
-    """Validate names by the rules of a genesis, and return them by key. Raises UsageError."""
-    if not members:
-        return {}
-    return dict(gb.Genesis("names", [gb.Market("NONE")], members).names)

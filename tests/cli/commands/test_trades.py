@@ -270,6 +270,15 @@ def test_name_assigned_at_prompt_overrides_genesis_name(store: Path) -> None:
     assert (row["buyer"], row["seller"]) == ("robert", "alice")
 
 
+@pytest.mark.long
+def test_csv_is_utf_8_whatever_the_code_page(store: Path) -> None:
+    write_names(str(store), {BOB: "José李"})
+    arguments = ["-m", "gossipbook", "trades", str(store), "--member", "JOSE\u0301李"]
+    environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
+    output = subprocess.check_output([sys.executable, *arguments], env=environment, timeout=60)
+    assert ",José李," in output.decode()
+
+
 # ------------------------------------------------------------------ what cannot be exported
 
 

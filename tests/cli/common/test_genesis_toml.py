@@ -1,6 +1,7 @@
 """Parsing of the TOML that describes a network, and its error messages."""
 
 from datetime import UTC, datetime
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ from click.testing import CliRunner
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands.genesis import EXAMPLE
-from gossipbook.cli.common.genesis_toml import read_toml
+from gossipbook.cli.common.genesis_toml import make_genesis, read_toml
 
 ALICE, BOB = (gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in (1, 2))
 ONE = '[[markets]]\nsymbol = "ONE"\n'
@@ -113,3 +114,14 @@ def test_error_includes_file_name(tmp_path: Path) -> None:
     path.write_text("name = 5")
     with pytest.raises(gb.UsageError, match=r"m\.toml: the file has no markets"):
         read_toml(str(path))
+
+
+def test_member_is_found_in_either_unicode_spelling():
+    for listed, used in permutations(("José", "Jose\u0301")):
+        market = {"symbol": "TEA", "member_funds": {used: {"cash": 5}}}
+        members = {listed: ALICE.hex(), "bob": BOB.hex()}
+        genesis = make_genesis(
+            {"name": "club", "markets": [market], "members": members, "witnesses": [used]}
+        )
+        assert genesis.names[ALICE] == "José"
+        assert genesis.witnesses == tuple(genesis.markets[0].funds) == (ALICE,)

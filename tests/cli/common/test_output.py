@@ -7,7 +7,7 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.common.output import Line, Names, print_lines, printable
+from gossipbook.cli.common.output import Line, Names, print_lines, printable, table
 
 
 def test_output_is_coloured_only_at_a_terminal(
@@ -54,3 +54,13 @@ async def test_orders_and_peers_get_short_display_names() -> None:
         assert {name: names.own_order(name) for name in names.own_orders()} == names.own_orders()
         assert not any(map(names.own_order, ["#3", "#2.3", "#0", "1", "#1.1.1", "#" + "9" * 18]))
         assert [names.peer(peer_id) for peer_id in (alice, unnamed)] == ["alice", "ed4928c6"]
+
+
+def test_table_aligns_wide_characters_and_marks():
+    lines = table(("member", "n"), [("李明李明", 1), ("ศักดิ์", 2), ("José", 3)])
+    assert [line.text for line in lines] == [
+        "member    n",
+        "李明李明  1",
+        "ศักดิ์       2",
+        "José      3",
+    ]

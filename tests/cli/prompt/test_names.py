@@ -189,3 +189,17 @@ async def test_exact_name_wins_over_one_in_another_case() -> None:
     members = {"alice": ALICE.peer_id, "Bob": BOB.peer_id, "bob": DAVE}
     async with desk(ALICE, gb.Genesis("cases", MARKETS, members)) as alice:
         assert (await alice.do("name Bob robert")).fields["peer_id"] == BOB.peer_id.hex()
+
+
+async def test_name_of_another_script_is_shared_and_found_in_any_spelling(tmp_path: Path) -> None:
+    async with gb.open_peer(ALONE, ALICE) as peer:
+        session = Session(peer, str(tmp_path / "me.db"))
+        await session.answer(f"admit {DAVE.hex()} as Jose\u0301 no-witness")
+        assert peer.all_names[DAVE] == "José"
+        assert [item.value for item in session.complete("remove jos")[1]] == ["José"]
+        with pytest.raises(gb.UsageError, match="JOSÉ is the name of"):
+            await session.answer(f"name {ERIN.hex()} JOSE\u0301")
+        with pytest.raises(gb.UsageError, match="José is the name of"):
+            await peer.approve(gb.Name(ERIN, "\uff2aosé"))
+        await session.answer("name JOSE\u0301 Zoe\u0308")
+        assert peer.names[DAVE] == peer.replica.roster.directory.names({})[DAVE] == "Zoë"
