@@ -42,7 +42,7 @@ def require_can_follow(change: ListMarket, expected: Market, replica: Replica) -
     try:
         result = merged(difference, expected)
     except UsageError as error:
-        raise UsageError(f"{refusal}: {error}, or force this approval") from None
+        raise _forcible(f"{refusal}: {error}", "skips this check") from None
     wanted = change.market.amending(result, clear=change.clear)
     for term in MarketChange.between(result, wanted).values:
         if term not in REQUIRED_TERMS:  # a listing may state these only to keep them
@@ -69,10 +69,20 @@ def require_room(
         with suppress(EncodingError):
             markets.add(decode_listing(payload).market)
     if len(markets - {market}) >= MAX_PENDING:
-        raise UsageError(
+        raise _forcible(
             f"cannot list {market.symbol}: {MAX_PENDING} of this witness's approvals are pending; "
-            "wait until some take effect, or force this approval, which withdraws the oldest"
+            "wait until some take effect",
+            "withdraws the oldest",
         )
+
+
+def _forcible(message: str, effect: str) -> UsageError:
+    """Return a refusal that ``force`` overrides. The prompt cannot force a listing, so that advice
+    is a note, which only tracebacks show.
+    """
+    error = UsageError(message)
+    error.add_note(f"approve(change, force=True) {effect}")
+    return error
 
 
 def pending_listings(replica: Replica) -> list[Listing]:

@@ -30,7 +30,8 @@ class Admit:
     """Admit a key as a member, and optionally as a witness.
 
     If ``witness`` is None, the key becomes a witness in two cases: the network is open to all keys,
-    or every member in its genesis is a witness.
+    or every member in its genesis is a witness. That includes a network that a sole member founded,
+    and later changes of the membership do not affect it. Pass ``witness=False`` for a plain member.
     """
 
     key: PeerId

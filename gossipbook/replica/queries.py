@@ -176,5 +176,5 @@ class Queries:
         if not self._pruned_history.is_certified:
             raise PositionUnknown(
                 "positions are unknown: this peer started from a checkpoint and lacks the earlier "
-                "trade totals; wait_until_caught_up() waits for the certified totals"
+                "trade totals; `wait caught-up` (Peer.wait_until_caught_up) waits for them"
             )

@@ -8,9 +8,14 @@ import gossipbook as gb
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.output import print_lines, printable, table
 from gossipbook.cli.common.terms import describe_markets
-from gossipbook.genesis import time_at
+from gossipbook.genesis import MAX_WITNESSES, time_at
 
 EXAMPLE = Path(__file__).with_name("example.toml")
+NO_WITNESSES = (
+    "warning: this network has no witnesses, so no trade ever becomes final, there is no ledger, "
+    "and members and markets never change."
+)
+NO_NAMES = "Peers will show ids instead of names; a [members] table names them."
 
 
 @click.command()
@@ -45,6 +50,10 @@ def genesis(
         click.echo(network.network_id.hex())
         for line in describe_markets(network):
             click.echo(line.text, err=True)
+        for text in describe_finality(network):
+            click.echo(text, err=True)
+        if not network.names:
+            click.echo(NO_NAMES, err=True)
         click.echo(
             f"Give {path} to every participant; each of them then runs\n"
             f"  gossipbook keygen me.key          (once, unless there is a key already)\n"
@@ -54,6 +63,25 @@ def genesis(
             "After a lost store, start with --rejoin.",
             err=True,
         )
+
+
+def describe_finality(network: gb.Genesis) -> list[str]:
+    """Say how many witnesses must be online, with a warning if there are none or all must be."""
+    count, needed = len(network.witnesses), gb.Membership.of(network).quorum
+    if not count:
+        remedy = 'write witnesses = ["alice", "bob"] above the first table'
+        if network.members is None:
+            remedy = "add a [members] table, or create the network with `gossipbook start`"
+        elif len(network.members) > MAX_WITNESSES:
+            remedy += f": the default, all members, applies only up to {MAX_WITNESSES} members"
+        return [NO_WITNESSES, f"  To get witnesses, {remedy}."]
+    if needed < count:
+        return [f"{needed} of the {count} witnesses must be online for trades to become final."]
+    who = "the only witness" if count == 1 else f"all {count} witnesses"
+    return [
+        f"warning: {who} must be online for trades to become final.",
+        '  One may be offline if there are 4 witnesses, or 3 with quorum = "majority".',
+    ]
 
 
 def save(network: gb.Genesis, path: Path, *, replace: bool) -> str:
@@ -86,11 +114,10 @@ def show_network(network: gb.Genesis) -> None:
     click.echo(f"id       {network.network_id.hex()}")
     click.echo(f"start    {start if network.start_ms else 'no limit'}")
     click.echo(f"trading  {'open to everyone' if network.members is None else 'members only'}")
-    final = (
-        f"once {network.quorum} of {len(network.witnesses)} witnesses agree"
-        if network.witnesses
-        else "never"
-    )
+    final = "never: there are no witnesses"
+    if count := len(network.witnesses):
+        needed = gb.Membership.of(network).quorum
+        final = f"once {needed} of {count} witnesses agree (quorum: {network.quorum})"
     click.echo(f"final    {final}")
     pruning = f"checkpointed about every {network.checkpoint_every:,} commands, then pruned"
     click.echo(f"history  {pruning if network.witnesses else 'never pruned'}\n")

@@ -11,15 +11,17 @@ import logging
 import re
 import sys
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from logging.handlers import WatchedFileHandler
 
 import gossipbook as gb
 from gossipbook.cli.common.output import printable
 from gossipbook.identity import short
+from gossipbook.peer.event_log import IS_EVENT
 
-BUILT_IN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+BUILT_IN = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName", IS_EVENT})
 
 
 def configure(level: str, *, as_json: bool, file: str | None) -> None:
@@ -52,6 +54,24 @@ def reopen() -> None:
                 handler.reopenIfNeeded()
             finally:
                 handler.release()
+
+
+@contextmanager
+def without_event_warnings() -> Iterator[None]:
+    """Keep the warnings that report a peer event off stderr. A log file still gets them."""
+
+    def is_shown(record: logging.LogRecord) -> bool:
+        return record.levelno < logging.WARNING or not hasattr(record, IS_EVENT)
+
+    handlers = logging.getLogger("gossipbook").handlers
+    on_screen = [handler for handler in handlers if isinstance(handler, ToStderr)]
+    for handler in on_screen:
+        handler.addFilter(is_shown)
+    try:
+        yield
+    finally:
+        for handler in on_screen:
+            handler.removeFilter(is_shown)
 
 
 def name_peers(read_names: Callable[[], Mapping[gb.PeerId, str]]) -> None:

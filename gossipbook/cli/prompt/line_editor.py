@@ -51,7 +51,7 @@ async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store:
         print_lines(Line(f"DAMAGED: {damage}", "loud") for damage in peer.damage)
         print_lines([Line("`help` lists the commands", "dim")])
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(session.news.watch)
+            nursery.start_soon(session.news.watch_at_terminal)
             await LineEditor(session, f"{store}.history").run()
             nursery.cancel_scope.cancel()
         print_lines([Line("disconnecting", "dim")])

@@ -4,6 +4,7 @@ A change is displayed as the command that approves it, so that other witnesses c
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import TypeAlias
 
 import trio
@@ -17,7 +18,7 @@ from gossipbook.cli.common.terms import (
     with_names,
 )
 from gossipbook.encoding import encode
-from gossipbook.gossip.events import LAST_RESORT, can_recover, is_merely_unlinked
+from gossipbook.gossip.events import LAST_RESORT, LATE_FIRST_START, can_recover, is_merely_unlinked
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.directory import find_member
@@ -88,14 +89,14 @@ def describe_roster_gaps(peer: PeerView) -> list[Line]:
     """Describe where this peer's names differ from the shared ones, and the retired keys whose
     successors are unknown.
     """
-    common, names = common_names(peer), Names(peer)
+    common = common_names(peer)
     lines = [
         Line(f"{name} is {common[key]} at other peers; `name {name} {common[key]}` adopts that")
         for key, name in peer.names.items()
         if common.get(key, name) != name and not peer.replica.is_retired(key)
     ]
     if unstated := peer.replica.unstated_keys():
-        key = names.key(unstated[0])
+        key = common_key(peer, unstated[0])
         others = f" (and {len(unstated) - 1:,} more)" * (len(unstated) > 1)
         text = (
             f"it is unknown whether the retired key {key}{others} has a successor; witnesses "
@@ -124,7 +125,16 @@ def describe_stall(peer: PeerView) -> list[Line]:
     cut_off = [names.peer(witness.peer_id) for witness in stall.witnesses if witness.lacks_quorum]
     if cut_off and stall.cause == "unreachable":
         lines.append(Line(f"linked to too few witnesses: {', '.join(cut_off)}", "bad"))
-    return [*lines, Line(stall.remedy)] if stall.can_recover else lines
+    if stall.can_recover:
+        return [*lines, Line(stall.remedy)]
+    lost_votes = any(witness.problem == "lost votes" for witness in stall.witnesses)
+    return [*lines, Line(LATE_FIRST_START)] if lost_votes else lines  # ``not_voting`` has the rest
+
+
+def summarize_stall(stall: gb.FinalityStalled) -> str:
+    """Describe a stall briefly, for a notification."""
+    advice = "See `members`" if stall.can_recover else "Waiting cannot help: see `members`"
+    return f"no trade becomes final: {stall.cause_in_words}. {advice}"
 
 
 def can_all_recover(peer: PeerView) -> bool:
@@ -220,8 +230,11 @@ def common_names(peer: PeerView) -> Mapping[gb.PeerId, str]:
 
 def common_key(peer: PeerView, key: gb.PeerId) -> str:
     """Return a text that means this key at every peer: a name, or the full key."""
-    is_latest = peer.keys_of(key)[0] == key
-    return common_names(peer).get(key, key.hex()) if is_latest else key.hex()
+    if (name := common_names(peer).get(key)) is not None:
+        with suppress(gb.UsageError):
+            if find_key(peer, name) == key:  # not a later key, or one that this peer calls so
+                return name
+    return key.hex()
 
 
 def as_command(change: Change | gb.Upgrade, peer: PeerView) -> str:
@@ -240,6 +253,8 @@ def as_command(change: Change | gb.Upgrade, peer: PeerView) -> str:
             return f"name {common_key(peer, key)} {name}"
         case gb.Upgrade():
             return "upgrade"
+        case gb.ListMarket(market) if _is_halt(genesis, market):
+            return f"halt {market.symbol}"
         case gb.ListMarket(market) if changes_terms(genesis, market):
             return f"list {market.symbol} pending {listing_id(market)}"
         case gb.ListMarket(market):
@@ -247,6 +262,13 @@ def as_command(change: Change | gb.Upgrade, peer: PeerView) -> str:
             present = genesis.market(market.symbol) if genesis.lists(market.symbol) else market
             is_default = market.self_trade == present.self_trade == "allow"
             return text if is_default else f"{text} self-trade {market.self_trade}"
+
+
+def _is_halt(genesis: gb.Genesis, market: gb.Market) -> bool:
+    """Return whether the command `halt` approves exactly this market."""
+    if market.closes != gb.HALTED or not genesis.lists(market.symbol):
+        return False
+    return market == gb.ListMarket(gb.Market(market.symbol, closes=gb.HALTED)).applied_to(genesis)
 
 
 def listing_id(market: gb.Market) -> str:
@@ -269,9 +291,17 @@ def known_keys(peer: PeerView) -> list[gb.PeerId]:
 
 
 def find_key(peer: PeerView, text: str) -> gb.PeerId:
-    """Resolve a member's name, a prefix (8 or more digits) of a known key, or any full key."""
+    """Resolve a member's name, a prefix (8 or more digits) of a known key, or any full key.
+
+    A name that this peer has overridden still works, because other witnesses' commands contain it.
+    """
     keys = [*known_keys(peer), *peer.replica.logs]
-    return find_member(text, names=peer.all_names, keys_of=peer.keys_of, known_keys=keys)
+    try:
+        return find_member(text, names=peer.all_names, keys_of=peer.keys_of, known_keys=keys)
+    except gb.UsageError:
+        if text in peer.all_names.values() or text not in common_names(peer).values():
+            raise
+    return find_member(text, names=common_names(peer), keys_of=peer.keys_of)
 
 
 def require_not_retired(peer: PeerView, key: gb.PeerId) -> None:

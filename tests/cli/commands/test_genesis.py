@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
+from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -29,6 +30,41 @@ def test_toml_is_compiled_to_network_file_in_same_folder(toml: Path) -> None:
     assert result.stdout == GENESIS.network_id.hex() + "\n"  # only the id, for scripts
     assert "gossipbook peer --network" in result.stderr and "keygen" in result.stderr
     assert gb.Genesis.load(toml.with_suffix(".network")) == GENESIS
+
+
+@pytest.mark.parametrize(
+    ("count", "options", "text"),
+    [
+        (0, "", "warning: this network has no witnesses"),
+        (1, "", "warning: the only witness must be online"),
+        (3, "", "warning: all 3 witnesses must be online"),
+        (3, 'quorum = "majority"', "2 of the 3 witnesses must be online"),
+        (3, "witnesses = []", "warning: this network has no witnesses"),
+        (5, "", "4 of the 5 witnesses must be online"),
+        (31, "", "21 of the 31 witnesses must be online"),
+        (32, "", "applies only up to 31 members"),
+    ],
+)
+def test_output_says_how_many_witnesses_must_be_online(
+    toml: Path, count: int, options: str, text: str
+) -> None:
+    members = "".join(f'm{n} = "{keypair(n + 1).peer_id.hex()}"\n' for n in range(count))
+    toml.write_text(f"{options}\n{TOML}" + f"[members]\n{members}" * bool(count))
+    result = run(toml)
+    assert text in result.stderr and len(result.stdout.split()) == 1
+    assert ("warning" in result.stderr) == (" of the " not in text)
+    assert ("instead of names" in result.stderr) == (count == 0)
+
+
+def test_unchanged_example_warns_that_it_lacks_names_and_finality(toml: Path) -> None:
+    toml.write_text(run("--example").stdout)
+    warnings = run(toml).stderr
+    assert "no trade ever becomes final" in warnings and "instead of names" in warnings
+
+
+def test_show_gives_the_size_of_the_quorum(tmp_path: Path) -> None:
+    GENESIS.changed(witnesses=[keypair(n).peer_id for n in (1, 2, 3, 4)]).save(tmp_path / "n")
+    assert "final    once 3 of 4 witnesses agree" in run("--show", tmp_path / "n").stdout
 
 
 def test_repeated_genesis_leaves_network_file_unchanged(toml: Path) -> None:

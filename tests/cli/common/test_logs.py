@@ -12,9 +12,21 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
+from cli.desks import ALICE, BOB, GENESIS
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.common.logs import JsonLines, TextLines, configure, name_peers
+from gossipbook.cli.common.logs import (
+    JsonLines,
+    TextLines,
+    configure,
+    name_peers,
+    without_event_warnings,
+)
+from gossipbook.cli.prompt.session import Session
+from gossipbook.gossip.peering import NO_ROOM
+from gossipbook.peer.event_log import EventLog
 from gossipbook.util.times import parse_time
 
 LINKS = logging.getLogger("gossipbook.links")
@@ -42,6 +54,52 @@ def record(message: str, level: int = logging.INFO, **extra: object) -> logging.
 
 
 # ------------------------------------------------------------------ destinations
+
+
+@virtual_time
+@pytest.mark.parametrize("place", ["terminal", "terminal with a log file", "pipe"])
+async def test_stall_is_logged_unless_its_notification_shares_the_screen(
+    place: str, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    file, shown = tmp_path / "log", list[str]()
+    configure("warning", as_json=False, file=str(file) if "file" in place else None)
+    async with gb.open_peer(GENESIS, ALICE) as peer, trio.open_nursery() as nursery:
+        session = Session(peer, notify=lambda notice: shown.append(notice.line.text))
+        news = session.news
+        nursery.start_soon(news.watch if place == "pipe" else news.watch_at_terminal)
+        await session.answer("sell 1 10")
+        await trio.sleep(30)
+        nursery.cancel_scope.cancel()
+    (notification,) = shown
+    assert notification == (
+        "no trade becomes final: 1 witness is connected, 3 are needed; this peer has no link to "
+        "any other. See `members`"
+    )
+    logged = file.read_text() if "file" in place else capsys.readouterr().err
+    assert logged.count("no trade becomes final") == (place != "terminal")
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        gb.ClockSkew(90_000_000, True),
+        gb.DialRefused("a:1", NO_ROOM),
+        gb.Divergence("unresolved", BOB.peer_id, 5, None, None, None, b"", b""),
+        gb.ListingOverruled(gb.Market("TEA"), "another listing"),
+    ],
+)
+def test_only_warnings_about_events_are_withheld_and_only_for_a_while(
+    event: gb.PeerEvent, capsys: pytest.CaptureFixture[str]
+) -> None:
+    configure("warning", as_json=True, file=None)
+    log = EventLog(ALICE.peer_id)
+    with without_event_warnings():
+        log.event(event, None, 0)
+        LINKS.warning("not an event")
+    log.event(event, None, 0)
+    lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
+    assert [line["message"] for line in lines] == ["not an event", str(event)]
+    assert not any(name.startswith("_") for name in lines[1])
 
 
 def test_log_follows_replaced_stderr(

@@ -27,7 +27,7 @@ pytestmark = virtual_time
         ("cancel", "Missing argument 'ID...|all'"),
         ("cancel x", "you have no order #x; `orders all` lists"),
         ("cancel all 1 in BTC-USD", "write `in` only after `cancel all`"),
-        ("replace 1", "changes nothing; give price, quantity, reduce_by or expires"),
+        ("replace 1", "changes nothing; add `price`, `quantity`, `reduce` or `for`"),
         ("replace 1 51", "unexpected extra argument (51)"),
         ("replace 1 price 5 price 6", "price is given twice"),
         ("replace 1 quantity 5 reduce 6", "both set the size"),

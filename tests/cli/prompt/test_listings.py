@@ -146,19 +146,34 @@ async def test_status_and_health_identify_a_peer_that_runs_0_3() -> None:
         assert well == "well" and "run 0.3 and must be upgraded: bob" in warning
 
 
+async def test_pending_halt_is_announced_as_the_command_halt() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
+        assert (await alice.do("halt btc-usd")).fields["change"] == "halt BTC-USD"
+        await trio.sleep(1)
+        assert carol.notice_texts("members") == [
+            "alice approves `halt BTC-USD` (closes: not set -> halted); 2 more needed"
+        ]
+        for witness in (alice, bob, carol):
+            await witness.do("list btc-usd tick 0.1")
+        await trio.sleep(1)
+        assert "`halt BTC-USD`: approved by alice; 2 more needed" in await bob.output("members")
+        await bob.do("halt BTC-USD")
+        assert (await carol.do("halt BTC-USD")).fields["done"]
+
+
 async def test_announced_command_works_at_other_witnesses_after_another_revision() -> None:
     async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
-        await alice.do("halt btc-usd")
+        await alice.do("list btc-usd closes 2999-01-01T00:00Z")
         await trio.sleep(1)
         (notice,) = carol.notice_texts("members")
         command = notice.split("`")[1]
-        assert notice == f"alice approves `{command}` (closes: not set -> halted); 2 more needed"
+        assert command.startswith("list BTC-USD pending ")
         for witness in (alice, bob, carol):
             await witness.do("list btc-usd quantity 5 cash 500")
         await trio.sleep(1)
         assert [(await other.do(command)).fields["done"] for other in (bob, carol)] == [False, True]
         market = alice.peer.genesis.market("BTC-USD")
-        assert (market.closes, market.funds) == (gb.HALTED, {None: (5, 500)})
+        assert (market.closes.year, market.funds) == (2999, {None: (5, 500)})
 
 
 async def test_pending_changes_of_a_members_cash_and_quantity_are_combined() -> None:

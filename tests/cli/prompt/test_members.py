@@ -102,7 +102,7 @@ async def test_replace_key_swaps_lost_key_for_new_one() -> None:
         ("admit ca93ac17", "unknown member 'ca93ac17'"),
         (f"admit {'00' * 32}", "unknown member"),
         ("admit bob", "to admit 8139770e as a witness would change nothing"),
-        (f"remove {DAVE_KEY}", "would change nothing; `membership` lists the members"),
+        (f"remove {DAVE_KEY}", "would change nothing; `members` (Peer.membership) lists"),
         (f"replace-key {DAVE_KEY} bob", "would change nothing"),
         ("replace-key bob", "Missing argument 'NEW'"),
         ("replace-key bob bob", "give a different new key"),
@@ -130,6 +130,52 @@ async def test_only_witnesses_may_approve_membership_changes() -> None:
         assert bob.notice_texts("members") == [
             "ca93ac17 may trade from now on",
             "this peer decides what is final from now on",
+        ]
+
+
+async def test_admission_that_would_stall_points_to_no_witness() -> None:
+    genesis = gb.Genesis("alone", MARKETS, members={"alice": ALICE.peer_id})
+    async with desk(ALICE, genesis) as alice:
+        with pytest.raises(gb.UsageError, match=r"`no-witness` \(witness=False\)") as caught:
+            await alice.do(f"admit {DAVE_KEY}")
+        assert "force" not in str(caught.value)
+        assert await alice.output(f"admit {DAVE_KEY} no-witness") == ["approved, and done"]
+        with pytest.raises(gb.UsageError, match="add `force`") as caught:
+            await alice.do(f"admit {DAVE_KEY}")  # a promotion, which no-witness cannot make
+        assert "no-witness" not in str(caught.value)
+        with pytest.raises(gb.UsageError, match="as a witness"):  # the genesis sets the default
+            await alice.do(f"admit {BOB.peer_id.hex()}")
+
+
+async def test_refusal_of_a_forced_admission_says_how_to_agree_to_it() -> None:
+    genesis = gb.Genesis("majority", MARKETS, members=MEMBERS, quorum="majority")
+    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        hint = (await alice.do(f"admit {DAVE_KEY} force")).fields["change"]
+        await trio.sleep(1)
+        with pytest.raises(gb.UsageError, match="to agree to the pending one, add `force`"):
+            await bob.do(hint)
+        assert (await bob.do(f"{hint} force")).fields["done"]
+
+
+async def test_hints_work_at_witnesses_with_other_local_names() -> None:
+    genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
+    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        alice.peer.names = {**alice.peer.names, DAVE.peer_id: "dave"}
+        bob.peer.names = {**bob.peer.names, CAROL.peer_id: "caroline"}
+        for line in ("admit dave no-witness", "remove carol"):
+            (answer,) = await alice.output(line)
+            assert await bob.output(answer.split("`")[1]) == ["approved, and done"]
+            await trio.sleep(1)
+
+
+async def test_notification_avoids_a_name_that_means_another_key_here() -> None:
+    genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
+    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        bob.peer.names = {**bob.peer.names, CAROL.peer_id: "caroline", DAVE.peer_id: "carol"}
+        await alice.do("remove carol")
+        await trio.sleep(1)
+        assert bob.notice_texts("members") == [
+            f"alice approves `remove {CAROL.peer_id.hex()}`; 1 more needed"
         ]
 
 

@@ -177,6 +177,10 @@ async def replace(
     replace 3 price 51 reduce 5
     replace 3 for 10m           expires ten minutes from now
     """
+    if all(value is None for value in changes.values()):
+        raise gb.UsageError("this changes nothing; add `price`, `quantity`, `reduce` or `for`")
+    if changes["quantity"] is not None and changes["reduce_by"] is not None:
+        raise gb.UsageError("`quantity` and `reduce` both set the size; give one of them")
     # The first attempt of a repeated line may itself have closed the order.
     if client_id is None or await is_unused(session.peer, client_id):
         require_open(session, order_id)
