@@ -17,6 +17,7 @@ from gossipbook.cli.prompt.members import describe_stall, summarize_stall
 PACKAGE = Path(gb.__file__).parent
 SOURCES = "peer_view.py cli/prompt cli/common/terms.py gossip replica signing sync consensus ledger"
 SHELL_WORDS = {"gossipbook", "sudo", *gossipbook.list_commands(None)}  # `ask`, for example
+ONLY_AT_STARTUP = {("checkpoint", "checkpoint.py")}
 PYTHON_ADVICE = r"\w\(\)|\b[A-Z]\w+\(|force|reduce_by|`membership`"
 
 
@@ -45,7 +46,7 @@ def test_backquoted_advice_begins_with_a_command_or_option_of_the_prompt() -> No
         for word in quoted_words(path)
     }
     assert ("members", "peer_view.py") in found
-    assert [(word, file) for word, file in found if word not in known] == []
+    assert [(word, file) for word, file in found - ONLY_AT_STARTUP if word not in known] == []
 
 
 @virtual_time
