@@ -439,6 +439,35 @@ def test_trading_page_works_under_a_url_prefix_behind_a_tls_proxy(
                 expect(page.locator("#bids")).to_contain_text("7.00")
 
 
+# ---------------------------------------------------------------- layout
+
+
+def test_phone_shows_the_best_bid_and_ask_without_scrolling(browser: Browser, shop: Shop) -> None:
+    def expect_best_prices_on_the_first_screen() -> None:
+        page.evaluate("scrollTo(0, 0)")
+        expect(page.locator("#jump")).to_be_visible()  # these buttons cover the screen's bottom
+        buttons = page.locator("#jump").bounding_box()
+        for row in ("#asks [data-price='101.00']", "#bids [data-price='99.00']"):
+            box = page.locator(row).bounding_box()
+            assert 0 < box["y"] < box["y"] + box["height"] <= buttons["y"] < 800
+
+    asks = [tea("sell", str(101 + step), 1) for step in range(20)]
+    shop.place(shop.alice, *asks, *(tea("buy", str(99 - step), 1) for step in range(20)))
+    screen = {"viewport": {"width": 390, "height": 800}}
+    with pages(browser, shop.link, tolerated=(FAILED_REQUEST,), **PHONE | screen) as (page,):
+        expect(page.locator("#available")).to_be_visible()
+        expect_best_prices_on_the_first_screen()
+
+        shop.roll_back_a_purchase(page)
+        shop.portal.call(shop.network.heal)
+        expect(page.locator("#rollbacks")).to_be_visible()
+        page.evaluate("document.activeElement.blur()")
+        page.route("**/api/peer", lambda route: route.abort())
+        page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")  # reconnects
+        expect(page.locator("#notice")).to_contain_text("not responding")
+        expect_best_prices_on_the_first_screen()
+
+
 # ---------------------------------------------------------------- accessibility
 
 
