@@ -50,6 +50,11 @@ _BY_ERRNO = {
     errno.ENOMEM: NO_MEMORY,
 }
 
+_BUSY_ON_WINDOWS = (32, 33)
+"""ERROR_SHARING_VIOLATION and ERROR_LOCK_VIOLATION, whose ``errno`` is that of a missing
+permission. Windows cannot replace or delete a file while another program has it open.
+"""
+
 _BY_SQLITE_NAME = {
     "SQLITE_BUSY": BUSY,
     "SQLITE_LOCKED": BUSY,
@@ -72,6 +77,8 @@ def condition_of(error: BaseException) -> Condition | None:
     if isinstance(error, MemoryError):
         return NO_MEMORY
     if isinstance(error, OSError):
+        if getattr(error, "winerror", None) in _BUSY_ON_WINDOWS:
+            return BUSY
         return _BY_ERRNO.get(error.errno or 0)
     for name, condition in _BY_SQLITE_NAME.items():
         if getattr(error, "sqlite_errorname", "").startswith(name):

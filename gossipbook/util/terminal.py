@@ -5,6 +5,7 @@ needs to escape its own text. Code that draws with control sequences asks for th
 stream, and escapes the text that it embeds.
 """
 
+import os
 import re
 import sys
 from collections.abc import Iterable, Iterator
@@ -39,6 +40,9 @@ def escape_controls(text: str) -> str:
 def _escaping(stream: TextIO | None) -> TextIO | None:
     if isinstance(stream, TextIOWrapper):
         stream.reconfigure(errors="backslashreplace")  # it may not support Unicode
+        if sys.platform == "win32" and not os.environ.get("PYTHONIOENCODING"):
+            # Files and pipes would get a legacy code page, which lacks most scripts.
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     return stream and cast(TextIO, _EscapingStream(unescaped(stream)))  # a service may have none
 
 

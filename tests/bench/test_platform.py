@@ -22,7 +22,7 @@ from bench.worlds.__main__ import execute
 
 LIKE_WINDOWS = """
 import os, signal, sys, tarfile
-import trio  # must detect the real platform first
+import trio, gossipbook.util.file_locks  # must detect the real platform first
 for name in ("resource", "fcntl", "pwd", "grp", "termios"):
     sys.modules[name] = None
 for name in ("getuid", "fork", "sysconf", "killpg", "setsid", "register_at_fork"):

@@ -151,8 +151,18 @@ def test_full_disk_under_standard_output_is_named(store, monkeypatch):
     assert result.exit_code == 75 and "free some disk space" in result.stderr
 
 
+@pytest.mark.parametrize(("winerror", "status"), [(5, 2), (32, 75), (33, 75)])
+def test_file_that_is_open_elsewhere_on_windows_is_busy(store, monkeypatch, winerror, status):
+    error = PermissionError(errno.EACCES, "Permission denied")
+    error.winerror = winerror
+    monkeypatch.setattr(store_commands, "show_audit", failing(error))
+    result = run("audit", store)
+    assert result.exit_code == status
+    assert ("another program is using the file" in result.stderr) == (status == 75)
+
+
 def test_file_system_without_locks_is_not_blamed_on_another_peer(store, monkeypatch):
-    monkeypatch.setattr(files.fcntl, "flock", failing(OSError(errno.ENOLCK, "No locks")))
+    monkeypatch.setattr(files, "lock_descriptor", failing(OSError(errno.ENOLCK, "No locks")))
     with pytest.raises(gb.StoreError, match="grants no lock"):
         files.lock(store)
 

@@ -32,3 +32,16 @@ def test_only_the_unescaped_stream_passes_control_sequences(name, encoding, monk
         unescaped(escaping).write("\x1b[0m")
     assert getattr(sys, name) is stream
     assert stream.buffer.getvalue() == b"\\x1b]a\n\\x1b]b\n\\x1b]c\\udc9b\x1b[0m"
+
+
+@pytest.mark.parametrize(
+    ("chosen", "expected"), [("", "José 李".encode()), ("cp1252", b"Jos\xe9 \\u674e")]
+)
+def test_redirected_output_is_utf_8_on_windows_by_default(chosen, expected, monkeypatch):
+    stream = io.TextIOWrapper(io.BytesIO(), "cp1252", write_through=True)
+    monkeypatch.setattr(sys, "stdout", stream)
+    monkeypatch.setattr(sys, "platform", "win32")
+    monkeypatch.setenv("PYTHONIOENCODING", chosen)
+    with escaping_output():
+        sys.stdout.write("José 李")
+    assert stream.buffer.getvalue() == expected

@@ -248,14 +248,14 @@ def test_store_locked_by_another_sqlite_client_is_refused(
     assert contents_of(opened(path)) == full
 
 
-def test_second_open_is_refused_with_and_without_flock(
+def test_second_open_is_refused_with_and_without_the_lock_file(
     path: Path, full: Contents, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with closing(open_file(path)) as file:
         file.load()
         with pytest.raises(StoreError, match=f"in use by another peer .process {os.getpid()}"):
             open_file(path)
-        monkeypatch.setattr(files, "fcntl", None)  # as on Windows: SQLite's own lock
+        monkeypatch.setattr(files, "lock_descriptor", lambda _: None)  # leaves SQLite's own lock
         with pytest.raises(StoreError, match="in use by another process"):
             open_file(path)
         monkeypatch.undo()
