@@ -1,0 +1,107 @@
+"""Runs either side of the join exchange over TLS. ``join_frames.py`` describes the exchange.
+
+The connection ends with the reply, and never becomes a link.
+"""
+
+from secrets import token_bytes
+from ssl import SSLError
+from typing import Protocol
+
+import trio
+
+from gossipbook.errors import ConnectionLost, ProtocolViolation, Unreachable
+from gossipbook.identity import Keypair
+from gossipbook.transport.address import HostPort
+from gossipbook.transport.certificate import dialler_context
+from gossipbook.transport.framing import FrameReader
+from gossipbook.transport.handshake import MAX_FRAME_BYTES, NONCE_BYTES, Transcript
+from gossipbook.transport.join_frames import (
+    GUEST,
+    INVITER,
+    MAX_REPLY_BYTES,
+    WRONG_PIN,
+    Identity,
+    Knock,
+    Reply,
+    Request,
+    decode_frame,
+    encode_frame,
+)
+from gossipbook.transport.tls_stream import TlsStream, connect, next_frame, send_frames
+
+TIMEOUT_S = 20.0
+"""The guest's timeout for one exchange. It exceeds that of the inviter's side."""
+
+
+class GuestHandler(Protocol):
+    """Decides the reply to a guest that has proven its key."""
+
+    async def answer(self, request: Request, source: str) -> Reply:
+        """Return the reply. ``source`` identifies the guest's host, for rate limits."""
+
+
+async def ask_inviter(
+    address: HostPort, keypair: Keypair, *, pin: bytes, secret: bytes, name: str, network_id: bytes
+) -> Reply:
+    """Send a request to the inviter whose key begins with ``pin``, and return its reply.
+
+    Raises Unreachable if nobody answers, ConnectionLost if the exchange is cut short, and
+    RemoteError if the other end is not the inviter.
+    """
+    with trio.move_on_after(TIMEOUT_S):
+        tls = TlsStream(await connect(address), dialler_context())
+        try:
+            reader = FrameReader(MAX_FRAME_BYTES)
+            await tls.do_handshake()
+            signature = (await _verify_inviter(tls, reader, pin)).prove(GUEST, keypair)
+            request = Request(keypair.peer_id, secret, name, network_id, signature)
+            await send_frames(tls, encode_frame(request))
+            reader.limit_bytes = MAX_REPLY_BYTES
+            if not isinstance(reply := decode_frame(await next_frame(tls, reader)), Reply):
+                raise ProtocolViolation("the inviter did not reply to the request")
+            return reply
+        except (OSError, SSLError, trio.BrokenResourceError, ConnectionLost) as error:
+            raise ConnectionLost(f"{address} closed the connection without a reply") from error
+        finally:
+            tls.close()
+    raise Unreachable(f"{address} did not reply within {TIMEOUT_S:.0f} s")
+
+
+async def _verify_inviter(tls: TlsStream, reader: FrameReader, pin: bytes) -> Transcript:
+    """Have the other end prove that it has the pinned key, and return the signed transcript."""
+    knock = encode_frame(Knock(pin, token_bytes(NONCE_BYTES)))
+    await send_frames(tls, knock)
+    answer = await next_frame(tls, reader)
+    identity = None if answer == WRONG_PIN else decode_frame(answer)
+    if not (isinstance(identity, Identity) and identity.key.startswith(pin)):
+        raise ProtocolViolation("the peer at that address did not issue this invitation")
+    transcript = Transcript(tls.certificate, knock, identity.key + identity.nonce)
+    transcript.check(INVITER, identity.key, identity.signature)
+    return transcript
+
+
+async def answer_guest(
+    tls: TlsStream,
+    reader: FrameReader,
+    handler: GuestHandler,
+    *,
+    knock: bytes,
+    certificate: bytes,
+    keypair: Keypair,
+    source: str,
+) -> None:
+    """Run the inviter's side after its first frame, ``knock``. Raises RemoteError, and the errors
+    of a broken connection.
+    """
+    first = decode_frame(knock)
+    if not (isinstance(first, Knock) and keypair.peer_id.startswith(first.pin)):
+        await send_frames(tls, WRONG_PIN)  # a stranger does not even learn our key
+        raise ProtocolViolation("the guest has an invitation from another key")
+    nonce = token_bytes(NONCE_BYTES)
+    transcript = Transcript(certificate, knock, keypair.peer_id + nonce)
+    identity = Identity(keypair.peer_id, nonce, transcript.prove(INVITER, keypair))
+    await send_frames(tls, encode_frame(identity))
+    if not isinstance(request := decode_frame(await next_frame(tls, reader)), Request):
+        raise ProtocolViolation("the guest's second frame is not a request")
+    transcript.check(GUEST, request.key, request.signature)
+    await send_frames(tls, encode_frame(await handler.answer(request, source)))
