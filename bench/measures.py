@@ -174,6 +174,8 @@ MEASURES = {
     "roots_us": Caption("roots", "us per order"),
     "signatures": Caption("total, in signature checks"),
     "run_bytes": Caption("on the wire", "bytes per order"),
+    "all_trading_s": Caption("time until all trade", "s"),
+    "refused_guests": Caption("refused guests"),
     "import_ms": Caption("import", "ms"),
     "import_times": Caption("import, ratio to trio's"),
     "first_order_ms": Caption("up to the first order", "ms"),

@@ -61,6 +61,7 @@ def _failure(error: Exception, message: str) -> click.ClickException:
 def gossipbook() -> None:
     """A peer-to-peer order book: signed logs, gossip, price-time matching.
 
-    To run a market on several machines, use `genesis` once, then `keygen` and `peer` on each. Only
-    `peer` connects to other machines.
+    One person runs `start`, which prints the `join` command for the others. To choose members and
+    witnesses in advance, use `genesis` once, then `keygen` and `peer` on each machine. Only
+    `start`, `join` and `peer` connect to other machines.
     """

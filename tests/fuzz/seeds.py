@@ -50,6 +50,7 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.extension import MarketLedger
 from gossipbook.replica.listing import encode_listing
 from gossipbook.storage.tape import write_tape
+from gossipbook.transport import join_frames
 from gossipbook.transport.framing import framed
 from gossipbook.transport.handshake import Hello, encode_proof, encode_refusal
 
@@ -291,6 +292,20 @@ def _handshakes() -> Iterator[bytes]:
     yield encode_proof(bytes(64))
 
 
+def _join_frames() -> Iterator[bytes]:
+    key = Keypair.from_seed(b"\x01" * 32).peer_id
+    frames = [
+        join_frames.Knock(key[:12], bytes(32)),
+        join_frames.Identity(key, bytes(32), bytes(64)),
+        join_frames.Request(key, bytes(8), "José", b"", bytes(64)),
+        join_frames.Request(key, bytes(8), "bob", GENESIS.network_id, bytes(64)),
+        join_frames.Welcome("gossipbook network 1", f"7:{key.hex()}"),
+        join_frames.Waiting("ben must approve"),
+        join_frames.Refusal("it was revoked"),
+    ]
+    return map(join_frames.encode_frame, frames)
+
+
 def _streams() -> Iterator[bytes]:
     for limit in (0, 7, 63):
         for cuts in ((), (1, 2, 3), (4, 4, 9, 0, 2)):
@@ -317,6 +332,8 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "row": _rows,
     "tape": _tapes,
     "handshake": _handshakes,
+    "join": _join_frames,
+    "invitation": lambda: [address + b"/" + b"a2" * 16 for address in ADDRESSES],
     "framing": _streams,
     "address": lambda: ADDRESSES,
     "web_order": lambda: WEB_ORDERS,

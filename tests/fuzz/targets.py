@@ -26,6 +26,7 @@ from reference.authors import GENESIS
 from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Placement, decode_calls, encode_payload
+from gossipbook.cli.common.invitation import Invitation
 from gossipbook.continuation.last_word import LastWord
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import (
@@ -38,7 +39,7 @@ from gossipbook.errors import (
     UsageError,
 )
 from gossipbook.genesis import Genesis
-from gossipbook.genesis.member_names import is_member_name
+from gossipbook.genesis.member_names import is_member_name, normalized_name
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import (
     NO_ENTRY,
@@ -73,6 +74,7 @@ from gossipbook.transport.handshake import (
     refusal_in,
     refusal_of,
 )
+from gossipbook.transport.join_frames import Knock, Request, decode_frame, encode_frame, is_knock
 from gossipbook.util.text import check_nesting
 from gossipbook.util.times import parse_time
 from gossipbook.util.toml import parse_table
@@ -314,6 +316,29 @@ def handshake(data: bytes) -> None:
     assert meanings <= 1, "a frame with two meanings"
 
 
+def join(data: bytes) -> None:
+    """Check that a frame of the join exchange is canonical, and cannot pass for a hello."""
+    try:
+        frame = decode_frame(data)
+    except EncodingError:
+        return
+    assert encode_frame(frame) == data, "accepted a non-canonical encoding"
+    assert is_knock(data) == isinstance(frame, Knock)
+    with suppress(EncodingError):
+        decode_hello(data)
+        raise AssertionError("a frame with two meanings")
+    if isinstance(frame, Request):
+        with suppress(UsageError):
+            assert is_member_name(normalized_name(frame.name))
+
+
+def invitation(data: bytes) -> None:
+    """Check that an invitation that parses survives being printed."""
+    with suppress(UsageError):
+        parsed = Invitation.parse(data.decode(errors="surrogateescape"))
+        assert Invitation.parse(parsed.text()) == parsed
+
+
 def _check_admission(hello: Hello) -> None:
     """Check that a hello produces a refusal frame exactly if ``check_hello`` rejects it."""
     for network in (GENESIS, script.MEMBERS_ONLY):
@@ -464,6 +489,8 @@ TARGETS: dict[str, Target] = {
     "row": Target(row, 512, 20),
     "tape": Target(tape, 4_096, 40),
     "handshake": Target(handshake, 512, 60),
+    "join": Target(join, 512, 30),
+    "invitation": Target(invitation, 160, 10),
     "framing": Target(framing, 512, 50),
     "address": Target(address, 160, 30),
     "web_order": Target(web_order, 256, 30),

@@ -153,6 +153,7 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
         st.lists(st.binary(max_size=80), max_size=6),
         st.binary(max_size=8),
     ),
+    "invitation": st.from_regex(r"[a-z.:\[\]/]{0,9}:\d{1,5}/[a-zA-Z0-9=]{32}").map(str.encode),
     "address": st.builds(
         lambda host, port: f"{host}:{port}".encode(),
         st.one_of(st.ip_addresses().map(str), st.text(max_size=20), st.just("[::1]")),

@@ -24,6 +24,7 @@ from released.write import command, run
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.prompt.control_socket import answer_clients
+from gossipbook.cli.prompt.inviter import answer_guests
 from gossipbook.cli.prompt.pipe import Pipe
 from gossipbook.cli.prompt.session import Session
 
@@ -116,6 +117,12 @@ alice  status
 alice  members
 alice  health
 """
+INVITATIONS = """\
+alice  invite fay
+alice  invite bob lost-key
+alice  revoke
+alice  revoke all
+"""
 
 
 def printed() -> dict[str, Keys]:
@@ -130,6 +137,7 @@ def printed() -> dict[str, Keys]:
         answers += run(_converse, TWO_WITNESSES, APPROVALS, Path("approvals.db"))
         answers += run(_converse, GENESIS, TERMS, Path("terms.db"))
         answers += run(_converse_alone)
+        answers += trio.run(_invite)
         found |= trio.run(_ask)
     news = [notice for answer in answers for notice in answer.pop("news", ())] + run(_rare_news)
     for notice in news:
@@ -181,6 +189,15 @@ async def _converse_alone() -> list[dict[str, Any]]:
     """Return the answers of a peer whose fellow witness is offline."""
     async with gb.open_peer(TWO_WITNESSES, ALICE) as alice:
         return await _answers({"alice": Session(alice)}, WITNESS_OFFLINE)
+
+
+async def _invite() -> list[dict[str, Any]]:
+    """Return the answers of a witness that guests could dial. It listens, so time is real."""
+    async with (
+        gb.open_peer(GENESIS, ALICE, transport=gb.TlsTransport("127.0.0.1:0")) as alice,
+        answer_guests(alice),
+    ):
+        return await _answers({"alice": Session(alice)}, INVITATIONS)
 
 
 async def _answers(prompts: Mapping[str, Session], conversation: str) -> list[dict[str, Any]]:

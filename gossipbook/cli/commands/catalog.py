@@ -24,6 +24,7 @@ SUBCOMMANDS = {
     ),
     "demo": Subcommand("demo", "demo", "Watch peers trade through faults in real time."),
     "genesis": Subcommand("genesis", "genesis", "Create a network file from a TOML file."),
+    "join": Subcommand("join", "join", "Join a market with an invitation."),
     "keygen": Subcommand("keygen", "keygen", "Generate a key, and save it in a file."),
     "last-word": Subcommand(
         "continuation", "print_last_word", "Sign a witness's final vote state for `continue`."
@@ -33,6 +34,7 @@ SUBCOMMANDS = {
     "record": Subcommand("store", "record", "Export a store as a tape."),
     "replay": Subcommand("replay", "replay", "Replay recorded orders, and compare the results."),
     "simulate": Subcommand("demo", "simulate", "Simulate trading through faults."),
+    "start": Subcommand("start", "start", "Start a market, and invite others."),
     "trades": Subcommand("trades", "trades", "Export the final trades in a store as CSV."),
 }
 

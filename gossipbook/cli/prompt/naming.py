@@ -4,6 +4,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names
 from gossipbook.cli.prompt.members import approve, as_command, common_names
 from gossipbook.cli.prompt.names import assign_name
+from gossipbook.genesis.member_names import normalized_name
 
 NO_FUNDS_PASS = (
     "the old key was retired already, so no funds pass: the keys are joined only for names and "
@@ -17,7 +18,7 @@ async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -
     peer._approval(change, force=force)
     await peer.approve(naming)
     lines, fields = await approve(peer, change, force=force)
-    if fields["done"] and common_names(peer).get(change.key) != name:
+    if fields["done"] and common_names(peer).get(change.key) != naming.name:
         text = f"the name needs more witnesses, who type `{as_command(naming, peer)}`"
         lines = [*lines, Line(text, "bad")]
     return Answer(lines, fields)
@@ -25,6 +26,7 @@ async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -
 
 async def name_member(peer: gb.Peer, store: str, key: gb.PeerId, name: str) -> Answer:
     """Name a member at this peer. A witness also approves the name for everybody."""
+    name = normalized_name(name)
     assign_name(peer, store, key, name)
     named, fields = f"{key.hex()} is {name}", {"peer_id": key.hex(), "name": name, "done": False}
     obstacle = peer.submit_obstacle

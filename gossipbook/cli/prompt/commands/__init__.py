@@ -4,7 +4,14 @@ import click
 
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.prompt.arguments import Command, Offer, without_dashes
-from gossipbook.cli.prompt.commands import governance, operations, queries, trading, waiting
+from gossipbook.cli.prompt.commands import (
+    governance,
+    invitations,
+    operations,
+    queries,
+    trading,
+    waiting,
+)
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.services.json_fields import Fields
 
@@ -68,6 +75,7 @@ for listed in (
     *(queries.market, queries.markets, queries.terms, queries.funds, queries.book, queries.orders),
     *(queries.order, queries.trades, queries.position, queries.fills, queries.ledger),
     *(operations.news, operations.peers),
+    *(invitations.invite, invitations.revoke),
     *(governance.members, governance.admit, governance.remove, governance.replace_key),
     *(governance.list_market, governance.halt, governance.reopen, governance.upgrade),
     *(governance.network, governance.name),

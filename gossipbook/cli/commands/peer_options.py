@@ -1,0 +1,148 @@
+"""The options that `gossipbook peer`, `start` and `join` share."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Literal
+
+import click
+
+import gossipbook as gb
+from gossipbook.cli.prompt.arguments import read_duration
+
+LEVEL = click.Choice(["debug", "info", "warning", "error"], case_sensitive=False)
+
+_OPTIONS = (
+    click.option("--listen", metavar="HOST:PORT", help="Accept connections at this address."),
+    click.option(
+        "--advertise",
+        metavar="HOST:PORT",
+        help="The address for others to dial. Default: that of --listen.",
+    ),
+    click.option("--join", multiple=True, metavar="HOST:PORT...", help="Bootstrap peers to dial."),
+    click.argument("more_to_join", nargs=-1, metavar=""),
+    click.option("--lan", is_flag=True, help="Discover and announce peers on the local network."),
+    click.option(
+        "--max-links",
+        type=click.IntRange(1, 1_000_000),
+        default=gb.GossipConfig().crowd_limit,
+        show_default=True,
+        metavar="N",
+        help="Once this many peers are linked, accept only witnesses.",
+    ),
+    click.option("--no-relay", is_flag=True, help="Do not relay tunnels between other witnesses."),
+    click.option(
+        "--alone", is_flag=True, help="Skip the double-sign check; for a new network only."
+    ),
+    click.option(
+        "--rejoin",
+        is_flag=True,
+        help="The network has run before, so an empty store is a lost one.",
+    ),
+    click.option(
+        "--keep",
+        type=click.Choice(["recent", "all"]),
+        default="recent",
+        show_default=True,
+        help="How much history the store retains.",
+    ),
+    click.option(
+        "--keep-trades",
+        metavar="DURATION",
+        callback=lambda context, param, text: None if text is None else read_duration(None, text),
+        help="How long the ledger retains final trades, such as 90d. Default: forever.",
+    ),
+    click.option(
+        "--checkpoint", metavar="NUMBER:ROOT", help="A trusted checkpoint, as `status` shows it."
+    ),
+    click.option("--serve", is_flag=True, help="No prompt: run until SIGTERM or Ctrl-C."),
+    click.option(
+        "--json", "as_json", is_flag=True, help="Answer each command with one JSON object."
+    ),
+    click.option(
+        "--bot", type=click.Choice(["random"]), help="Submit random orders automatically."
+    ),
+    click.option(
+        "--rate", type=click.FloatRange(0.01, 10_000), help="Bot orders per second. Default: 5."
+    ),
+    click.option("--bot-seed", type=int, help="Seed for reproducible --bot orders."),
+    click.option(
+        "--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics at this address."
+    ),
+    click.option(
+        "--web", metavar="HOST:PORT", help="Serve the web page and HTTP API at this address."
+    ),
+    click.option(
+        "--web-host",
+        "web_hosts",
+        multiple=True,
+        metavar="NAME",
+        help="Also accept HTTP requests for this host name. Repeatable.",
+    ),
+    click.option(
+        "--web-origin",
+        "web_origins",
+        multiple=True,
+        metavar="URL",
+        help="Let a front end at this origin use the API. Repeatable.",
+    ),
+    click.option(
+        "--web-private", is_flag=True, help="Require the API token for read requests, too."
+    ),
+    click.option("--log-level", type=LEVEL, help="Default: info, or warning at a terminal."),
+    click.option(
+        "--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True
+    ),
+    click.option("--log-file", metavar="FILE", help="Append the log to this file, not to stderr."),
+)
+
+
+def peer_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the shared options to a command, which receives them as the fields of ``PeerOptions``."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@dataclass(frozen=True, slots=True)
+class PeerOptions:
+    """The values of the shared options. Raises click's UsageError if they conflict."""
+
+    listen: str | None
+    advertise: str | None
+    join: tuple[str, ...]
+    more_to_join: tuple[str, ...]
+    lan: bool
+    max_links: int
+    no_relay: bool
+    alone: bool
+    rejoin: bool
+    keep: Literal["recent", "all"]
+    keep_trades: timedelta | None
+    checkpoint: str | None
+    serve: bool
+    as_json: bool
+    bot: str | None
+    rate: float | None
+    bot_seed: int | None
+    metrics: str | None
+    web: str | None
+    web_hosts: tuple[str, ...]
+    web_origins: tuple[str, ...]
+    web_private: bool
+    log_level: str | None
+    log_format: str
+    log_file: str | None
+
+    def __post_init__(self) -> None:
+        if self.bot is None and (self.rate is not None or self.bot_seed is not None):
+            raise click.UsageError("--rate and --bot-seed require --bot random")
+        if self.web is None and (self.web_hosts or self.web_origins or self.web_private):
+            raise click.UsageError(
+                "--web-host, --web-origin and --web-private need --web HOST:PORT"
+            )
+        if self.more_to_join and not self.join:
+            raise click.UsageError(
+                f"unexpected argument {self.more_to_join[0]!r}; to dial a peer, write --join "
+                "before it"
+            )

@@ -1,0 +1,78 @@
+"""An invitation as people pass it on: ``HOST:PORT/CODE``.
+
+The code is base32 for the first bytes of the inviter's key (the pin), followed by the secret.
+"""
+
+import shlex
+import socket
+from base64 import b32decode, b32encode
+from contextlib import suppress
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+
+import gossipbook as gb
+from gossipbook.transport.address import HostPort, parse
+from gossipbook.transport.join_frames import PIN_BYTES, SECRET_BYTES
+
+CODE_LENGTH = (PIN_BYTES + SECRET_BYTES) * 8 // 5
+ANY_NAME = "NAME"
+"""The placeholder in a printed command, for the guest to replace."""
+
+_LOOK_ALIKES = str.maketrans("018", "olb")  # base32 lacks these digits, so they are misreadings
+_ELSEWHERE = ("192.0.2.1", 9)  # reserved for documentation, so it has no route of its own
+
+
+@dataclass(frozen=True, slots=True)
+class Invitation:
+    """What a guest needs to find, verify and convince the inviter."""
+
+    address: HostPort
+    pin: bytes
+    secret: bytes = field(repr=False)
+
+    def text(self) -> str:
+        return f"{self.address}/{b32encode(self.pin + self.secret).decode().lower()}"
+
+    def command(self, name: str | None) -> str:
+        """Return the shell command with which a guest joins."""
+        text = self.text()
+        quoted = text if shlex.quote(text) == text else f'"{text}"'  # cmd.exe knows only these
+        return f"gossipbook join {quoted} --as {name or ANY_NAME}"
+
+    @classmethod
+    def parse(cls, text: str) -> "Invitation":
+        """Parse the result of ``text``. Raises UsageError, whose message omits the secret."""
+        address, slash, code = text.strip().rpartition("/")
+        if not slash or len(code) != CODE_LENGTH or "/" in address:
+            raise gb.UsageError(
+                f"the invitation is incomplete: it must be HOST:PORT, a slash and {CODE_LENGTH} "
+                "characters; copy it again from the inviter's `gossipbook join` line"
+            )
+        try:
+            data = b32decode(code.translate(_LOOK_ALIKES), casefold=True)
+        except ValueError:
+            data = b""
+        if len(data) != PIN_BYTES + SECRET_BYTES:
+            raise gb.UsageError(
+                "the invitation is mistyped: after the slash come only letters and the digits 2 to "
+                "7; copy it again"
+            )
+        return cls(parse(address), data[:PIN_BYTES], data[PIN_BYTES:])
+
+
+def address_for_guests(advertised: HostPort) -> HostPort:
+    """Return the advertised address, with this machine's LAN address in place of a wildcard."""
+    return HostPort(_lan_host(), advertised.port) if advertised.is_wildcard else advertised
+
+
+def _lan_host() -> str:
+    """Return the IPv4 address of the interface with the default route, or else of any other."""
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        probe.connect(_ELSEWHERE)  # only looks up the route; nothing is sent
+        return str(probe.getsockname()[0])
+    import ifaddr  # lazy: only a LAN without a router needs it
+
+    hosts = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
+    addresses = [ip_address(host) for host in hosts if isinstance(host, str)]
+    ranked = sorted(addresses, key=lambda address: (address.is_loopback, address.is_link_local))
+    return str(ranked[0]) if ranked else "127.0.0.1"

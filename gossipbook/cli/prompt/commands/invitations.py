@@ -1,0 +1,110 @@
+"""Prompt commands that issue and revoke invitations."""
+
+from datetime import timedelta
+
+import click
+
+import gossipbook as gb
+from gossipbook.cli.common.invitation import ANY_NAME, Invitation
+from gossipbook.cli.common.output import Answer, Line
+from gossipbook.cli.prompt.arguments import Command, converter, read_duration
+from gossipbook.cli.prompt.invitation_table import Issued
+from gossipbook.cli.prompt.inviter import inviter_of
+from gossipbook.cli.prompt.members import find_key
+from gossipbook.cli.prompt.state import SessionState
+from gossipbook.genesis.member_names import normalized_name
+from gossipbook.services.json_fields import Fields
+from gossipbook.transport.address import is_loopback
+
+MAX_GUESTS = 1_000
+MAX_LIFETIME = timedelta(days=365)
+
+
+@click.command(cls=Command)
+@click.argument("who", metavar="[NAME|COUNT]", default="1")
+@click.option(
+    "--for",
+    "lifetime",
+    default="1d",
+    metavar="DURATION",
+    callback=converter(read_duration),
+    help="How long it is valid. Default: 1d.",
+)
+@click.option("--lost-key", is_flag=True, help="The guest replaces the key of the member NAME.")
+async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key: bool) -> Answer:
+    """Print a command with which guests join.
+
+    This witness approves whoever runs it, as a member that is not a witness. Keep it secret. It
+    ends when it is used up, expires or is revoked, and when this peer stops.
+
+    \b
+    invite fay              for one guest, who must take this name
+    invite 25 for 10m       for 25 guests, who choose their names
+    invite eve lost-key     the guest gets eve's name, funds and role
+    """
+    peer, inviter = session.peer, inviter_of(session.peer)
+    if lifetime > MAX_LIFETIME:
+        raise gb.UsageError(f"an invitation lasts at most {MAX_LIFETIME.days}d; give less")
+    if lost_key:
+        old = find_key(peer, who)
+        name = peer.all_names.get(old)
+        return describe_invitation(*inviter.invite(lifetime, name=name, replaces=old))
+    if not who.isdecimal():
+        return describe_invitation(*inviter.invite(lifetime, name=normalized_name(who)))
+    if len(who) > 9 or not 1 <= int(who) <= MAX_GUESTS:
+        raise gb.UsageError(f"cannot invite {who[:20]} guests; give 1 to {MAX_GUESTS}, or a name")
+    return describe_invitation(*inviter.invite(lifetime, uses=int(who)))
+
+
+@click.command(cls=Command)
+@click.argument("which", metavar="[NUMBER|all]", required=False)
+async def revoke(session: SessionState, which: str | None) -> Answer:
+    """Revoke an invitation, or list the open ones.
+
+    Guests that have used it stay members, or stay pending; `remove` ends a membership.
+    """
+    still_open = inviter_of(session.peer).open_invitations()
+    if which is None:
+        lines = [Line(summarize(issued)) for issued in still_open]
+        fields = {"invitations": [*map(invitation_fields, still_open)]}
+        return Answer(lines or [Line("no invitation is open", "dim")], fields)
+    chosen = [issued for issued in still_open if which.lower() in ("all", str(issued.number))]
+    if not chosen and which.lower() != "all":
+        raise gb.UsageError(f"no invitation {which[:20]!r} is open; `revoke` lists the open ones")
+    for issued in chosen:
+        issued.is_revoked = True
+    text = f"revoked {len(chosen)} invitation{'s' * (len(chosen) != 1)}"
+    return Answer([Line(text)], {"revoked": [issued.number for issued in chosen]})
+
+
+def describe_invitation(issued: Issued, invitation: Invitation) -> Answer:
+    """Return the command for the guests, and what its holder can do. The answer has the secret."""
+    advice = f"keep it secret; `revoke {issued.number}` ends it"
+    if issued.name is None:
+        advice = f"each replaces {ANY_NAME}; {advice}"
+    lines = [
+        Line(f"invite   {invitation.command(issued.name)}"),
+        Line(f"         {summarize(issued)}", "dim"),
+        Line(f"         {advice}", "dim"),
+    ]
+    if is_loopback(invitation.address.host):
+        text = "only this machine can dial that address; for others, use --listen or --advertise"
+        lines.append(Line(f"         {text}", "dim"))
+    return Answer(lines, {"invitation": invitation.text(), **invitation_fields(issued)})
+
+
+def summarize(issued: Issued) -> str:
+    guests = issued.name or f"{issued.uses_left} guest{'s' * (issued.uses_left != 1)}"
+    if issued.replaces is not None:
+        guests = f"a new key of {issued.name or issued.replaces.hex()}"
+    return f"invitation {issued.number} is for {guests}, until {issued.expires:%Y-%m-%d %H:%M} UTC"
+
+
+def invitation_fields(issued: Issued) -> Fields:
+    return {
+        "number": issued.number,
+        "name": issued.name,
+        "uses_left": issued.uses_left,
+        "expires": issued.expires.isoformat(timespec="milliseconds"),
+        "replaces": None if issued.replaces is None else issued.replaces.hex(),
+    }

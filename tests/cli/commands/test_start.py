@@ -1,0 +1,144 @@
+"""`gossipbook start` and `join`: their folders, their output, and what they refuse."""
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+from click.testing import CliRunner
+from support.programs import ROOT, run_python
+
+import gossipbook as gb
+from gossipbook.cli.app import gossipbook
+from gossipbook.cli.commands import join
+from gossipbook.cli.commands.start import found, is_store_lost, make_market
+from gossipbook.cli.common.member_folder import MemberFolder
+from gossipbook.transport.join_frames import Waiting, Welcome
+
+INVITATION = f"127.0.0.1:1/{'a' * 32}"
+START = "-m", "gossipbook", "start", "--as", "ann", "--listen", "127.0.0.1:0"
+
+
+@pytest.fixture
+def ann(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    folder = MemberFolder(tmp_path / "ann")
+    found(folder, "ann", make_market("HONEY", ("10", "6000")))
+    return folder
+
+
+def error_of(line, status=2):
+    result = CliRunner().invoke(gossipbook, line.split())
+    assert result.exit_code == status, result.output
+    return " ".join(result.output.split())
+
+
+def test_founder_is_the_only_member_and_witness_and_her_new_store_is_not_lost(ann, tmp_path):
+    genesis, key = gb.Genesis.load(ann.network), gb.Keypair.load(ann.key).peer_id
+    assert genesis.witnesses == genesis.members == (key,) and genesis.names == {key: "ann"}
+    assert not is_store_lost(ann)
+    assert [*tmp_path.iterdir()] == [ann.path] and ann.path.stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize("content", [None, b"", b"not a database" * 100])
+def test_missing_empty_or_corrupt_store_is_lost(ann, content):
+    ann.store.unlink()
+    if content is not None:
+        ann.store.write_bytes(content)
+    assert is_store_lost(ann)
+    assert "--alone could fork your log" in error_of("start --as ann --alone")
+
+
+def test_store_from_a_backup_counts_as_lost(ann):
+    error_of("backup ann/me.db copy", status=0)
+    shutil.copy("copy/me.db", ann.store)
+    assert is_store_lost(ann)
+
+
+@pytest.mark.parametrize("terms", ["--market TEA", "--funds 10 5000"])
+def test_other_terms_are_not_silently_ignored_on_resuming(ann, terms):
+    assert "holds the market HONEY" in error_of(f"start --as ann {terms}")
+
+
+@pytest.mark.parametrize(
+    ("command", "remedy"),
+    [("start", "gossipbook continue"), (f"join {INVITATION}", "invite ann lost-key")],
+)
+def test_store_without_its_key_is_left_alone(ann, command, remedy):
+    ann.key.unlink()
+    assert remedy in error_of(f"{command} --as ann")
+    assert ann.store.exists() and not ann.key.exists()
+
+
+@pytest.mark.parametrize("command", ["start", f"join {INVITATION}"])
+def test_unrelated_folder_is_left_alone(ann, tmp_path, command):
+    (tmp_path / "photos").mkdir()
+    (tmp_path / "photos" / "cat.jpg").touch()
+    assert "is not a member's folder" in error_of(f"{command} --as photos")
+    assert os.listdir("photos") == ["cat.jpg"]
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("start --as bob --funds ten 5", "ten"),
+        ("start --as bob --rate 5", "require --bot"),
+        ("start --as ../bob", "is not allowed"),
+        (f"join {INVITATION} --as NAME", "replace NAME with your own name"),
+        (f"join {INVITATION[:-1]} --as bob", "incomplete"),
+        ("peer", "run `gossipbook start`"),
+    ],
+)
+def test_invalid_command_creates_nothing(ann, line, error):
+    assert error in error_of(line)
+    assert os.listdir() == ["ann"]
+
+
+def test_absent_inviter_is_a_temporary_failure(ann):
+    assert "nobody answers at 127.0.0.1:1" in error_of(f"join {INVITATION} --as bob", status=75)
+
+
+def test_guest_runs_its_peer_with_the_checkpoint_of_the_inviter(ann, monkeypatch):
+    checkpoint, started = f"7:{'ab' * 32}", []
+    replies = [Waiting("ben\x1b[2J must approve"), Welcome(ann.network.read_text(), checkpoint)]
+
+    async def ask_inviter(*_, **__):
+        return replies.pop(0)
+
+    monkeypatch.setattr(join, "ask_inviter", ask_inviter)
+    monkeypatch.setattr(join, "FIRST_PAUSE_S", 0)
+    monkeypatch.setattr(join, "run_with_options", lambda options, **_: started.append(options))
+    assert error_of(f"join {INVITATION} --as bob", status=0) == r"waiting: ben\x1b[2J must approve"
+    replies.append(Waiting("the first run ended before it had caught up"))
+    error_of(f"join {INVITATION} --as bob", status=0)
+    assert [(options.checkpoint, options.rejoin) for options in started] == [(checkpoint, True)] * 2
+    assert "repeat `gossipbook join`" in error_of("start --as bob")
+
+
+@pytest.mark.long
+def test_command_to_join_goes_to_a_pipe_with_the_advertised_address_and_not_to_the_log(tmp_path):
+    done = run_python(*START, "--advertise", "ann.example.org:9", "--log-level=debug", cwd=tmp_path)
+    witness, _, invite, *_ = done.stdout.splitlines()
+    assert "you alone" in witness
+    command, code = invite.removesuffix(" --as NAME").split("/")
+    assert command == "invite   gossipbook join ann.example.org:9"
+    assert len(code) == 32 and code not in done.stderr and "is open" in done.stderr
+
+
+@pytest.mark.long
+def test_no_invitation_is_printed_into_the_journal_of_systemd(tmp_path):
+    with open(tmp_path / "journal", "w") as journal:
+        status = os.fstat(journal.fileno())
+        variables = {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}", "PYTHONPATH": str(ROOT)}
+        subprocess.run(
+            [sys.executable, *START],
+            cwd=tmp_path,
+            env=os.environ | variables,
+            stdin=subprocess.DEVNULL,
+            stdout=journal,
+            stderr=journal,
+            check=True,
+        )
+    logged = (tmp_path / "journal").read_text()
+    assert "gossipbook ask ann/me.db invite" in logged and "gossipbook join" not in logged
