@@ -98,7 +98,7 @@ def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
     for _ in "lost", "still lost, though the file exists now":
         ann = club.run("ann", *start, address)
         assert not ann.ask("status")["can_sign"]
-        assert "signs nothing until members have restored it" in ann.logged()
+        assert "is lost or incomplete" in ann.logged()
         club.stop_all()
     club.run("ann", *start, address)
     club.run("bob", "join", first)
@@ -144,6 +144,36 @@ def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows
 
     dan = club.run("dan", "join", invitation)
     assert dan.process.wait() == 2 and "used up: it was for 2 guests" in dan.logged()
+    assert not (club.directory / "dan").exists()
+
+
+@pytest.mark.parametrize("accident", ["old copy", "lost store"])
+def test_founder_signs_nothing_on_the_word_of_a_member_who_is_out_of_date(club, accident):
+    folder, copy = club.directory / "ann", club.directory / "copy"
+    invitation = club.run("ann", "start", "--listen", "127.0.0.1:0").read_invitation()
+    start = "start", "--listen", invitation.partition("/")[0]
+    club.run("bob", "join", invitation).ask("whoami")
+    club.stop_all()
+    shutil.copytree(folder, copy)
+    ann = club.run("ann", *start)
+    club.run("cat", "join", ann.read_invitation())  # although no member has confirmed her log
+    club.trade("ann", "cat", final_count=1)
+    club.running.pop("ann").leave()
+    club.stop_all()
+
+    remove_store(folder)
+    if accident == "old copy":
+        shutil.copy(copy / "me.db", folder)
+    ann = club.run("ann", *start)
+    assert not ann.ask("status")["can_sign"]
+    club.run("bob", "join", invitation)
+    ann.ask("wait peers 1 within 100")
+    ann.ask("wait seconds 2")
+    assert not ann.ask("status")["can_sign"]
+    club.run("cat", "join", invitation)
+    club.trade("ann", "bob", final_count=2)
+    club.stop_all()
+    assert club.run("ann", *start).read_invitation(), "the recovered store is trusted again"
 
 
 def remove_store(folder):

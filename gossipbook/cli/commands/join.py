@@ -56,12 +56,14 @@ def join(text: str, name: str, **others: Any) -> None:
         raise click.UsageError("--alone is for the first peer of a network; omit it")
     with report_start_failure():
         invitation = Invitation.parse(text)
-        if not folder.key.exists():
+        options.check_addresses()
+        is_new = not folder.key.exists()
+        if is_new:
             folder.require_unused(
                 f"move {folder.path} away, and ask a witness for `invite {name} lost-key`"
             )
             folder.create()
-        guest = Guest(invitation, folder, name, gb.Keypair.load_or_create(folder.key))
+        guest = Guest(invitation, folder, name, is_new=is_new)
         trio.run(guest.come_back if folder.network.exists() else guest.get_admitted)
     saved = folder.checkpoint.read_text().strip() if folder.checkpoint.exists() else None
     options = replace(
@@ -83,23 +85,27 @@ class Guest:
     """A guest's requests to its inviter. The replies go into the guest's folder."""
 
     def __init__(
-        self, invitation: Invitation, folder: MemberFolder, name: str, keypair: gb.Keypair
+        self, invitation: Invitation, folder: MemberFolder, name: str, *, is_new: bool
     ) -> None:
         self._invitation = invitation
         self._folder = folder
         self._name = name
-        self._keypair = keypair
+        self._keypair = gb.Keypair.load_or_create(folder.key)
+        self._is_key_unused = is_new  # whether no witness can have approved it
 
     async def get_admitted(self) -> None:
         """Ask until this key is a member, and save the network. Raises click's exceptions."""
         shown, pause_s = "", FIRST_PAUSE_S
         while isinstance(reply := await self._ask_patiently(), Waiting):
+            self._is_key_unused = False
             if reply.reason != shown:
                 shown = reply.reason
                 click.echo(f"waiting: {printable(shown[:MAX_REASON_LENGTH])}", err=True)
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
         if isinstance(reply, Refusal):
+            if self._is_key_unused:
+                self._folder.discard()
             raise refused(reply)
         self._save_checkpoint(reply)
         received = self._folder.path / "received.network"
@@ -142,6 +148,7 @@ class Guest:
                     "router let that port through; then repeat the command"
                 ) from None
             except ConnectionLost as error:
+                self._is_key_unused = False
                 if attempt == ATTEMPTS:
                     raise TransientFailure(
                         f"{error}. It is busy, or takes no guests; check the address, and repeat "

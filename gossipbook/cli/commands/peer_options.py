@@ -9,6 +9,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.prompt.arguments import read_duration
+from gossipbook.transport.address import parse
 
 LEVEL = click.Choice(["debug", "info", "warning", "error"], case_sensitive=False)
 
@@ -142,7 +143,15 @@ class PeerOptions:
                 "--web-host, --web-origin and --web-private need --web HOST:PORT"
             )
         if self.more_to_join and not self.join:
+            extra = self.more_to_join[0].partition("/")[0]  # an invitation's secret follows
             raise click.UsageError(
-                f"unexpected argument {self.more_to_join[0]!r}; to dial a peer, write --join "
-                "before it"
+                f"unexpected argument {extra!r}; to dial a peer, write --join before it"
             )
+
+    def check_addresses(self) -> None:
+        """Raise UsageError for a malformed address, before a command does what cannot be undone."""
+        gb.TlsTransport(self.listen, advertise=self.advertise)
+        for address in (*self.join, *self.more_to_join):
+            parse(address)
+        for address in filter(None, (self.web, self.metrics)):
+            parse(address, port_zero=True)

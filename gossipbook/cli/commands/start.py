@@ -3,6 +3,7 @@
 import os
 import socket
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
@@ -20,10 +21,12 @@ from gossipbook.cli.commands.peer_options import PeerOptions, peer_options
 from gossipbook.cli.common.member_folder import MemberFolder, name_option, write_atomically
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.common.start_failure import report_start_failure
+from gossipbook.cli.common.watermark import Watermark, keep_watermark, mark_new, mark_stopped
 from gossipbook.cli.prompt.commands.invitations import describe_invitation
 from gossipbook.cli.prompt.inviter import inviter_of
 from gossipbook.replica.stored import NEVER
-from gossipbook.storage.offline_peer import read_store
+from gossipbook.storage.environment import condition_of
+from gossipbook.storage.offline_peer import open_ledger
 from gossipbook.util.disk import sync_folder
 
 DEFAULT_MARKET = "DEMO"
@@ -36,9 +39,15 @@ SOLE_WITNESS = (
     "witness  you alone: everybody trusts you, and trades become final only while this peer runs",
     "         `admit NAME witness` adds a member as a witness; of four, one may be offline",
 )
-RECOVERING = (
-    "recover  {0} is lost or incomplete, so this peer signs nothing until members have restored it",
-    "         have all of them run `gossipbook join` again; if nobody ever joined, delete {1}",
+LOST = (
+    "recover  {store} is lost or incomplete, so this peer signs once members have restored its log",
+    "         have ALL of them run `gossipbook join`: trades that only absent ones hold are lost",
+    "         if it still waits then, its last entries reached nobody: delete {watermark}",
+    "         if nobody ever joined, move {folder} away, and start again",
+)
+COPIED = (
+    "recover  {folder} was copied or restored, so this peer signs once a member confirms its log",
+    "         if no member can run, and this is surely the latest copy, start once with --alone",
 )
 
 
@@ -61,27 +70,33 @@ def start(name: str, market: str | None, funds: tuple[str, str] | None, **others
     """
     options, folder = PeerOptions(**others), MemberFolder(Path(name))
     with report_start_failure():
+        replace(options, listen=options.listen or ":0").check_addresses()
         if not folder.key.exists():
             folder.require_unused("the members can go on with `gossipbook continue`")
             found(folder, name, make_market(market or DEFAULT_MARKET, funds))
         require_same_market(folder, market, funds)
-        is_lost = is_store_lost(folder)
+        watermark, is_lost = Watermark.read(folder), is_store_lost(folder)
         if is_lost and options.alone:
             raise gb.UsageError(
                 f"{folder.store} is lost or incomplete, so --alone could fork your log; omit it"
             )
-    options = replace(
-        options,
-        listen=options.listen or f"0.0.0.0:{default_port(folder)}",
-        rejoin=options.rejoin or is_lost,
-    )
-    run_with_options(
-        options,
-        network_file=str(folder.network),
-        key=str(folder.key),
-        store=str(folder.store),
-        greet=partial(greet, folder=folder, is_lost=is_lost),
-    )
+    doubt = LOST if is_lost else () if options.alone or watermark.matches(folder) else COPIED
+    rejoin = options.rejoin or bool(doubt)
+    if doubt:
+        Watermark(log_length=watermark.log_length).write(folder)
+    listen = options.listen or f"0.0.0.0:{default_port(folder)}"
+    try:
+        run_with_options(
+            replace(options, listen=listen, rejoin=rejoin, alone=options.alone or not rejoin),
+            network_file=str(folder.network),
+            key=str(folder.key),
+            store=str(folder.store),
+            greet=partial(greet, folder=folder, doubt=doubt, is_service=options.serve),
+            more_services=[partial(keep_watermark, folder=folder)],
+            recover_to=watermark.log_length if doubt else None,
+        )
+    finally:
+        mark_stopped(folder)
 
 
 def make_market(symbol: str, funds: tuple[str, str] | None) -> gb.Market:
@@ -108,9 +123,8 @@ def found(folder: MemberFolder, name: str, market: gb.Market) -> None:
         write_atomically(new.network, genesis._file_text())
         keypair.save(new.key)
         trio.run(initialize, new.store)
-        if folder.path.exists():  # it is unused
-            (folder.path / ".gitignore").unlink(missing_ok=True)
-            folder.path.rmdir()
+        mark_new(new)
+        folder.discard()
         new.path.rename(folder.path)
     sync_folder(folder.path.parent)
 
@@ -142,14 +156,18 @@ def require_same_market(
 
 
 def is_store_lost(folder: MemberFolder) -> bool:
-    """Return whether the store may lack what the key has signed: it is missing, unreadable, from a
-    backup, or its recovery was interrupted.
+    """Return whether the store may lack what the key has signed: it is missing, corrupt, made by
+    `gossipbook backup`, below the watermark, or not fully recovered.
     """
     try:
-        stored = read_store(folder.store).loaded
-    except (gb.StoreError, gb.UsageError):
+        with open_ledger(folder.store) as opened:  # unlike `read_store`, it skips the archive
+            stored = opened.peer.loaded
+    except gb.StoreError as error:
+        if condition_of(error) is not None:  # such as a full disk, which says nothing of the store
+            raise
         return True
-    return stored.votes_from == NEVER or stored.own_suspect
+    is_truncated = stored.own_length < Watermark.read(folder).log_length
+    return stored.votes_from == NEVER or stored.own_suspect or is_truncated
 
 
 def default_port(folder: MemberFolder) -> int:
@@ -168,15 +186,19 @@ def is_free(port: int) -> bool:
     return False
 
 
-async def greet(peer: gb.Peer, *, folder: MemberFolder, is_lost: bool) -> Answer:
-    """Explain the founder's role, and issue an invitation unless it would end up in a log."""
-    if is_lost:
-        return Answer([Line(text.format(folder.store, folder.path)) for text in RECOVERING], {})
+async def greet(
+    peer: gb.Peer, *, folder: MemberFolder, doubt: Sequence[str], is_service: bool
+) -> Answer:
+    """Explain why the peer cannot sign yet; or else the founder's role, with an invitation."""
+    if doubt:
+        paths = {"folder": folder.path, "store": folder.store, "watermark": folder.watermark}
+        return Answer([Line(text.format(**paths)) for text in doubt], {})
     witnesses = peer.membership.witnesses
     lines = [Line(text) for text in SOLE_WITNESS if witnesses == (peer.peer_id,)]
     if peer.peer_id not in witnesses:
         return Answer(lines, {})
-    if is_stdout_journal():
+    has_guests = peer.membership.members != (peer.peer_id,)
+    if is_stdout_journal() or (is_service and has_guests):  # nobody awaits it, and stdout is kept
         return Answer([*lines, Line(f"invite   gossipbook ask {folder.store} invite")], {})
     invited = describe_invitation(*inviter_of(peer).invite(LIFETIME, uses=GUESTS))
     return Answer([*lines, *invited.lines], {"command": "invite", **invited.fields})

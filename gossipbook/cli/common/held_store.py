@@ -15,16 +15,27 @@ import trio
 from gossipbook.errors import WriteRolledBack
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
+from gossipbook.replica.stored import NEVER
 from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
 
 
 class HeldStore(SqliteStore):
-    """An ``SqliteStore`` that writes nothing until ``on_start`` is called."""
+    """An ``SqliteStore`` that writes nothing until ``on_start`` is called.
+
+    With ``recover_to``, the store may be out of date. Its peer then recovers its votes as after a
+    loss, and signs nothing until its own log has that length.
+    """
 
     def __init__(
-        self, path: str, *, keep: Literal["recent", "all"], checkpoint: str | None
+        self,
+        path: str,
+        *,
+        keep: Literal["recent", "all"],
+        checkpoint: str | None,
+        recover_to: int | None = None,
     ) -> None:
         super().__init__(path, keep=keep, checkpoint=checkpoint)
+        self._recover_to = recover_to
         self._decided = trio.Event()
         self._has_started = False
 
@@ -32,6 +43,9 @@ class HeldStore(SqliteStore):
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenSqliteStore]:
         async with super().open(genesis, peer_id) as opened:
             opened.before_write = self._wait_for_start
+            if self._recover_to is not None:
+                opened.stored.own_length = max(opened.stored.own_length, self._recover_to)
+                opened.stored.votes_from = NEVER
             yield opened
 
     def on_start(self, has_started: bool) -> None:

@@ -39,6 +39,10 @@ class MemberFolder:
         return self.path / "port"
 
     @property
+    def watermark(self) -> Path:
+        return self.path / "watermark"
+
+    @property
     def checkpoint(self) -> Path:
         """The inviter's checkpoint, until the guest has caught up from it."""
         return self.path / "checkpoint"
@@ -47,6 +51,13 @@ class MemberFolder:
         """Create the folder, private to this user and ignored by git, since it will hold a key."""
         self.path.mkdir(mode=0o700, exist_ok=True)
         (self.path / ".gitignore").write_text("*\n")
+
+    def discard(self) -> None:
+        """Remove a folder that holds at most a key that was never used."""
+        for file in self.key, self.path / ".gitignore":
+            file.unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            self.path.rmdir()
 
     def require_unused(self, if_key_is_lost: str) -> None:
         """Raise UsageError if a folder without a key holds anything else."""

@@ -78,6 +78,11 @@ class InvitationTable:
         """Return the invitations that can still be used, oldest first."""
         return [issued for issued in self._issued.values() if issued.is_open(now)]
 
+    def replaces(self, secret: bytes, key: gb.PeerId, now: datetime) -> bool:
+        """Return whether this is the secret of an open invitation to replace ``key``."""
+        issued = self._issued.get(sha256(secret).digest())
+        return issued is not None and issued.replaces == key and issued.is_open(now)
+
     def find(self, secret: bytes, *, source: str, now_s: float) -> Issued:
         """Return the invitation with this secret. Raises UsageError if there is none, and also for
         a right secret while its source has guessed too often. ``now_s`` is monotonic.

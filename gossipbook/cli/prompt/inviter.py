@@ -101,7 +101,10 @@ class Inviter:
             raise gb.UsageError(f"{who} is this peer, whose key is not lost; name another member")
         change = gb.Replace(old, gb.Keypair.generate().peer_id)
         if peer.membership.is_made(change, peer.replica.is_closed, peer.replica.has_estate):
-            raise gb.UsageError(f"{who} is not a member; invite the guest under a new name")
+            raise gb.UsageError(
+                f"the key of {who} is not a member's, so it cannot be replaced; "
+                "the guest needs another invitation"
+            )
         if old in peer.membership.witnesses and peer.running.consensus.would_stall(change):
             raise gb.UsageError(
                 f"{who} is a witness, and without it too few are linked to finalize a new key; "
@@ -114,6 +117,8 @@ class Inviter:
         """Return the reply to a guest that has proven its key."""
         try:
             return await self._reply_to(request, source)
+        except gb.PeerClosed:
+            return Waiting("the inviter is stopping")
         except gb.UsageError as error:
             return Refusal(str(error))
         except gb.GossipbookError as error:
@@ -129,6 +134,11 @@ class Inviter:
         if peer.replica.is_closed(key):
             raise gb.UsageError(
                 "your key is retired; move your folder away, and join with a new invitation"
+            )
+        if self._table.replaces(request.secret, key, self._now):
+            raise gb.UsageError(
+                "the invitation is to replace the very key that you have presented; move your "
+                "folder away, and repeat the command"
             )
         if request.network_id and not peer.replica.may_write(key):
             return Waiting("the inviter has not caught up with your admission")
@@ -154,6 +164,7 @@ class Inviter:
         require_usable(issued, key, name, self._now)
         changes: list[MemberChange | gb.Name]
         if issued.replaces is not None:
+            self._require_replaceable(issued.replaces)
             changes = [gb.Replace(issued.replaces, key)]
         elif self._is_taken(name, key):
             raise gb.UsageError(
@@ -187,7 +198,8 @@ class Inviter:
         membership, names = self._peer.membership, Names(self._peer)
         for change, approved_by, missing in membership.proposals:
             if new_key(change) == key and self._peer.peer_id in approved_by:
-                others = sorted(map(names.peer, set(membership.witnesses) - set(approved_by)))
+                lost = [change.old] if isinstance(change, gb.Replace) else []
+                others = sorted(map(names.peer, {*membership.witnesses} - {*approved_by, *lost}))
                 return f"{missing} more of these witnesses must approve: {', '.join(others)}"
         return "the inviter has approved, but that is not final yet; are enough witnesses online?"
 

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 
 import pytest
 from click.testing import CliRunner
@@ -11,7 +12,7 @@ from support.programs import ROOT, run_python
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands import join
+from gossipbook.cli.commands import join, start
 from gossipbook.cli.commands.start import found, is_store_lost, make_market
 from gossipbook.cli.common.member_folder import MemberFolder
 from gossipbook.transport.join_frames import Waiting, Welcome
@@ -56,6 +57,25 @@ def test_store_from_a_backup_counts_as_lost(ann):
     assert is_store_lost(ann)
 
 
+@pytest.mark.parametrize("restored", ["nothing", "folder", "store", "key"])
+def test_double_sign_check_is_skipped_only_with_the_files_of_the_last_run(
+    ann, monkeypatch, restored
+):
+    started = []
+    monkeypatch.setattr(start, "run_with_options", lambda options, **_: started.append(options))
+    shutil.copytree("ann", "copy")
+    time.sleep(0.02)  # file times advance in ticks of up to 10 ms
+    if restored == "folder":
+        shutil.rmtree("ann")
+        shutil.copytree("copy", "ann")
+    elif restored != "nothing":
+        shutil.copy2(f"copy/{getattr(ann, restored).name}", "ann")
+    for _ in "first start", "next start, though no member has confirmed the log":
+        error_of("start --as ann --listen 127.0.0.1:0", status=0)
+    is_intact = restored == "nothing"
+    assert [(run.alone, run.rejoin) for run in started] == [(is_intact, not is_intact)] * 2
+
+
 @pytest.mark.parametrize("terms", ["--market TEA", "--funds 10 5000"])
 def test_other_terms_are_not_silently_ignored_on_resuming(ann, terms):
     assert "holds the market HONEY" in error_of(f"start --as ann {terms}")
@@ -87,6 +107,9 @@ def test_unrelated_folder_is_left_alone(ann, tmp_path, command):
         ("start --as ../bob", "is not allowed"),
         (f"join {INVITATION} --as NAME", "replace NAME with your own name"),
         (f"join {INVITATION[:-1]} --as bob", "incomplete"),
+        ("start --as bob --listen 127.0.0.1:99999", "outside 1 to 65535"),
+        (f"join {INVITATION} --as bob --web nonsense", "not HOST:PORT"),
+        (f"join {INVITATION} {INVITATION} --as bob", "unexpected argument '127.0.0.1:1';"),
         ("peer", "run `gossipbook start`"),
     ],
 )

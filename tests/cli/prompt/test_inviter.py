@@ -121,12 +121,13 @@ async def test_lost_key_invitation_passes_name_and_funds_once(autojump_clock):
     async with door() as ann:
         await ann.desk.do("list TEA member bob cash 900")
         secret, spare = await ann.invite("bob lost-key"), await ann.invite("bob lost-key")
+        assert is_refused(await ann.ask(2, secret, "bob"), "the very key")
         assert is_refused(await ann.ask(10, secret, "eve"), "write --as bob")
         assert isinstance(await ann.ask(10, secret, "bob"), Welcome)
         assert ann.peer.keys_of(BOB.peer_id) == (keypair(10).peer_id, BOB.peer_id)
         assert (await ann.desk.output("funds bob"))[1].split() == ["TEA", "bob", "10", "900"]
         assert is_refused(await ann.ask(11, secret, "bob"), "used up")
-        assert isinstance(await ann.ask(11, spare, "bob"), Refusal)
+        assert is_refused(await ann.ask(11, spare, "bob"), "cannot be replaced")
         assert is_refused(await ann.ask(2, await ann.invite(), "again"), "retired")
 
 
@@ -197,6 +198,7 @@ async def test_member_of_another_market_is_not_admitted(autojump_clock):
         (ALONE, ALICE, "invite alice lost-key", "is this peer"),
         (ALONE, ALICE, "invite nobody lost-key", "unknown member"),
         (ALONE, ALICE, f"invite {keypair(9).peer_id.hex()} lost-key", "is not a member"),
+        (ALONE, ALICE, "invite lost-key", "write a person's name"),
         (ALONE, ALICE, "invite 0", "give 1 to 1000"),
         (ALONE, ALICE, "invite for 999999999d", "at most 365d"),
         (ALONE, ALICE, "revoke 1", "no invitation '1' is open"),

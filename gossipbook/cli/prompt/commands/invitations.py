@@ -45,6 +45,8 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
     peer, inviter = session.peer, inviter_of(session.peer)
     if lifetime > MAX_LIFETIME:
         raise gb.UsageError(f"an invitation lasts at most {MAX_LIFETIME.days}d; give less")
+    if who == ANY_NAME or who.lower() == "lost-key":
+        raise gb.UsageError("write a person's name, as in `invite fay` or `invite eve lost-key`")
     if lost_key:
         old = find_key(peer, who)
         name = peer.all_names.get(old)
