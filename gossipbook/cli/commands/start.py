@@ -180,8 +180,7 @@ def default_port(folder: MemberFolder) -> int:
 
 
 def is_free(port: int) -> bool:
-    with suppress(OSError), socket.socket() as probe:
-        probe.bind(("0.0.0.0", port))
+    with suppress(OSError), socket.create_server(("0.0.0.0", port)):
         return True
     return False
 
