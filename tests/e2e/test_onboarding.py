@@ -81,6 +81,10 @@ def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
         club.run(name, "join", first)  # the restart has revoked it, but these are members
     club.trade("ann", "bob", final_count=2)
 
+    club.running.pop("ann").kill()
+    ann = club.run("ann", *start, address)
+    ann.read_invitation()  # a crash is no reason for a recovery
+
     club.running.pop("José").kill()
     shutil.rmtree(club.directory / "José")
     for_jose = ann.ask("invite josé lost-key")["invitation"]

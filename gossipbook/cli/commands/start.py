@@ -39,15 +39,21 @@ SOLE_WITNESS = (
     "witness  you alone: everybody trusts you, and trades become final only while this peer runs",
     "         `admit NAME witness` adds a member as a witness; of four, one may be offline",
 )
+ALL_MEMBERS = (
+    "         have ALL members repeat their `join` command first: 20 s after the first has linked,",
+    "         trades that only absent ones hold are contradicted",
+)
 LOST = (
     "recover  {store} is lost or incomplete, so this peer signs once members have restored its log",
-    "         have ALL of them run `gossipbook join`: trades that only absent ones hold are lost",
-    "         if it still waits then, its last entries reached nobody: delete {watermark}",
+    *ALL_MEMBERS,
+    "         if it still waits, its last entries reached nobody: stop it, and delete {watermark}",
     "         if nobody ever joined, move {folder} away, and start again",
 )
 COPIED = (
-    "recover  {folder} was copied or restored, so this peer signs once a member confirms its log",
+    "recover  {folder} was copied or changed, so this peer signs once a member confirms its log",
+    *ALL_MEMBERS,
     "         if no member can run, and this is surely the latest copy, start once with --alone",
+    "         never start another copy of {folder} again: that would fork your log",
 )
 
 
@@ -75,15 +81,16 @@ def start(name: str, market: str | None, funds: tuple[str, str] | None, **others
             folder.require_unused("the members can go on with `gossipbook continue`")
             found(folder, name, make_market(market or DEFAULT_MARKET, funds))
         require_same_market(folder, market, funds)
-        watermark, is_lost = Watermark.read(folder), is_store_lost(folder)
-        if is_lost and options.alone:
+        watermark = Watermark.read(folder)
+        doubt = doubt_about(folder, watermark)
+        if doubt is LOST and options.alone:
             raise gb.UsageError(
                 f"{folder.store} is lost or incomplete, so --alone could fork your log; omit it"
             )
-    doubt = LOST if is_lost else () if options.alone or watermark.matches(folder) else COPIED
+    doubt = () if options.alone else doubt
     rejoin = options.rejoin or bool(doubt)
     if doubt:
-        Watermark(log_length=watermark.log_length).write(folder)
+        replace(watermark, key_times=None).write(folder)
     listen = options.listen or f"0.0.0.0:{default_port(folder)}"
     try:
         run_with_options(
@@ -155,19 +162,18 @@ def require_same_market(
         )
 
 
-def is_store_lost(folder: MemberFolder) -> bool:
-    """Return whether the store may lack what the key has signed: it is missing, corrupt, made by
-    `gossipbook backup`, below the watermark, or not fully recovered.
-    """
+def doubt_about(folder: MemberFolder, watermark: Watermark) -> Sequence[str]:
+    """Return why the store may lack what the key has signed: ``LOST``, ``COPIED``, or nothing."""
     try:
         with open_ledger(folder.store) as opened:  # unlike `read_store`, it skips the archive
             stored = opened.peer.loaded
     except gb.StoreError as error:
         if condition_of(error) is not None:  # such as a full disk, which says nothing of the store
             raise
-        return True
-    is_truncated = stored.own_length < Watermark.read(folder).log_length
-    return stored.votes_from == NEVER or stored.own_suspect or is_truncated
+        return LOST
+    if stored.votes_from == NEVER or stored.own_suspect or stored.own_length < watermark.log_length:
+        return LOST
+    return () if watermark.matches(folder, stored) else COPIED
 
 
 def default_port(folder: MemberFolder) -> int:

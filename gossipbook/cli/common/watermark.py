@@ -2,11 +2,12 @@
 
 A founder must be able to sign while no member is online, so her start skips the double-sign check.
 That is safe only if her store is the one that she last ran with. The watermark shows that by the
-files' times, which every copy and restore alters. It also has the length of her log, so that
-a member with an old copy of it cannot end her recovery early.
+times of key, store and its own file, which copying alters, and by the latest seal. It also has the
+length of her log, so that a member with an old copy of it cannot end her recovery early.
 """
 
 import json
+import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict, dataclass, replace
@@ -16,9 +17,11 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.common.member_folder import MemberFolder, write_atomically
-from gossipbook.replica.stored import NEVER
+from gossipbook.replica.stored import NEVER, StoredState
 
 UPDATE_S = 1.0
+WRITE_NS = 5_000_000_000
+"""How long writing the watermark may take. A file that changed later than that was restored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,22 +34,35 @@ class Watermark:
     """The times of the stopped store; None while its peer runs, and after a crash."""
     log_length: int = 0
     """The length of the founder's log when she was last linked to a member."""
+    seal_number: int = 0
+    """The latest seal. After a crash, only this tells the store from an earlier copy."""
 
     @classmethod
     def read(cls, folder: MemberFolder) -> "Watermark":
-        with suppress(FileNotFoundError, ValueError, TypeError):
-            watermark = cls(**json.loads(folder.watermark.read_bytes()))
-            if type(watermark.log_length) is int:
-                return watermark
-        return cls()
+        """Read the file. If it was itself restored, only its lower bounds count."""
+        try:
+            fields, status = json.loads(folder.watermark.read_bytes()), folder.watermark.stat()
+            age_ns = max(status.st_ctime_ns, status.st_mtime_ns) - fields["written_ns"]
+            key_times = fields["key_times"] if age_ns <= WRITE_NS else None
+            bounds = int(fields["log_length"]), int(fields["seal_number"])
+            return cls(key_times, fields["store_times"], *bounds)
+        except (FileNotFoundError, ValueError, TypeError, KeyError):
+            return cls()
 
     def write(self, folder: MemberFolder) -> None:
-        write_atomically(folder.watermark, json.dumps(asdict(self)) + "\n")
+        os.utime(folder.path)  # reads the file system's clock, which may not be this machine's
+        fields = {"written_ns": folder.path.stat().st_mtime_ns, **asdict(self)}
+        write_atomically(folder.watermark, json.dumps(fields) + "\n")
 
-    def matches(self, folder: MemberFolder) -> bool:
+    def matches(self, folder: MemberFolder, stored: StoredState) -> bool:
         """Return whether the files are the ones with which the founder last ran."""
-        is_same_store = self.store_times in (None, _times_of(folder.store))
-        return is_same_store and self.key_times == _times_of(folder.key)
+        if self.key_times != _times_of(folder.key):
+            return False
+        if self.store_times is not None:
+            return self.store_times == _times_of(folder.store)
+        numbers = [seal.number for seal in stored.seals]
+        pruned = 0 if stored.checkpoint is None else stored.checkpoint.number
+        return max([pruned, *numbers]) >= self.seal_number
 
 
 def mark_new(folder: MemberFolder) -> None:
@@ -73,7 +89,7 @@ async def keep_watermark(peer: gb.Peer, folder: MemberFolder) -> AsyncIterator[N
         protocol = peer.running
         if protocol.own.is_recovered and protocol.consensus.voting.votes_from != NEVER:
             length = peer.replica.head(peer.peer_id).length if was_linked else old.log_length
-            new = Watermark(_times_of(folder.key), None, length)
+            new = Watermark(_times_of(folder.key), None, length, peer.replica.sealed.number)
         if new != old:
             with suppress(OSError):  # a full disk must not stop the peer; the next update retries
                 new.write(folder)

@@ -1,10 +1,12 @@
 """`gossipbook start` and `join`: their folders, their output, and what they refuse."""
 
+import json
 import os
 import shutil
 import subprocess
 import sys
 import time
+from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
@@ -13,8 +15,9 @@ from support.programs import ROOT, run_python
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import join, start
-from gossipbook.cli.commands.start import found, is_store_lost, make_market
+from gossipbook.cli.commands.start import COPIED, LOST, doubt_about, found, make_market
 from gossipbook.cli.common.member_folder import MemberFolder
+from gossipbook.cli.common.watermark import Watermark
 from gossipbook.transport.join_frames import Waiting, Welcome
 
 INVITATION = f"127.0.0.1:1/{'a' * 32}"
@@ -29,6 +32,10 @@ def ann(tmp_path, monkeypatch):
     return folder
 
 
+def doubt_of(folder):
+    return doubt_about(folder, Watermark.read(folder))
+
+
 def error_of(line, status=2):
     result = CliRunner().invoke(gossipbook, line.split())
     assert result.exit_code == status, result.output
@@ -38,7 +45,7 @@ def error_of(line, status=2):
 def test_founder_is_the_only_member_and_witness_and_her_new_store_is_not_lost(ann, tmp_path):
     genesis, key = gb.Genesis.load(ann.network), gb.Keypair.load(ann.key).peer_id
     assert genesis.witnesses == genesis.members == (key,) and genesis.names == {key: "ann"}
-    assert not is_store_lost(ann)
+    assert not doubt_of(ann)
     assert [*tmp_path.iterdir()] == [ann.path] and ann.path.stat().st_mode & 0o077 == 0
 
 
@@ -47,14 +54,34 @@ def test_missing_empty_or_corrupt_store_is_lost(ann, content):
     ann.store.unlink()
     if content is not None:
         ann.store.write_bytes(content)
-    assert is_store_lost(ann)
+    assert doubt_of(ann) == LOST
     assert "--alone could fork your log" in error_of("start --as ann --alone")
 
 
 def test_store_from_a_backup_counts_as_lost(ann):
     error_of("backup ann/me.db copy", status=0)
     shutil.copy("copy/me.db", ann.store)
-    assert is_store_lost(ann)
+    assert doubt_of(ann) == LOST
+
+
+def test_after_a_crash_the_store_must_have_reached_the_watermark(ann):
+    running = replace(Watermark.read(ann), store_times=None)
+    for bounds, doubt in ({}, ()), ({"seal_number": 1}, COPIED), ({"log_length": 1}, LOST):
+        replace(running, **bounds).write(ann)
+        assert doubt_of(ann) == doubt
+
+
+def test_restored_watermark_vouches_for_nothing_but_keeps_its_bounds(ann):
+    replace(Watermark.read(ann), seal_number=7).write(ann)
+    fields = json.loads(ann.watermark.read_text())
+    ann.watermark.write_text(json.dumps(fields | {"written_ns": fields["written_ns"] - 10**10}))
+    assert doubt_of(ann) == COPIED and Watermark.read(ann).seal_number == 7
+
+
+@pytest.mark.parametrize("content", ["", "[]", '{"written_ns": 0, "log_length": "x"}', "\xff"])
+def test_corrupt_watermark_vouches_for_nothing(ann, content):
+    ann.watermark.write_text(content, "latin-1")
+    assert doubt_of(ann) == COPIED
 
 
 @pytest.mark.parametrize("restored", ["nothing", "folder", "store", "key"])
