@@ -476,7 +476,7 @@ def check_bounds(cluster: Cluster) -> None:
     within its limit.
     """
     for peer in cluster.correct_peers:
-        for subject, count, limit in _bounded_state(peer, cluster.config, len(cluster.peers)):
+        for subject, count, limit in _bounded_state(peer, peer.running.config, len(cluster.peers)):
             assert 0 <= count <= limit, f"{subject}: {count}, where at most {limit} are allowed"
 
 

@@ -8,13 +8,19 @@ from gossipbook.genesis import Market
 from gossipbook.identity import short
 from gossipbook.log.frontier import Head
 from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.sim.topology import Topology
 from gossipbook.transport.link_model import Partition
 
 MAX_LINES = 40
 
 
 def explain_differences(
-    peers: Sequence[SimulatedPeer], markets: Sequence[Market], partition: Partition, *, now_s: float
+    peers: Sequence[SimulatedPeer],
+    markets: Sequence[Market],
+    partition: Partition,
+    *,
+    now_s: float,
+    topology: Topology | None = None,
 ) -> str:
     """Describe how the given peers differ and what keeps them from converging, one finding per
     line.
@@ -23,6 +29,10 @@ def explain_differences(
     if partition.members:
         groups = [str(sorted(group)) for group in partition.groups]
         lines.append(f"  a partition is in force: {' against '.join([*groups, 'the rest'])}")
+    if topology is not None:
+        components = topology.components(peer.index for peer in peers)
+        if len(components) > 1:
+            lines.append(f"  the topology does not connect {' with '.join(map(str, components))}")
     lines += _frontier_differences(peers)
     lines += _book_differences(peers, markets)
     for peer in peers:
