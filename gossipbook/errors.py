@@ -11,12 +11,14 @@ caller of `submit`. Other errors, such as a forked identity or a wrong clock, de
       RemoteError               EncodingError, InvalidEntry, BadSignature, ProtocolViolation,
                                 WrongNetwork
       StoreError                WriteRolledBack, WriteUndecided
+      HistoryForgotten          HistoryUnavailable
       IdentityForked, ClockError, OwnHeadUnconfirmed, ClientIdTooOld, OrderVoided,
-      SubscriberLagged, HistoryForgotten, PositionUnknown, NotConverged
+      SubscriberLagged, PositionUnknown, NotConverged
       ConnectionLost, Unreachable
 """
 
 __all__ = [
+    "RETRYABLE_ERRORS",
     "BadSignature",
     "ClientIdTooOld",
     "ClockError",
@@ -24,6 +26,7 @@ __all__ = [
     "EncodingError",
     "GossipbookError",
     "HistoryForgotten",
+    "HistoryUnavailable",
     "IdentityForked",
     "InvalidCommand",
     "InvalidEntry",
@@ -122,6 +125,10 @@ class HistoryForgotten(GossipbookError):
     """This peer has pruned the requested history."""
 
 
+class HistoryUnavailable(HistoryForgotten):
+    """No linked peer has sent the requested trades of the ledger. A later attempt may succeed."""
+
+
 class PositionUnknown(GossipbookError):
     """This peer cannot compute a position yet. The peer's history starts at a checkpoint, and the
     totals of earlier trades are still missing.
@@ -177,6 +184,18 @@ class ProtocolViolation(RemoteError):
 
 class WrongNetwork(RemoteError):
     """The remote peer belongs to another network: the two genesis values differ."""
+
+
+RETRYABLE_ERRORS = (
+    OwnHeadUnconfirmed,
+    ClockError,
+    WriteRolledBack,
+    PositionUnknown,
+    HistoryUnavailable,
+)
+"""The errors after which a call had no effect, and may succeed later. Pause before you repeat the
+call, since it can fail without waiting.
+"""
 
 
 def but_what(data: bytes) -> str:

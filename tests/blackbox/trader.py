@@ -13,14 +13,7 @@ from blackbox.history import Attempt, CancelAll, History, Intent, require
 
 import gossipbook as gb
 
-NOT_PLACED = (
-    gb.UsageError,
-    gb.OwnHeadUnconfirmed,
-    gb.ClientIdTooOld,
-    gb.ClockError,
-    gb.IdentityForked,
-    gb.WriteRolledBack,
-)
+NOT_PLACED = (*gb.RETRYABLE_ERRORS, gb.UsageError, gb.ClientIdTooOld, gb.IdentityForked)
 """The errors that, according to the documentation of ``submit``, mean nothing was submitted."""
 
 FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)

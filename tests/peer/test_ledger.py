@@ -71,7 +71,7 @@ async def test_ledger_accepts_a_cursor_into_pruned_history():
 async def test_retention_drops_old_trades_and_reports_the_gap():
     async with gb.open_peer(ALONE, KEY, keep_trades=timedelta(seconds=25)) as peer:
         trades = await trade(peer, 9, pause_s=10)
-        with pytest.raises(gb.HistoryForgotten, match="lacks trades 0 to 31"):
+        with pytest.raises(gb.RETRYABLE_ERRORS, match="lacks trades 0 to 31"):
             await peer.ledger("ONE")
         assert (
             await peer.ledger("ONE", after=trades[-1].time - timedelta(seconds=25)) == trades[48:]

@@ -13,7 +13,7 @@ from gossipbook.sim.order_flow import OrderFlow
 
 QUOTE_LIFETIME = timedelta(minutes=1)  # so that a stopped bot's orders expire
 RETRY_S = 1.0  # after an order that the peer could not sign or store
-RETRYABLE_ERRORS = (gb.OwnHeadUnconfirmed, gb.NotAMember, gb.ClockError, gb.StoreError)
+OBSTACLES = (*gb.RETRYABLE_ERRORS, gb.NotAMember, gb.StoreError)  # no order is ever repeated
 
 log = logging.getLogger("gossipbook.bot")
 
@@ -46,7 +46,7 @@ async def trade_randomly(
                 command = replace(command, expires=QUOTE_LIFETIME)
             try:
                 receipt = await peer.submit(command)
-            except RETRYABLE_ERRORS as error:
+            except OBSTACLES as error:
                 if obstacle is not type(error):  # log each kind of error only once in a row
                     log.warning("the bot waits: %s", error, extra={"reason": str(error)})
                 obstacle = type(error)

@@ -14,7 +14,7 @@ from starlette.requests import HTTPConnection, Request
 from starlette.responses import JSONResponse, Response
 
 import gossipbook as gb
-from gossipbook.services.web.ledger_pages import HistoryForgotten, HistoryUnavailable
+from gossipbook.services.web.ledger_pages import HistoryForgotten
 from gossipbook.services.web.writes import FailedAfterSubmit, RestartRequired
 
 STATUS: Mapping[type[gb.GossipbookError], int] = {
@@ -26,8 +26,8 @@ STATUS: Mapping[type[gb.GossipbookError], int] = {
     gb.IdentityForked: 409,
     gb.OrderVoided: 409,
     RestartRequired: 409,
+    gb.HistoryUnavailable: 503,
     gb.HistoryForgotten: 410,
-    HistoryUnavailable: 503,
     gb.PositionUnknown: 503,
     gb.OwnHeadUnconfirmed: 503,
     gb.ClockError: 503,

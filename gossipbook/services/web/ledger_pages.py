@@ -21,10 +21,6 @@ MAX_SEARCHES = 32
 Keys: TypeAlias = tuple[gb.PeerId, ...]
 
 
-class HistoryUnavailable(gb.GossipbookError):
-    """No linked peer sent a ledger block in time. A retry may succeed."""
-
-
 class HistoryForgotten(gb.HistoryForgotten):
     """Trades of the requested range are gone. Those from number ``since`` on can be read."""
 
@@ -105,7 +101,7 @@ class LedgerPages:
             reading.advance()
         except gb.HistoryForgotten:
             if not is_conclusive:
-                raise HistoryUnavailable(
+                raise gb.HistoryUnavailable(
                     f"{describe_gap(market, reading.pending)}, and no linked peer has sent them in "
                     f"time; try again, or read from since={reading.pending.end}"
                 ) from None
@@ -141,7 +137,7 @@ class LedgerPages:
         newest = self._searches[subject] = search.result
         drop_oldest(self._searches, MAX_SEARCHES)
         if not is_conclusive and newest.first > snapshot.first and len(newest.trades) < count:
-            raise HistoryUnavailable(
+            raise gb.HistoryUnavailable(
                 f"the ledger of {market} lacks trades before number {newest.first}, and no linked "
                 f"peer has sent them in time; try again, or read from since={newest.first}"
             )

@@ -11,7 +11,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.services.web import reads
-from gossipbook.services.web.ledger_pages import HistoryForgotten, HistoryUnavailable, LedgerPages
+from gossipbook.services.web.ledger_pages import HistoryForgotten, LedgerPages
 from gossipbook.services.web.requests import LedgerQuery, PositionQuery
 
 pytestmark = virtual_time
@@ -123,7 +123,7 @@ async def test_without_a_link_only_trades_beyond_the_own_retention_are_gone():
         club.network.partition([ben])
         await until(lambda: not ann.peers() and not ben.peers(), "the link has closed")
         for query in ({"last": 50}, {"since": 0}):
-            with pytest.raises(HistoryUnavailable, match="try again"):
+            with pytest.raises(gb.HistoryUnavailable, match="try again"):
                 await fills(LedgerPages(ben), author="ann", **query)
         assert (await fills(LedgerPages(ann), last=50))["missing_before"] == 3
 
