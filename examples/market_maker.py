@@ -4,8 +4,9 @@
 
 New quotes replace the old ones atomically, in one entry, so the market always has quotes. They
 expire after 30 s, in case the maker crashes. The more the maker has bought, the lower it quotes.
-The time to compute a quote does not grow with the trading history. The customer is another peer
-that buys and sells at random, and waits for each final result.
+Its position never exceeds a limit, even if an old quote fills before its cancel is final. The time
+to compute a quote does not grow with the trading history. The customer is another peer that buys
+and sells at random, and waits for each final result.
 """
 
 import random
@@ -20,21 +21,26 @@ TEA = gb.Market("TEA", tick_size="0.05")
 GENESIS = gb.Genesis(
     "market maker", [TEA], members={"maker": MAKER.peer_id, "customer": CUSTOMER.peer_id}
 )
+SIZE, LIMIT = 10, 40
+LIFETIME = timedelta(seconds=30)
 
 
 async def quote(maker: gb.Peer, value: float) -> None:
-    """Replace the maker's quotes with a bid and an ask of ten units each, around ``value``."""
-    held = maker.position("TEA").quantity
-    quotes: list[gb.Command] = [gb.CancelOrder(order.order_id) for order in maker.orders("TEA")]
-    for side, distance in (("buy", -0.1), ("sell", 0.1)):
-        price = TEA.round_price(value - 0.01 * float(held) + distance, side)
-        quotes.append(
-            gb.LimitOrder(
-                "TEA", side, price=price, quantity=10, post_only=True, expires=timedelta(seconds=30)
-            )
-        )
-    await maker.submit(quotes)
-    print(f"worth {value:5.2f}, {held:3} held: bids {quotes[-2].price}, offers {quotes[-1].price}")
+    """Replace the maker's quotes with a bid and an ask around ``value``."""
+    await maker.wait_until_caught_up()
+    exposure, held = maker.exposure("TEA"), maker.position("TEA", final=True).quantity
+    cancels = [gb.CancelOrder(order.order_id) for order in maker.orders("TEA")]
+    quotes = []
+    for side, sign in (("buy", 1), ("sell", -1)):
+        price = TEA.round_price(value - 0.01 * float(held) - 0.1 * sign, side)
+        size = min(SIZE, LIMIT - sign * held - exposure[side])
+        if size > 0:
+            terms = {"price": price, "quantity": size, "post_only": True, "expires": LIFETIME}
+            quotes.append(gb.LimitOrder("TEA", side, **terms))
+    if cancels or quotes:
+        await maker.submit(cancels + quotes)
+    shown = ", ".join(f"{order.side} {order.quantity} at {order.price}" for order in quotes)
+    print(f"worth {value:5.2f}, {held:3} held: {shown}")
 
 
 async def main() -> None:
@@ -45,7 +51,10 @@ async def main() -> None:
         gb.open_peer(GENESIS, CUSTOMER, transport=at_customer, bootstrap=["maker"]) as customer,
     ):
         for _ in range(10):
-            await quote(maker, value)
+            try:
+                await quote(maker, value)
+            except gb.RETRYABLE_ERRORS as error:  # nothing was placed; the next round tries again
+                print(f"no new quotes: {error}")
             await gb.wait_until_equal([maker, customer])
             side, quantity = rng.choice(["buy", "sell"]), rng.randint(1, 10)
             result = await customer.place(gb.MarketOrder("TEA", side, quantity=quantity))

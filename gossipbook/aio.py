@@ -399,6 +399,7 @@ class Peer:
     history = _awaited(on_trio.Peer.history)
     outcome = _awaited(on_trio.Peer.outcome)
     position = _awaited(on_trio.Peer.position)
+    exposure = _awaited(on_trio.Peer.exposure)
     available = _awaited(on_trio.Peer.available)
     position_since = _awaited(on_trio.Peer.position_since)
     orders = _awaited(on_trio.Peer.orders)

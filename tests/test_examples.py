@@ -82,7 +82,7 @@ the network has healed, and the ladder equals the book
 [1-9]\d* trades stand, [1-9]\d* were busted
 """,
     "market_maker.py": r"""
-(worth +\d+\.\d\d, +-?\d+ held: bids \d+\.\d[05], offers \d+\.\d[05]
+(worth +\d+\.\d\d, +-?\d+ held: buy \d+ at \d+\.\d[05], sell \d+ at \d+\.\d[05]
   the customer has placed: (buy|sell) \d+ at market in TEA: filled; \d+\.\d[05] on average
 ){10}10 fills, 0 orders left
 """,

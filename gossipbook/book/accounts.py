@@ -7,7 +7,7 @@ query's cost is proportional to its result. A rollback removes the undone comman
 from array import array
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import TypeAlias, final
 
@@ -35,6 +35,7 @@ class Accounts:
         self._fills: dict[PeerId, array[int]] = {}
         self._orders: dict[PeerId, array[int]] = {}
         self._orders_covered: dict[PeerId, int] = {}
+        self._still_open: dict[PeerId, tuple[list[Key], int]] = {}  # with the orders seen
         self._final_records: dict[Key, list[int]] = {}
         self._final_records_covered: dict[PeerId, int] = {}
         self._sums = _RunningSums(history)
@@ -67,6 +68,19 @@ class Accounts:
                 indexed.append(position)
         self._orders_covered[author] = len(history)
         return indexed
+
+    def still_open(self, author: PeerId, is_open: Callable[[Key], bool]) -> list[Key]:
+        """Return the keys of the author's orders that are placed and open in final history.
+
+        Such an order never reopens, so once `is_open` has rejected it, it is not visited again.
+        """
+        history, positions = self._history, self.orders(author)
+        keys, seen = self._still_open.get(author, ([], 0))
+        end = bisect_left(positions, history.final)
+        new = [history.command_keys[position] for position in positions[seen:end]]
+        keys = [key for key in [*keys, *new] if is_open(key)]
+        self._still_open[author] = keys, end
+        return keys
 
     def final_records(self, key: Key) -> Sequence[int]:
         """Return the indexes of the history's final records about one order: its trades as the
@@ -116,7 +130,7 @@ class Accounts:
         self._sums.roll_back(position)
         self._final_sums.roll_back(position)
         if position < self._history.final:  # only to check or repair an engine
-            self._final_records, self._final_records_covered = {}, {}
+            self._final_records, self._final_records_covered, self._still_open = {}, {}, {}
         for author, covered in self._orders_covered.items():
             self._orders_covered[author] = min(covered, position)
             while self._orders[author] and self._orders[author][-1] >= position:

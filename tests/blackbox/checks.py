@@ -11,7 +11,7 @@ from itertools import product
 from math import inf
 
 from blackbox.funds_checks import FundsChecker
-from blackbox.history import Attempt, History, Intent, require
+from blackbox.history import Attempt, History, Intent, Sample, require
 from blackbox.ledger_checks import LedgerChecker
 from blackbox.readers import book_rows
 from blackbox.reference import Logged, Reference
@@ -19,7 +19,7 @@ from blackbox.settlement import SettlementChecker
 from blackbox.tap import Tap
 
 import gossipbook as gb
-from gossipbook.book.payload import Placement, dated, to_instructions
+from gossipbook.book.payload import Placement, Replacement, dated, to_instructions
 from gossipbook.genesis import ms_at
 
 
@@ -42,6 +42,7 @@ class Checker:
             self._check_deliveries()
             self._check_polls()
             self._check_samples()
+            self._check_exposures()
             self._check_retention()
             await LedgerChecker(self._history, self._tap, self._peers, self.reference).check_all()
             await SettlementChecker(
@@ -281,3 +282,34 @@ class Checker:
                     "orders is complete once caught_up",
                     f"{command.command_id} is missing {when}",
                 )
+
+    def _check_exposures(self) -> None:
+        """Check that each exposure covered what its orders went on to fill."""
+        for sample in self._history.samples:
+            signed = [
+                command
+                for command in self.reference.commands[sample.author]
+                if self._tap.signed_s[command.entry.id] < sample.time_s
+            ]
+            is_complete = sample.caught_up and not any(
+                self._may_have_lost_entry(command, sample.time_s) for command in signed
+            )
+            for market, exposure in sample.exposures.items() if is_complete else ():
+                fills = self._later_fills(sample, market, signed)
+                for side, shown in exposure.items():
+                    filled = sum(fill.quantity for fill in fills if fill.side == side)
+                    detail = f"{exposure} in {market} at {sample.time_s:.3f} s, but then {fills}"
+                    require(filled <= shown, "exposure covers all later fills", detail)
+
+    def _later_fills(self, sample: Sample, market: str, signed: list[Logged]) -> list[gb.Fill]:
+        """Return the fills of the ``signed`` orders after the sample's seal, without the orders
+        that got a new quantity after the sample.
+        """
+        order_ids = {command.command_id for command in signed}
+        for command_id, command, *_ in self.reference.commands[sample.author][len(signed) :]:
+            if isinstance(command, Replacement) and command.quantity:
+                target = {"seq": command.target_seq, "index": command.target_index}
+                order_ids.discard(command_id._replace(**target))
+        since = self.reference.seals[sample.seal].command_counts[market]
+        fills = self.reference.fills(market, sample.author, since)
+        return [fill for fill in fills if fill.order_id in order_ids]

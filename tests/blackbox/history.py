@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import Literal, NamedTuple
 
 import trio
@@ -140,6 +141,7 @@ class Sample:
     known_orders: set[gb.OrderId]
     """The ids of the peer's own orders, open or closed, as ``Peer.orders`` returned them."""
     accounts: dict[str, dict[gb.PeerId, Account]]
+    exposures: dict[str, dict[gb.Side, Decimal]]
 
 
 @dataclass

@@ -228,6 +228,7 @@ class Recorder:
                 for market in peer.genesis.markets
                 if market.funds
             },
+            {market: peer.exposure(market) for market in self._markets},
         )
         self._history.samples.append(sample)
         self._history.record_outcomes(orders)

@@ -322,6 +322,19 @@ LIST = [
 ]
 LISTINGS = case_of(RunFor(4000), *LIST, RunFor(6000), peers=3, witnesses=1)
 BLOCKS = LISTINGS._replace(checkpoint_every=24)
+
+
+def expose_only_open_orders(patch):
+    def sabotaged(self, market):
+        orders = self.orders(market)
+        return {
+            side: sum(order.remaining for order in orders if order.side == side)
+            for side in ("buy", "sell")
+        }
+
+    patch(gb.Peer, "exposure", sabotaged)
+
+
 RETURN = case_of(
     *(RunFor(5000), Begin(Absence(2)), LIST[1], RunFor(4000), End(0)),
     *(RunFor(2000), Begin(Crash(2)), End(2)),
@@ -346,6 +359,7 @@ SABOTAGES_IN_CASES = [
     (ignore_since_in_the_ledger, LISTINGS, "the ledger equals the replay"),
     (fetch_no_blocks, NEWCOMER, "every peer can read the whole ledger"),
     (report_too_short_gap, RETURN, "a subscriber can fill its gaps from the ledger"),
+    (expose_only_open_orders, RETURN, "exposure covers all later fills"),
     (drop_missed_orders, RETURN, "a member knows the outcome of each order"),
     (drop_recovered_orders_at_restart, RETURN, "a member knows the outcome of each order"),
     (ignore_missed_fills, RETURN, "the outcome of an order is true"),

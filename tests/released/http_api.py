@@ -189,6 +189,7 @@ async def _terms(client: Client) -> None:
     await client.send("GET /api/market?market=LOTS")
     await client.send("GET /api/available?market=LOTS&author=bob&final=true")
     await client.send("GET /api/available?market=BTC-USD")
+    await client.send("GET /api/exposure?market=LOTS")
     uncovered = ORDER | {"market": "LOTS", "quantity": "6"}
     await client.send("POST /api/orders", "insufficient funds", json=uncovered)
 

@@ -42,11 +42,12 @@ async function runRound() {
   const peer = await api.get("peer");
   if (!peer.caught_up) return; // its list of our open orders may be incomplete
   await openAccount(peer);
+  const exposure = await api.get("exposure", { market }); // first, so that no fill is in neither
   await readFills();
   const terms = await api.get("market", { market }); // each round, since a listing changes them
   const mayQuote = terms.state === "open" && !peer.stall; // in a stall, no fill would arrive
   const wanted = mayQuote ? quotes(parse(terms.tick_size), parse(terms.lot_size)) : [];
-  await requote(wanted, peer.last_client_id);
+  await requote(wanted, exposure, peer.last_client_id);
 }
 
 async function openAccount(peer) {
@@ -80,12 +81,12 @@ function quotes(tick, lot) {
 }
 
 /** Cancels and places in one entry. An order that already matches keeps its time priority. */
-async function requote(wanted, lastClientId) {
+async function requote(wanted, exposure, lastClientId) {
   const open = await api.get("orders", { market });
   const kept = wanted.map((quote) => open.find((order) => matches(order, quote)));
   const commands = [
     ...open.filter((order) => !kept.includes(order)).map(({ id }) => ({ action: "cancel", id })),
-    ...wanted.filter((_, index) => !kept[index]).map(placement),
+    ...wanted.filter((quote, index) => !kept[index] && fits(quote, exposure)).map(placement),
   ].slice(0, 256); // the batch size limit; the next round does the rest
   if (!commands.length) return;
   const body = { commands, client_id: state.nextClientId(lastClientId) };
@@ -93,6 +94,12 @@ async function requote(wanted, lastClientId) {
   for (const order of orders.filter((order) => order.state === "rejected")) {
     console.error(`${order.side} at ${order.price} was rejected: ${order.reason}`);
   }
+}
+
+/** Whether the limit holds even if the old quotes fill before their cancels are final. */
+function fits({ side, quantity }, exposure) {
+  const held = side === "buy" ? state.quantity : -state.quantity;
+  return held + parse(exposure[side]) + quantity <= limit;
 }
 
 function matches(order, quote) {

@@ -69,6 +69,7 @@ class Api:
             get("/api/market", read(reads.market), requests.MarketQuery, responses.Market),
             get("/api/available", read(reads.available), requests.AvailableQuery, responses.Funds),
             get("/api/position", read(reads.position), requests.PositionQuery, responses.Positions),
+            get("/api/exposure", read(reads.exposure), requests.MarketQuery, responses.Exposure),
             get("/api/fills", page(reads.fills), requests.LedgerQuery, responses.FillsPage),
             get("/api/ledger", page(reads.ledger), requests.LedgerQuery, responses.LedgerPage),
             get("/api/book", read(reads.book), requests.BookQuery, responses.Book),

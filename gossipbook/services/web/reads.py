@@ -36,6 +36,12 @@ async def available(peer: gb.Peer, query: requests.AvailableQuery) -> Fields:
     return available_fields(peer, query.market, _key_of(peer, query.author), final=query.final)
 
 
+async def exposure(peer: gb.Peer, query: requests.MarketQuery) -> Fields:
+    """How much this peer's orders can still buy and sell beyond its final position."""
+    quantities = peer.exposure(query.market)
+    return {"market": query.market, **{side: f"{quantities[side]:f}" for side in quantities}}
+
+
 async def position(peer: gb.Peer, query: requests.PositionQuery) -> Fields | list[Fields]:
     """The position of a member, by default this peer; a list if no market is given.
 

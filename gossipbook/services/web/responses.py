@@ -166,6 +166,15 @@ class Position(TypedDict):
 
 Positions = list[Position] | Position
 
+
+class Exposure(TypedDict):
+    """The quantities that the peer's orders can still buy and sell beyond its final position."""
+
+    market: str
+    buy: Amount
+    sell: Amount
+
+
 # ---------------------------------------------------------------- markets
 
 

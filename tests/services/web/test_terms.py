@@ -62,6 +62,19 @@ async def get(client: httpx.AsyncClient, path: str) -> Any:
 
 
 @real_time
+async def test_api_returns_the_exposure_of_an_order_whose_cancel_is_tentative() -> None:
+    async with (
+        gb.open_peer(network_of(FUNDED), KEYS[1], alone=True) as bob,  # nothing becomes final
+        client_of(bob) as client,
+    ):
+        await bob.submit(gb.LimitOrder(**ORDER))
+        await bob.cancel_orders()
+        exposure = await get(client, "/api/exposure?market=TEA")
+        assert exposure == {"market": "TEA", "buy": "2", "sell": "0"}
+        assert (await client.get("/api/exposure?market=RICE")).status_code == 404
+
+
+@real_time
 async def test_api_returns_market_terms_and_each_members_available_funds() -> None:
     funds = {None: gb.Funds(5, 500), CAROL: gb.Funds(cash=7)}
     market = gb.Market("TEA", funds=funds, closes=datetime(2999, 1, 1, tzinfo=UTC))

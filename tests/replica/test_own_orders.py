@@ -1,0 +1,191 @@
+"""``exposure``: what a peer's orders can still fill beyond its final position."""
+
+from datetime import timedelta
+from decimal import Decimal
+from random import Random
+
+import pytest
+
+import gossipbook as gb
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_book import OrderBook
+from gossipbook.genesis import time_at
+
+GENESIS = gb.Genesis("exposure", [gb.Market("TEA"), gb.Market("JAM")], checkpoint_every=24)
+WITNESS, MAKER, TAKER = range(3)
+
+
+def tea(side, quantity, price=10, **options):
+    return gb.LimitOrder("TEA", side, price=price, quantity=quantity, **options)
+
+
+def new_cluster(seed=0):
+    cluster = gb.sim.Cluster(GENESIS, peers=3, witnesses=1, seed=seed)
+    cluster.run_for(1)
+    return cluster
+
+
+def with_final_bid(**options):
+    """Return a cluster, its maker, and the id of the maker's final bid for 4."""
+    cluster = new_cluster()
+    bid = cluster.submit(MAKER, tea("buy", 4, **options)).order_id
+    cluster.run_for(1)
+    return cluster, cluster.peers[MAKER], bid
+
+
+def isolate_maker(cluster):
+    cluster.partition([MAKER], [WITNESS, TAKER])
+
+
+def test_cancelled_order_counts_until_the_cancel_is_final():
+    cluster, maker, bid = with_final_bid()
+    isolate_maker(cluster)
+    cluster.submit(TAKER, tea("sell", 3))
+    cluster.submit(MAKER, [gb.CancelOrder(bid), tea("sell", 2, price=11)])
+    cluster.run_for(1)
+    assert [order.side for order in maker.orders("TEA")] == ["sell"]
+    assert maker.exposure("TEA") == {"buy": 4, "sell": 2}
+    assert maker.exposure("JAM") == {"buy": 0, "sell": 0}
+
+    cluster.heal()
+    cluster.run_for(5)
+    assert maker.position("TEA", final=True).quantity == 3
+    assert maker.exposure("TEA") == {"buy": 0, "sell": 2}
+
+
+def test_new_quantity_counts_on_top_of_the_old():
+    cluster, maker, bid = with_final_bid()
+    isolate_maker(cluster)
+    cluster.submit(TAKER, tea("sell", 3))
+    cluster.submit(MAKER, gb.ReplaceOrder(bid, quantity=3))
+    cluster.run_for(1)
+    assert maker.exposure("TEA")["buy"] == 4 + 3
+
+    cluster.heal()
+    cluster.run_for(5)
+    cluster.submit(TAKER, tea("sell", 9))
+    cluster.run_for(1)
+    assert maker.position("TEA", final=True).quantity == 3 + 3
+
+
+def test_tentative_fills_rejections_and_remainders_count():
+    cluster, maker, _ = with_final_bid()
+    cluster.partition([WITNESS], [MAKER, TAKER])
+    cluster.submit(TAKER, tea("sell", 4))
+    unfillable = tea("buy", 5, time_in_force="fok")
+    cluster.submit(MAKER, [unfillable, gb.MarketOrder("TEA", "sell", quantity=7)])
+    cluster.run_for(1)
+    assert not maker.orders("TEA")
+    assert maker.exposure("TEA") == {"buy": 4 + 5, "sell": 7}
+
+
+def test_order_counts_until_its_expiry_is_final():
+    cluster, maker, _ = with_final_bid(expires=timedelta(seconds=2))
+    isolate_maker(cluster)
+    cluster.run_for(6)
+    assert not maker.orders("TEA") and maker.exposure("TEA")["buy"] == 4
+    cluster.heal()
+    cluster.run_for(8)
+    assert maker.exposure("TEA")["buy"] == 0
+
+
+def test_orders_count_while_they_are_queued_or_being_written():
+    cluster, maker, _ = with_final_bid()
+    cluster.submit_nowait(MAKER, tea("buy", 1))
+    cluster.submit_nowait(MAKER, tea("buy", 2))
+    assert maker.running.own.in_flight and maker.running.own.queued_count
+    assert maker.exposure("TEA")["buy"] == 4 + 1 + 2
+
+
+def test_orders_keep_their_quantity_in_finer_units():
+    cluster, maker, _ = with_final_bid()
+    isolate_maker(cluster)
+    cluster.submit(MAKER, tea("buy", 1))
+    cluster.approve(WITNESS, gb.ListMarket(gb.Market("TEA", lot_size="0.1")))
+    cluster.run_for(1)
+    cluster.heal()
+    while maker.genesis.market("TEA").lot_size == 1:
+        cluster.run_for(0.005)
+    assert str(maker.exposure("TEA")["buy"]) == "5.0"
+
+
+def test_exposure_needs_witnesses_and_a_listed_market():
+    with pytest.raises(gb.NoFinality):
+        gb.sim.Cluster(GENESIS, peers=1).peers[0].exposure("TEA")
+    with pytest.raises(gb.UnknownMarket):
+        new_cluster().peers[0].exposure("RICE")
+
+
+def test_exposure_visits_neither_the_book_nor_closed_orders(monkeypatch):
+    cluster, maker, bid = with_final_bid()
+    cluster.submit(MAKER, [tea("sell", 1, price=20, time_in_force="ioc")] * 5)
+    cluster.submit(TAKER, [tea("sell", 1, price=30)] * 5)
+    cluster.run_for(1)
+    isolate_maker(cluster)
+    cluster.submit(MAKER, gb.CancelOrder(bid))
+    maker.exposure("TEA")
+
+    visited, final_order = [], MatchingEngine.final_order
+
+    def counted(engine, key, final_ms):
+        visited.append(key)
+        return final_order(engine, key, final_ms)
+
+    monkeypatch.setattr(MatchingEngine, "final_order", counted)
+    monkeypatch.delattr(MatchingEngine, "rewind")
+    monkeypatch.delattr(OrderBook, "orders")
+    assert maker.exposure("TEA")["buy"] == 4
+    assert visited == [bid[1:]]
+
+
+def naive_exposure(peer):
+    """Compute the exposure from the whole final book and the tentative commands."""
+    now = time_at(peer.replica.sealed.not_before_ms)
+    resting = [
+        order
+        for order in peer.book("TEA", final=True).orders
+        if order.order_id.author == peer.peer_id and not (order.expires and order.expires <= now)
+    ]
+    sides = {order.order_id: order.side for order in resting}
+    sizes = [(order.side, order.quantity) for order in resting]
+    for command_id, command, *_ in peer.commands("TEA")[len(peer.commands("TEA", final=True)) :]:
+        if command_id.author != peer.peer_id or isinstance(command, gb.CancelOrder):
+            continue
+        if not isinstance(command, gb.ReplaceOrder):
+            sides[command_id] = command.side
+            sizes.append((command.side, command.quantity))
+        elif command.quantity and command.order_id in sides:
+            sizes.append((sides[command.order_id], command.quantity))
+    return {
+        side: sum((size for own, size in sizes if own == side), Decimal(0))
+        for side in ("buy", "sell")
+    }
+
+
+def random_command(random, order_ids):
+    side, size = random.choice(["buy", "sell"]), random.randint(1, 5)
+    price = random.randint(9, 11)
+    if not order_ids or random.random() < 0.55:
+        expires = random.choice([None, timedelta(seconds=0.5)])
+        return tea(side, size, price, expires=expires)
+    target = random.choice(order_ids[-4:])
+    changes = [{"quantity": size}, {"price": price}, {"reduce_by": 1}]
+    replacements = [gb.ReplaceOrder(target, **change) for change in changes]
+    return random.choice([gb.CancelOrder(target), *replacements])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_exposure_equals_the_model_across_partitions_and_checkpoints(seed):
+    cluster, random, order_ids = new_cluster(seed), Random(seed), {MAKER: [], TAKER: []}
+    for step in range(100):
+        if step % 20 == 10:
+            cluster.partition(*random.choice([([0], [1, 2]), ([1], [0, 2])]))
+        elif step % 20 == 0:
+            cluster.heal()
+        index = random.choice([MAKER, TAKER])
+        command = random_command(random, order_ids[index])
+        order_ids[index].append(cluster.submit(index, command).order_id)
+        cluster.run_for(random.choice([0.01, 0.3]))
+        for peer in cluster.peers[1:]:
+            assert peer.exposure("TEA") == naive_exposure(peer), step
+    assert cluster.peers[MAKER].checkpoint
