@@ -109,6 +109,8 @@ class Subscribers(Generic[T]):
 
     def __init__(self) -> None:
         self._readers: dict[Subscription[T], None] = {}
+        self.tap: Callable[[T], None] | None = None
+        """A function that is called with every item, but does not count as a subscriber."""
 
     def __len__(self) -> int:
         return len(self._readers)
@@ -123,6 +125,8 @@ class Subscribers(Generic[T]):
 
     def publish(self, item: T) -> None:
         """Publish an item to every reader whose buffer has not overflowed."""
+        if self.tap is not None:
+            self.tap(item)
         for reader in self._readers:
             reader.publish(item)
 

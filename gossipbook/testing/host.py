@@ -7,19 +7,20 @@ cuts the power first and then cancels the nursery, so cleanup code has no extern
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import trio
 
-from gossipbook.errors import GossipbookError, PeerClosed, SubscriberLagged, UsageError
+from gossipbook.errors import PeerClosed, SubscriberLagged, UsageError
 from gossipbook.gossip.events import DialRefused, PeerDown, PeerUp
 from gossipbook.identity import Keypair
 from gossipbook.peer.peer import Peer
 from gossipbook.testing.disk import Disk
 from gossipbook.testing.timeline import Timeline, current_peer
+from gossipbook.testing.trading_trace import OrderTrace, trace_submits
 
 Program: TypeAlias = Callable[[Peer], Awaitable[object]]
 """An async function that takes a running peer."""
@@ -41,7 +42,13 @@ class Host:
     """The machine that runs the peer with this ``index``. It outlives the peer's restarts."""
 
     def __init__(
-        self, index: int, keypair: Keypair, disk: Disk, timeline: Timeline, program: Program | None
+        self,
+        index: int,
+        keypair: Keypair,
+        disk: Disk,
+        timeline: Timeline,
+        program: Program | None,
+        test_failed: trio.Event,
     ) -> None:
         self.index = index
         self.address = f"peer-{index}"
@@ -52,6 +59,8 @@ class Host:
         self.start_count = 0
         self.is_up = False
         self._timeline = timeline
+        self._order_trace = None if program is None else OrderTrace(timeline, index)
+        self._test_failed = test_failed  # shared by all hosts, and set when a program raises
         self._process: _Process
         self._exited = trio.Event()
 
@@ -76,7 +85,7 @@ class Host:
                     self._process = process = _Process(peer, nursery)
                     self.start_count += 1
                     self.is_up = True
-                    self._trace_submits(peer)
+                    self._trace_trading(peer)
                     nursery.start_soon(self._trace_events, peer)
                     task_status.started()
                     await process.stop_requested.wait()
@@ -98,6 +107,8 @@ class Host:
         """Cut the power: nothing more is sent or stored, and all tasks are cancelled."""
         self.is_up = False
         self._process.is_killed = True
+        if self._order_trace is not None:
+            self._order_trace.detach(self.peer)
         self.disk.cut_power()
         self._process.nursery.cancel_scope.cancel()
 
@@ -135,7 +146,9 @@ class Host:
         except* Exception as errors:
             if not process.is_killed:  # a real crash would not have run its cleanup at all
                 self._log(f"the program raises {errors.exceptions[0]!r}")
-                raise
+                if not self._test_failed.is_set():  # two failures would be wrapped in a group
+                    self._test_failed.set()
+                    raise
         finally:
             ended.set()
 
@@ -153,35 +166,14 @@ class Host:
     def _log(self, text: str) -> None:
         self._timeline.add(text, self.index)
 
+    def _trace_trading(self, peer: Peer) -> None:
+        trace_submits(peer, self._timeline, self.index, runs_program=self.program is not None)
+        if self._order_trace is not None:
+            self._order_trace.attach(peer)
+
     async def _trace_events(self, peer: Peer) -> None:
         with suppress(PeerClosed, SubscriberLagged):
             async with peer.events() as events:
                 async for event in events:
                     if not isinstance(event, PeerUp | PeerDown | DialRefused):
                         self._log(str(event))
-
-    def _trace_submits(self, peer: Peer) -> None:
-        """Log the outcome of each ``Peer.submit`` call. All trading methods use ``submit``."""
-        submit = peer.submit
-
-        async def traced(command: Any, *, client_id: int | None = None) -> Any:
-            outcome = "cancelled"
-            try:
-                receipts = await submit(command, client_id=client_id)
-                outcome = "stored"
-                return receipts
-            except GossipbookError as error:
-                outcome = type(error).__name__
-                raise
-            finally:
-                option = "" if client_id is None else f", client_id={client_id}"
-                self._log(f"submit({_describe(command)}{option}): {outcome}")
-
-        peer.submit = traced  # type: ignore[method-assign]
-
-
-def _describe(command: object) -> str:
-    if not isinstance(command, Sequence) or not command:
-        return repr(command)
-    more = f" and {len(command) - 1} more" if len(command) > 1 else ""
-    return f"{command[0]!r}{more}"

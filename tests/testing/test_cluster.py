@@ -159,7 +159,7 @@ async def test_custom_store_survives_a_crash(tmp_path):
     assert (tmp_path / "0").exists()
 
 
-async def test_log_records_are_prefixed_with_the_peer_index(caplog):
+async def test_only_the_librarys_log_records_are_prefixed_with_the_peer_index(caplog):
     async def talker(peer):
         logging.getLogger("bot").warning("%d %% done", 5)
 
@@ -168,8 +168,7 @@ async def test_log_records_are_prefixed_with_the_peer_index(caplog):
         async with testing.open_cluster(GENESIS, 2, programs={1: talker}) as cluster:
             await cluster.crash(0)
             await trio.sleep(10)
-    assert "peer 1: 5 % done" in caplog.messages
-    assert {message[:8] for message in caplog.messages} == {"peer 0: ", "peer 1: "}
+    assert {message[:8] for message in caplog.messages} == {"peer 0: ", "peer 1: ", "5 % done"}
     assert "peer 1: logs: 5 % done" in str(cluster.timeline)
     assert logging.getLogRecordFactory() is factory
 
