@@ -102,6 +102,7 @@ MEASURES = {
     "total_cpu_s": Caption("CPU time with warm-up", "s"),
     "peer_memory_bytes": Caption("memory per peer", "bytes"),
     "entry_memory_bytes": Caption("memory per peer and entry", "bytes"),
+    "peak_memory_bytes": Caption("peak memory", "bytes"),
     "trace": Caption("trace"),
     # Live peers
     "orders_per_s": Caption("final orders", "1/s"),
