@@ -36,6 +36,7 @@ class Arrivals:
 
     def __init__(self) -> None:
         self._first: dict[EntryId, dict[int, Arrival]] = {}
+        self._returned: dict[EntryId, tuple[Arrival, ...]] = {}  # `first` may be polled every step
         self._copies: dict[EntryId, list[Arrival]] = {}
         self._receivers: dict[EntryId, set[int]] = {}
         # By peer, incarnation and author: verified entries whose predecessors are missing.
@@ -48,7 +49,9 @@ class Arrivals:
         found = self._first.get(receipt.entry_id)
         if found is None:
             raise UsageError(f"{receipt!r} was not issued by this cluster")
-        return tuple(found.values())
+        if len(self._returned.get(receipt.entry_id, ())) < len(found):
+            self._returned[receipt.entry_id] = tuple(found.values())
+        return self._returned[receipt.entry_id]
 
     def copies(self, receipt: Receipt) -> tuple[Arrival, ...]:
         """Return the deliveries to peers that had already received the entry."""

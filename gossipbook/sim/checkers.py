@@ -133,17 +133,21 @@ def check_no_false_forks(cluster: Cluster) -> None:
     """Check that correct authors never equivocate: no peer holds a fork proof against a correct
     author. Authors whose store was rolled back are exempt.
     """
-    for author in cluster.peers:
-        if not author.correct or author.rolled_back:
-            continue
-        for peer in cluster.correct_peers:
-            forked_at = peer.replica.head(author.peer_id).forked_at
-            assert forked_at is None, (
-                f"peer {peer.index} holds a proof that peer {author.index} forked at {forked_at}"
+    authors = _reliable_authors(cluster)
+    for peer in cluster.correct_peers:
+        for head in peer.replica.frontier.heads():
+            assert head.forked_at is None or head.author not in authors, (
+                f"peer {peer.index} holds a proof that peer {authors[head.author].index} forked "
+                f"at {head.forked_at}"
             )
-        if author.alive:
-            forked = author.running.own.guard.is_forked
-            assert not forked, f"peer {author.index} is correct, but considers its own log forked"
+    for peer in cluster.correct_peers:
+        forked = peer.running.own.guard.is_forked and not peer.rolled_back
+        assert not forked, f"peer {peer.index} is correct, but considers its own log forked"
+
+
+def _reliable_authors(cluster: Cluster) -> dict[PeerId, SimulatedPeer]:
+    """Return the correct peers whose store was never rolled back, running or not, by key."""
+    return {peer.peer_id: peer for peer in cluster.peers if peer.correct and not peer.rolled_back}
 
 
 class OwnWordsFirst:
@@ -159,20 +163,22 @@ class OwnWordsFirst:
         self._read: dict[int, int] = {}  # by peer: the number of stored entries scanned
 
     def __call__(self, cluster: Cluster) -> None:
+        changed = []
         for peer in cluster.peers:
             if peer.protocol is None:
                 continue
             now = (peer.incarnation, peer.protocol.replica.entry_count)
             if self._seen.get(peer.index) != now:
                 self._seen[peer.index] = now
-                self._check(cluster, peer)
+                changed.append(peer)
+        authors = _reliable_authors(cluster) if changed else {}
+        for peer in changed:
+            self._check(peer, authors)
 
-    def _check(self, cluster: Cluster, peer: SimulatedPeer) -> None:
-        for author in cluster.peers:
-            if not author.correct or author.rolled_back:
-                continue
-            log = peer.replica.logs.get(author.peer_id)
-            if log is None or not log.length:
+    def _check(self, peer: SimulatedPeer, authors: dict[PeerId, SimulatedPeer]) -> None:
+        for log in peer.replica.logs.values():
+            author = authors.get(log.author)
+            if author is None or not log.length:
                 continue
             on_disk = self._own_entries(author)
             assert log.length <= len(on_disk) and on_disk[log.length - 1] == log.head_id, (
