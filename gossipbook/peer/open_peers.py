@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
@@ -15,12 +16,15 @@ from gossipbook.identity import Keypair
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer.peer import POLL_S, Peer, open_peer
-from gossipbook.replica.stand_ins import joined_by
+from gossipbook.replica.stand_ins import dependence_on_keys, joined_by
 from gossipbook.transport.link_model import Links
 from gossipbook.transport.memory import MemoryNetwork
+from gossipbook.util.trio_only import require_trio
 
 LINK_TIMEOUT_S = 60
 """The time limit for the peers to link and catch up."""
+
+log = logging.getLogger("gossipbook.peer")
 
 
 @asynccontextmanager
@@ -54,6 +58,7 @@ async def open_peers(
     Under trio's MockClock, no real time passes. Raises NotConverged if the peers are not linked
     within a minute. Also raises UsageError and everything that ``open_peer`` raises.
     """
+    require_trio("gossipbook.open_peers", "use gossipbook.aio.open_peers, with the same arguments")
     check_peer_counts(genesis, count, witnesses, function="open_peers")
     if network is not None and link is not None:
         raise UsageError(
@@ -69,6 +74,8 @@ async def open_peers(
         keypairs[index] if index < len(keypairs) else _keypair(seed, transport.address)
         for index, transport in enumerate(transports)
     ]
+    if not keypairs and (warning := dependence_on_keys(genesis, keys)):
+        log.warning("%s", warning)
     genesis = joined_by(genesis, keys, witnesses, stand_in=not keypairs)
     options = {"verifier": Verifier(), **options}
     async with AsyncExitStack() as stack:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import cache
 
 from gossipbook.errors import UsageError
-from gossipbook.genesis import Genesis, Market
+from gossipbook.genesis import Funds, Genesis, Market
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.listing import ListMarket, given_arguments
@@ -53,6 +53,29 @@ def joined_by(
     return joined.named_like(genesis)
 
 
+def dependence_on_keys(genesis: Genesis, keys: Sequence[Keypair]) -> str | None:
+    """Return why a run depends on the values of the genesis's keys, although the peers with these
+    ``keys`` replace its members. Returns None if it does not.
+    """
+    if not _funded(genesis):
+        return None
+    ids = [keypair.peer_id for keypair in keys]
+    substitutes = _stand_ins(genesis, ids)
+    if _funded(genesis) - {*substitutes, *_placeholders(ids), *ids}:
+        cause = "keys that no test peer replaces have funds, and so are part of the network's id"
+    elif any(
+        len({_funds_of(genesis, key) for key in unnamed}) > 1 and substitutes.keys() & unnamed
+        for unnamed in (set(group) - set(genesis.names) for group in _groups(genesis))
+    ):
+        cause = "keys without names have different funds, which the peers get in the order of keys"
+    else:
+        return None
+    return (
+        f"a seed reproduces this run only with the same keys in the genesis: {cause}. If the keys "
+        "are generated, give the funds to peer_key(index), or name the members"
+    )
+
+
 def for_peers(listing: ListMarket, ids: Sequence[PeerId]) -> ListMarket:
     """Return the listing with each placeholder ``peer_key(index)`` replaced by ``ids[index]``."""
     if not isinstance(listing.market, Market) or not listing.market.funds:
@@ -65,15 +88,43 @@ def _placeholders(ids: Sequence[PeerId]) -> dict[PeerId, PeerId]:
 
 
 def _stand_ins(genesis: Genesis, ids: Sequence[PeerId]) -> dict[PeerId, PeerId]:
-    """Map the keys of a genesis to the test peers that replace them: first the witnesses, then the
-    other members, then the other keys with funds.
+    """Map the keys of a genesis to the test peers that replace them, in the order of ``_groups``.
+
+    Members that are left over get fixed keys, which keeps theirs out of the network's id.
     """
-    funded = {key for market in genesis.markets for key in market.funds or () if key is not None}
-    placeholders = _placeholders(ids)
-    if funded & {*placeholders, *ids}:  # the funds already belong to these peers
-        return {}
-    keys = dict.fromkeys([*genesis.witnesses, *(genesis.members or ()), *sorted(funded)])
-    return dict(zip(keys, ids, strict=False))
+    keys = [key for group in _groups(genesis) for key in group]
+    own = {*_placeholders(ids), *ids}
+    is_assigned = bool(_funded(genesis) & own)  # the funds already belong to these peers
+    substitutes = {} if is_assigned else dict(zip(keys, ids, strict=False))
+    members = set(genesis.members or ()) - own - set(substitutes)
+    funded = members & _funded(genesis)
+    left_over = [key for key in keys if key in funded]
+    return substitutes | {key: _absent_member(number) for number, key in enumerate(left_over)}
+
+
+def _groups(genesis: Genesis) -> list[list[PeerId]]:
+    """Return the witnesses, the other members, and the other keys with funds. Each group begins
+    with its named keys, in the order in which they were given, and ends with the rest, sorted.
+    """
+    witnesses = set(genesis.witnesses)
+    members = set(genesis.members or ()) - witnesses
+    return [
+        [*(key for key in genesis.names if key in group), *sorted(group - set(genesis.names))]
+        for group in (witnesses, members, _funded(genesis) - witnesses - members)
+    ]
+
+
+def _funded(genesis: Genesis) -> set[PeerId]:
+    return {key for market in genesis.markets for key in market.funds or () if key is not None}
+
+
+def _funds_of(genesis: Genesis, key: PeerId) -> tuple[Funds | None, ...]:
+    return tuple([market.funds.get(key) for market in genesis.markets if market.funds])
+
+
+@cache
+def _absent_member(number: int) -> PeerId:
+    return Keypair.from_seed(hash_bytes(b"gossipbook absent member", str(number).encode())).peer_id
 
 
 def _with_keys(market: Market, substitutes: Mapping[PeerId, PeerId]) -> Market:

@@ -42,6 +42,57 @@ async def test_real_peers_receive_the_funds_defined_in_the_genesis(name):
         assert [peer.available("X") for peer in peers] == expected
 
 
+def club(keys, *, named=True):
+    """Return a genesis in which the three keys have one, two and three lots."""
+    market = gb.Market("X", funds=dict(zip(keys, (ONE, TWO, THREE), strict=True)))
+    return gb.Genesis("club", [market], dict(zip("cab", keys, strict=True)) if named else keys)
+
+
+async def simulated(genesis, count):
+    return Cluster(genesis, peers=count).peers
+
+
+async def opened(genesis, count):
+    async with gb.open_peers(genesis, count) as peers:
+        return peers
+
+
+async def clustered(genesis, count):
+    async with testing.open_cluster(genesis, count) as cluster:
+        return cluster.peers
+
+
+@virtual_time
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("start", [simulated, opened, clustered])
+async def test_network_of_named_members_does_not_depend_on_their_keys(start, count, caplog):
+    other_keys = [gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in (7, 8, 9)]
+    network_ids = set()
+    for keys in (REAL, REAL[::-1], other_keys):
+        peers = await start(club(keys), count)
+        assert [peer.available("X") for peer in peers] == [ONE, TWO, THREE][:count]
+        network_ids.add(peers[0].genesis.network_id)
+    assert len(network_ids) == 1
+    assert "a seed reproduces" not in caplog.text
+
+
+@virtual_time
+@pytest.mark.parametrize(
+    ("genesis", "cause"),
+    [
+        (club(REAL, named=False), "keys without names have different funds"),
+        (genesis_with(dict.fromkeys(REAL, ONE), None), "keys that no test peer replaces"),
+        (genesis_with(dict.fromkeys(REAL, ONE)), None),
+        (NETWORKS["by peer"][0], None),
+    ],
+)
+async def test_dependence_on_the_keys_of_the_genesis_is_reported(genesis, cause, caplog):
+    async with testing.open_cluster(genesis, 2) as cluster:
+        await opened(genesis, 2)
+    for text in (str(cluster.timeline), caplog.text):
+        assert cause in text if cause else "a seed reproduces" not in text
+
+
 def test_peer_key_refuses_anything_but_an_index():
     with pytest.raises(gb.UsageError, match="index of a peer"):
         peer_key(-1)
