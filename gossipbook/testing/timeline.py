@@ -79,7 +79,7 @@ class Timeline:
         def make_record(*arguments: Any, **options: Any) -> logging.LogRecord:
             record = make_plain_record(*arguments, **options)
             peer = current_peer.get()
-            if peer is None or not record.name:  # `makeLogRecord` begins with an empty record
+            if peer is None or not record.name:  # a record made from a dict begins empty
                 return record
             if record.name.startswith("gossipbook."):
                 record.msg = f"peer {peer}: {record.msg}"
