@@ -16,7 +16,7 @@ import logging
 import sys
 import threading
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from contextlib import (
     AbstractAsyncContextManager,
@@ -38,6 +38,7 @@ from gossipbook.errors import GossipbookError, PeerClosed, UsageError, WriteUnde
 from gossipbook.identity import short
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.peer import peer as on_trio
+from gossipbook.peer.open_peers import open_peers as open_trio_peers
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
 from gossipbook.replica.market import Update
 
@@ -56,7 +57,7 @@ if [*map(int, trio.__version__.split(".")[:2])] < [0, 32]:  # with an older one,
         "a checkout of gossipbook, run: pip install '.[asyncio]'"
     )
 
-__all__ = ["Peer", "Subscription", "open_peer"]
+__all__ = ["Peer", "Subscription", "open_peer", "open_peers", "wait_until_equal"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -113,17 +114,81 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
     subscriptions, and all later calls in the ``async with`` block, raise the cause in an
     ExceptionGroup. If no call has raised the cause, it is raised when the block ends.
     """
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        raise UsageError(
-            "gossipbook.aio needs asyncio; under trio, write `async with gossipbook.open_peer(...)`"
-        ) from None
+    _require_asyncio("async with gossipbook.open_peer(...)")
     opening = on_trio.open_peer(*arguments, **options)
     async with _BlockingContext(TRIO) as portal:
         supervisor = _Supervisor(portal, opening)
         async with _BlockingContext(supervisor, on_cancel=supervisor.cancel_opening) as peer:
             yield Peer(peer, portal, supervisor)
+
+
+@_arguments_of(open_trio_peers)
+@asynccontextmanager
+async def open_peers(*arguments: Any, **options: Any) -> AsyncIterator[list[Peer]]:
+    """Run linked test peers from asyncio, with the same arguments as ``gossipbook.open_peers``::
+
+        async with aio.open_peers(genesis, 3, witnesses=3) as peers:
+            await peers[0].place(order)
+            await aio.wait_until_equal(peers)
+
+    The peers run in real time. Cancellation and errors are as for ``open_peer``. If one peer fails,
+    all of them close, and calls to any of them raise the cause.
+    """
+    _require_asyncio("async with gossipbook.open_peers(...)")
+    opening = open_trio_peers(*arguments, **options)
+    async with _BlockingContext(TRIO) as portal:
+        supervisor = _Supervisor(portal, opening)
+        async with _BlockingContext(supervisor, on_cancel=supervisor.cancel_opening) as peers:
+            yield [Peer(peer, portal, supervisor) for peer in peers]
+
+
+async def wait_until_equal(peers: Iterable[Peer]) -> None:
+    """Wait until all these asyncio peers have the same entries and the same books.
+
+    The call waits forever if a peer is partitioned, so use a timeout such as ``async with
+    asyncio.timeout(10)``. Raises PeerClosed if the peers differ and all are closed, the failure of
+    any of them, and UsageError. Cancellation has no side effects.
+    """
+    _require_asyncio("await gossipbook.wait_until_equal(peers)")
+    waiting = list(peers)
+    for peer in waiting:
+        if not isinstance(peer, Peer):
+            raise UsageError(
+                f"aio.wait_until_equal got {peer!r:.80}, which is not an aio.Peer; give the peers "
+                "of aio.open_peer or aio.open_peers"
+            )
+    if waiting:
+        trio_peers = [peer._peer for peer in waiting]
+        await _call_supervised(lambda _: on_trio.wait_until_equal(trio_peers), waiting)
+
+
+def _require_asyncio(trio_code: str) -> None:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        raise UsageError(f"gossipbook.aio needs asyncio; under trio, write `{trio_code}`") from None
+
+
+async def _call_supervised(function: Callable[[on_trio.Peer], Any], peers: list[Peer]) -> Any:
+    """Return the result of ``function`` in trio's thread, or raise the failure of any of the peers.
+    The function is called with the first of them.
+    """
+    supervisors = {peer._supervisor: peer._peer for peer in peers if peer._supervisor is not None}
+    for supervisor, peer in supervisors.items():
+        function = partial(supervisor.call, function, peer)
+    call = _Call(function)
+    try:
+        result = await peers[0]._call_unsupervised(call.run)
+        if call.error is not None:
+            raise call.error
+        return result
+    except Exception as error:
+        for supervisor in supervisors:
+            if error is supervisor.failure:
+                supervisor.failure_was_raised = True
+        raise
+    finally:
+        call.has_caller = False
 
 
 class _Aborted(Exception):
@@ -132,8 +197,9 @@ class _Aborted(Exception):
     """
 
 
-class _Supervisor:
-    """A supervisor that runs a peer's trio task, and passes the peer's failure to asyncio callers.
+class _Supervisor(Generic[T]):
+    """A supervisor that runs the trio task of a peer, or of a list of peers, and passes its failure
+    to asyncio callers.
 
     Entering and exiting this context manager are blocking calls, so both run in a worker thread.
     The coroutines run in trio's thread.
@@ -142,7 +208,7 @@ class _Supervisor:
     def __init__(
         self,
         portal: anyio.from_thread.BlockingPortal,
-        opening: AbstractAsyncContextManager[on_trio.Peer],
+        opening: AbstractAsyncContextManager[T],
     ) -> None:
         self._portal = portal
         self._opening = opening
@@ -157,10 +223,10 @@ class _Supervisor:
         self.failure_was_raised = False
         """Whether the peer's failure has been raised to an asyncio caller."""
 
-    def __enter__(self) -> on_trio.Peer:
-        peer: on_trio.Peer
-        self._task, peer = self._portal.start_task(self._run_peer)
-        return peer
+    def __enter__(self) -> T:
+        opened: T
+        self._task, opened = self._portal.start_task(self._run_peer)
+        return opened
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         self._is_aborted = error_type is not None
@@ -175,40 +241,45 @@ class _Supervisor:
         if self._trio_token is not None:
             self._trio_token.run_sync_soon(self._scope.cancel)
 
-    async def _run_peer(self, *, task_status: trio.TaskStatus[on_trio.Peer | None]) -> None:
-        peer = None
+    async def _run_peer(self, *, task_status: trio.TaskStatus[T | None]) -> None:
+        opened = None
         self._trio_token = trio.lowlevel.current_trio_token()
         if self._is_aborted:
             self._scope.cancel()
         try:
             with self._scope:
-                async with self._opening as peer:
-                    task_status.started(peer)
+                async with self._opening as opened:
+                    task_status.started(opened)
                     await self._block_ended.wait()
                     if self._is_aborted:
                         raise _Aborted
-            if peer is None:
+            if opened is None:
                 task_status.started(None)  # the caller raises its cancellation
         except _Aborted:
             pass
         except Exception as error:
-            if peer is None:
+            if opened is None:
                 raise  # opening failed
-            log.exception("%s has failed and is closed; open a new peer", short(peer.peer_id))
+            if isinstance(opened, on_trio.Peer):
+                log.exception("%s has failed and is closed; open a new peer", short(opened.peer_id))
+            else:
+                log.exception("a peer of open_peers has failed, so all are closed; open new peers")
             self.failure, self._traceback = error, error.__traceback__
             for scope in self._calls:
                 scope.cancel()
         finally:
             self._peer_stopped.set()
 
-    async def call(self, function: Callable[[on_trio.Peer], Any], peer: on_trio.Peer) -> Any:
-        """Return the result of ``function(peer)``, or raise the exception that crashed the peer."""
+    async def call(
+        self, function: Callable[[on_trio.Peer], Any], peer: on_trio.Peer, argument: on_trio.Peer
+    ) -> Any:
+        """Return ``function(argument)``, or raise the exception that crashed ``peer``."""
         if not self._block_ended.is_set():  # afterwards, even a failed peer can be read
             await self._raise_if_failed(peer)
         with trio.CancelScope() as scope:
             self._calls.add(scope)
             try:
-                result = function(peer)
+                result = function(argument)
                 return await result if isawaitable(result) else result
             except (PeerClosed, WriteUndecided, StopAsyncIteration):
                 await self._raise_if_failed(peer)
@@ -369,7 +440,7 @@ class Peer:
         self,
         peer: on_trio.Peer,
         portal: anyio.from_thread.BlockingPortal,
-        supervisor: _Supervisor | None = None,
+        supervisor: _Supervisor[Any] | None = None,
     ) -> None:
         self._peer, self._portal = peer, portal
         self._supervisor = supervisor
@@ -446,21 +517,9 @@ class Peer:
 
         Use it to read several values atomically:
         ``await peer.call(lambda peer: (peer.root, peer.book("TEA")))``.
-        It also runs functions that need the trio peer, such as ``gossipbook.wait_until_equal``.
+        It also runs functions that need the trio peer, such as one that serves its metrics.
         """
-        supervisor = self._supervisor
-        call = _Call(function if supervisor is None else partial(supervisor.call, function))
-        try:
-            result = await self._call_unsupervised(call.run)
-            if call.error is not None:
-                raise call.error
-            return result
-        except Exception as error:
-            if supervisor is not None and error is supervisor.failure:
-                supervisor.failure_was_raised = True
-            raise
-        finally:
-            call.has_caller = False
+        return await _call_supervised(function, [self])
 
     async def _call_unsupervised(self, function: Callable[[on_trio.Peer], Any]) -> Any:
         """Call ``function(peer)`` in trio's thread, even if the peer has failed."""

@@ -146,11 +146,15 @@ async def main(genesis: gb.Genesis, keypair: gb.Keypair, order: gb.LimitOrder) -
             assert_type(await anext(changes), DepthChange)
     peer = await AsyncExitStack().enter_async_context(aio.open_peer(genesis, keypair))
     assert_type(peer, aio.Peer)
+    async with aio.open_peers(genesis, 3, witnesses=3) as peers:
+        assert_type(peers, list[aio.Peer])
+        await aio.wait_until_equal(peers)
 
 async def wrong(peer: aio.Peer) -> None:
     await peer.submit("order")  # type: ignore[arg-type]
     await peer.book(3)  # type: ignore[arg-type]
     aio.open_peer("genesis")  # type: ignore[call-arg, arg-type]
+    aio.open_peers(await peer.genesis(), "3")  # type: ignore[arg-type]
 """
 
 

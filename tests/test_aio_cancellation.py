@@ -38,7 +38,8 @@ every_way = pytest.mark.parametrize(
 
 
 def test_every_awaitable_of_the_module_is_covered():
-    assert set(aio.__all__) == {"open_peer", "Peer", "Subscription"}
+    functions = {"open_peer", "open_peers", "wait_until_equal"}
+    assert set(aio.__all__) == {*functions, "Peer", "Subscription"}
     assert METHODS.keys() - CALLS == {"subscribe", "events"}
     awaited = inspect.getmembers(aio.Subscription, inspect.iscoroutinefunction)
     assert {name for name, _ in awaited} == {"__aenter__", "__aexit__", "__anext__"}
@@ -132,6 +133,14 @@ def test_cancelled_read_leaves_nothing_and_can_be_repeated(run):
                 result = await bench.finish(call()) if task.cancelled() else task.result()
                 assert result == expected or name == "statistics", name
             await bench.check_nothing_is_left()
+
+
+@every_way
+def test_cancelled_wait_until_equal_leaves_nothing(run):
+    @run
+    async def _(bench, peer):
+        async for task in bench.each_step(partial(aio.wait_until_equal, [peer, peer])):
+            assert task.cancelled() or task.result() is None
 
 
 @every_way

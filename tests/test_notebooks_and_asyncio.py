@@ -19,6 +19,7 @@ from typing import Any
 
 import anyio
 import pytest
+import trio
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 from support.notebook import run_cell
 from support.scenario import GENESIS, limit
@@ -108,7 +109,7 @@ CALLS: dict[str, Callable[[gb.Peer], Any]] = {
     "submit": lambda peer: asyncio.run(peer.submit(limit())),
     "subscribe": lambda peer: asyncio.run(peer.subscribe().__aenter__()),
     "events": lambda peer: asyncio.run(peer.events().__aenter__()),
-    "wait_until_equal": lambda peer: asyncio.run(gb.wait_until_equal([peer])),
+    "wait_until_equal": lambda peer: trio.run(gb.wait_until_equal, [peer]),
     "book": lambda peer: peer.book("ONE"),
     "trades": lambda peer: peer.trades("ONE"),
     "commands": lambda peer: peer.commands("ONE"),
@@ -227,7 +228,7 @@ def test_abandoned_submission_via_portal_can_be_retried_by_client_id() -> None:
 
 def test_notebook_cells_of_the_guide_run_in_order() -> None:
     """``test_docs.py`` runs the asyncio guide's other code blocks."""
-    _ledger_excerpt, *cells = blocks_of("py")
+    _service_excerpt, _ledger_excerpt, *cells = blocks_of("py")
     assert len(cells) == 3
 
     async def notebook() -> None:

@@ -44,6 +44,7 @@ from gossipbook.transport.address import (
     parse_ip,
     zone_of,
 )
+from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 try:
     import ifaddr
@@ -84,6 +85,7 @@ async def announce_and_find(
     Raises UsageError if the peer has no transport, if this machine lacks one of the interfaces, or
     if multicast is not available.
     """
+    require_trio("announce_and_find", THROUGH_CALL)
     _check_interfaces(interfaces)
     if not peer.can_dial:
         raise UsageError("this peer has no transport to dial others with; pass transport=")

@@ -53,6 +53,7 @@ from gossipbook.peer_view import LinkStatus, PeerStatistics, Reachability
 from gossipbook.services.health import problems, warnings
 from gossipbook.services.ports import bound_address, listen
 from gossipbook.transport.address import HostPort
+from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 try:
     from prometheus_client import (
@@ -98,6 +99,7 @@ async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
     and the host "::" means all IPv4 and IPv6 addresses. Raises UsageError if the address is not
     available.
     """
+    require_trio("metrics.serve", THROUGH_CALL)
     token, registry = trio.lowlevel.current_trio_token(), CollectorRegistry()
     registry.register(PeerCollector(peer, token))
     for process_collector in (ProcessCollector, PlatformCollector, GCCollector):

@@ -26,6 +26,7 @@ from gossipbook.services.web.guard import Access, Guard
 from gossipbook.services.web.tokens import load_token, new_token
 from gossipbook.transport.address import HostPort
 from gossipbook.util.descriptors import close_on_fork
+from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 __all__ = ["load_token", "serve"]
 
@@ -58,6 +59,7 @@ async def serve(
     If the server fails, the peer keeps trading, the cause is logged, and the server restarts.
     Raises UsageError if the address is not available, and for an invalid token, name or origin.
     """
+    require_trio("web.serve", THROUGH_CALL)
     token = new_token() if token is None else token
     if not re.fullmatch("[!-~]+", token):
         raise UsageError("invalid token: use printable ASCII characters without spaces")

@@ -44,6 +44,7 @@ from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger, ledger_path
 from gossipbook.storage.sqlite.reader import OtherNetwork
 from gossipbook.storage.sqlite.worker import Worker
+from gossipbook.util.trio_only import require_trio
 
 log = logging.getLogger("gossipbook.storage")
 
@@ -82,6 +83,7 @@ class SqliteStore:
         Raises StoreError if it is in use, belongs to another network or peer, was written by a
         newer version, or cannot be read.
         """
+        require_trio("SqliteStore.open", "pass the store to gossipbook.aio.open_peer")
         worker = Worker()
         opened = OpenSqliteStore(self, genesis.origin, peer_id, worker)
         try:
