@@ -266,7 +266,13 @@ async def approve(club: Club, line: str, about: Machine | None = None) -> None:
     for machine in others:
         if "done" in text:
             return
-        text = await ask_as_text(machine, advice("by witnesses who type `(.*?)`", text)[1])
+        has_hint = "counts once it is final" not in text  # a busy machine gives none
+        if has_hint:
+            line = advice("by witnesses who type `(.*?)`", text)[1]
+        text = await ask_as_text(machine, line)
+        if not has_hint and "approved" not in text:  # refused, since it has taken effect meanwhile
+            await club.until_healthy()
+            return
     if "counts once it is final" in text or "waits for the witnesses" in text:  # a busy machine
         await club.until_healthy()
     elif "done" not in text:
