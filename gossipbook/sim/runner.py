@@ -28,11 +28,14 @@ from gossipbook.sim.schedule import (
     End,
     FaultState,
     Intent,
+    RaceProgram,
     RunFor,
     Schedule,
     Step,
     Submit,
+    SubmitAtCounterparty,
     SubmitNowait,
+    TradeWithProgram,
     resolve,
 )
 from gossipbook.sim.simulated_peer import SimulatedPeer
@@ -65,6 +68,11 @@ class StepPlayer:
                 self._submit(peer, intents, wait=True)
             case SubmitNowait(peer, intents):
                 self._submit(peer, intents, wait=False)
+            case SubmitAtCounterparty(number, intents):
+                if up := [peer.index for peer in self.cluster.correct_peers]:
+                    self._submit(up[number % len(up)], intents, wait=False)
+            case TradeWithProgram() | RaceProgram():
+                pass  # simulated peers run no programs
             case RunFor(milliseconds):
                 self.cluster.run_for(milliseconds / 1000)
             case Begin(fault):

@@ -17,6 +17,7 @@ from gossipbook.book.commands import (
     OrderId,
     ReplaceOrder,
 )
+from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.sim.faults import (
@@ -112,6 +113,65 @@ class SubmitNowait(_Step):
 
 
 @dataclass(frozen=True, slots=True)
+class SubmitAtCounterparty(_Step):
+    """Submit commands at a counterparty as one entry, without waiting until it is persisted.
+
+    The counterparties are the peers without a program, numbered from 0. The number wraps around.
+    If that counterparty cannot act, the next one does. If none can, the step stays pending while
+    the schedule continues.
+    """
+
+    counterparty: int
+    intents: tuple[Intent, ...]
+
+    def __post_init__(self) -> None:
+        _check_at_least(0, counterparty=self.counterparty)
+
+
+@dataclass(frozen=True, slots=True)
+class TradeWithProgram(_Step):
+    """Have a counterparty trade ``percent`` of a program's order, at that order's price.
+
+    The counterparty takes one of the programs' resting orders that it sees, or places a resting
+    order for the repeat of an immediate one. ``nth`` selects the order, best prices first, and
+    wraps around. The step stays pending until there is such an order.
+    """
+
+    counterparty: int = 0
+    nth: int = 0
+    percent: int = 100
+
+    def __post_init__(self) -> None:
+        _check_at_least(0, counterparty=self.counterparty, nth=self.nth)
+        if type(self.percent) is not int or not 1 <= self.percent <= 100:
+            raise UsageError(f"percent={self.percent!r}; give a whole number from 1 to 100")
+
+
+@dataclass(frozen=True, slots=True)
+class RaceProgram(_Step):
+    """Have a counterparty race the programs' next ``times`` cancels, replaces or immediate orders.
+
+    Just before the program signs, the counterparty takes the order that is to be cancelled or
+    replaced, or places the resting order that the immediate one needs. The program's peer learns of
+    that afterwards, and rolls back. ``nth`` selects the command of a batch, and wraps around.
+    """
+
+    counterparty: int = 0
+    nth: int = 0
+    times: int = 1
+
+    def __post_init__(self) -> None:
+        _check_at_least(0, counterparty=self.counterparty, nth=self.nth)
+        _check_at_least(1, times=self.times)
+
+
+def _check_at_least(least: int, **numbers: int) -> None:
+    for name, number in numbers.items():
+        if type(number) is not int or number < least:
+            raise UsageError(f"{name}={number!r}; give a whole number, {least} or more")
+
+
+@dataclass(frozen=True, slots=True)
 class RunFor(_Step):
     """Advance simulated time."""
 
@@ -137,7 +197,10 @@ class Calm(_Step):
     """End all faults, and wait until the peers converge. Used only by ``ClusterMachine``."""
 
 
-Step: TypeAlias = Submit | SubmitNowait | RunFor | Begin | End
+CounterpartyStep: TypeAlias = SubmitAtCounterparty | TradeWithProgram | RaceProgram
+"""The steps whose peer is chosen when they are played."""
+
+Step: TypeAlias = Submit | SubmitNowait | CounterpartyStep | RunFor | Begin | End
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -179,10 +242,9 @@ class Schedule:
 
     @property
     def order_count(self) -> int:
-        """The number of commands that the schedule submits."""
-        return sum(
-            len(step.intents) for step in self.steps if isinstance(step, Submit | SubmitNowait)
-        )
+        """The number of commands that the schedule submits, whatever the programs do."""
+        submits = Submit | SubmitNowait | SubmitAtCounterparty
+        return sum(len(step.intents) for step in self.steps if isinstance(step, submits))
 
     @property
     def faults(self) -> list[Fault]:

@@ -4,7 +4,7 @@
 time. ``open_cluster`` opens peers that a hand-written test can crash and restart::
 
     schedules --> Schedule --> run_programs --> Player --> LiveCluster --> Host --> open_peer
-                                                                            '--> your program
+                                                 '--> Counterparties        '--> your program
 
 Steps and faults are shared with the simulator. This package needs Hypothesis (extra ``testing``).
 """
@@ -28,11 +28,14 @@ from gossipbook.sim.schedule import (
     Begin,
     CancelNth,
     End,
+    RaceProgram,
     ReplaceNth,
     RunFor,
     Schedule,
     Submit,
+    SubmitAtCounterparty,
     SubmitNowait,
+    TradeWithProgram,
 )
 from gossipbook.testing.cluster import LiveCluster, open_cluster
 from gossipbook.testing.host import Program
@@ -58,11 +61,14 @@ __all__ = [
     "MarketListing",
     "Partition",
     "Program",
+    "RaceProgram",
     "ReplaceNth",
     "RunFor",
     "Schedule",
     "Submit",
+    "SubmitAtCounterparty",
     "SubmitNowait",
+    "TradeWithProgram",
     "Undialable",
     "open_cluster",
     "peer_key",

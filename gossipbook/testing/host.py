@@ -56,6 +56,7 @@ class Host:
         self.disk = disk
         self.program = program
         self.clock_offset_s = 0.0
+        self.clock_lag_s = 0.0  # set for a race, independently of the faults
         self.start_count = 0
         self.is_up = False
         self._timeline = timeline

@@ -2,21 +2,11 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Sequence
 from contextlib import suppress
 
 import trio
 
-from gossipbook.book.commands import OrderId
-from gossipbook.errors import (
-    GossipbookError,
-    InvalidCommand,
-    UnknownMarket,
-    UsageError,
-)
-from gossipbook.identity import PeerId
-from gossipbook.peer.peer import Peer
+from gossipbook.errors import GossipbookError, UsageError
 from gossipbook.replica.listing import ListMarket
 from gossipbook.sim import filler
 from gossipbook.sim.faults import (
@@ -38,24 +28,28 @@ from gossipbook.sim.schedule import (
     Begin,
     End,
     FaultState,
-    Intent,
+    RaceProgram,
     RunFor,
     Schedule,
     Submit,
+    SubmitAtCounterparty,
     SubmitNowait,
-    resolve,
+    TradeWithProgram,
 )
 from gossipbook.testing.cluster import LiveCluster
+from gossipbook.testing.counterparties import Counterparties
 
 
 class Player:
-    """Plays a schedule: injects its faults, and places its orders at peers that run no program."""
+    """Plays a schedule: injects its faults, and passes its orders to the counterparties."""
 
-    def __init__(self, schedule: Schedule, cluster: LiveCluster) -> None:
+    def __init__(
+        self, schedule: Schedule, cluster: LiveCluster, counterparties: Counterparties
+    ) -> None:
         self._schedule = schedule
         self._cluster = cluster
         self._faults = FaultState(schedule.peers)
-        self._placed: dict[PeerId, list[OrderId]] = defaultdict(list)
+        self._counterparties = counterparties
 
     async def play(self) -> None:
         """Play all steps, then end the remaining faults."""
@@ -64,9 +58,11 @@ class Player:
                 case RunFor(milliseconds):
                     await trio.sleep(milliseconds / 1000)
                 case Submit(index, intents):
-                    await self._submit(index, intents, wait=True)
+                    await self._counterparties.submit(index, intents, wait=True)
                 case SubmitNowait(index, intents):
-                    await self._submit(index, intents, wait=False)
+                    await self._counterparties.submit(index, intents, wait=False)
+                case SubmitAtCounterparty() | TradeWithProgram() | RaceProgram():
+                    self._counterparties.start(step)
                 case Begin(fault):
                     fault = self._spared(fault)
                     self._faults.begin(fault)
@@ -75,14 +71,11 @@ class Player:
                     await self._end(self._faults.end(number))
                 case _:
                     raise UsageError(
-                        f"cannot play {step!r}; a step must be Begin, RunFor, Submit, "
-                        "SubmitNowait, or the End of an active fault. The active faults are "
-                        f"{list(self._faults.open_faults)}"
+                        f"cannot play {step!r}; give a step from gossipbook.testing. An End must "
+                        f"name one of the active faults, {list(self._faults.open_faults)}"
                     )
         for number in list(self._faults.open_faults):
             await self._end(self._faults.end(number))
-
-    # ---------------------------------------------------------------- faults
 
     def _spared(self, fault: Fault) -> Fault:
         """Return the fault to inject. With ``spare_programs``, a peer that runs a program never
@@ -147,6 +140,7 @@ class Player:
                 cluster.set_store_failing(index, False)
             case Admission(index):
                 cluster.remove(index)
+        self._counterparties.watch_programs()
 
     async def _force_pruning(self) -> None:
         """Advance the running peers past enough checkpoints to prune all history so far."""
@@ -163,31 +157,3 @@ class Player:
                 for batch in filler.batches(cluster.genesis, authors[0].peer_id):
                     await authors[0].submit(batch)
             await trio.sleep(filler.ROUND_S)
-
-    # ---------------------------------------------------------------- orders
-
-    async def _submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
-        cluster = self._cluster
-        if cluster.runs_program(index) or index in self._faults.down:
-            return
-        peer = cluster.peers[index]
-        if wait and peer.can_submit:
-            await self._place(peer, intents)
-        else:  # waiting for a peer that cannot sign would delay the faults
-            cluster.start_soon(index, self._place, peer, intents)
-
-    async def _place(self, peer: Peer, intents: Sequence[Intent]) -> None:
-        placed = self._placed[peer.peer_id]
-        commands = [
-            resolve(intent, author=peer.peer_id, placed=placed, genesis=self._cluster.genesis)
-            for intent in intents
-        ]
-        try:
-            receipts = await peer.submit(commands)
-        except (InvalidCommand, UnknownMarket):
-            raise  # the schedule was drawn for another genesis
-        except GossipbookError:
-            return  # caused by an injected fault; the timeline records the error
-        placed += [
-            receipt.order_id for receipt in receipts if receipt.order_id == receipt.command_id
-        ]

@@ -18,6 +18,7 @@ from gossipbook.peer.peer import Peer
 from gossipbook.sim.faults import Absence
 from gossipbook.sim.schedule import RunFor, Schedule
 from gossipbook.testing.cluster import StoreKind, check_peer_options, open_cluster
+from gossipbook.testing.counterparties import open_counterparties
 from gossipbook.testing.determinism import run_deterministically
 from gossipbook.testing.host import Program
 from gossipbook.testing.player import Player
@@ -58,7 +59,7 @@ def run_programs(
 
     - ``programs``: by peer index, an async function that takes the ``Peer``. A program is cancelled
       when its peer stops, and called again at each restart. A program may return or run forever.
-      The schedule's orders for these peers are skipped.
+      The other peers are the counterparties, which place the schedule's orders.
     - ``check``: a function, plain or async, that takes the list of peers. It is called after the
       faults have ended, the programs have been cancelled, and the peers have converged. The test
       fails if ``check`` raises or returns False.
@@ -71,7 +72,8 @@ def run_programs(
 
     Returns the timeline. Raises the exception of a program or of the check, or NotConverged; the
     exception's notes hold the timeline and the schedule as Python source. Call ``run_programs``
-    from a synchronous test.
+    from a synchronous test. Under ``@given``, it reports each program's fills and rollbacks as
+    Hypothesis events.
     """
     _check_arguments(schedule, grace, deadline, options)
     if trio.lowlevel.in_trio_task():
@@ -94,10 +96,11 @@ def run_programs(
             timeline=timeline,
             **options,
         ) as cluster:
-            await Player(schedule, cluster).play()
-            timeline.add("all faults have ended")
-            await cluster.wait_until_recovered(deadline)
-            await trio.sleep(grace)
+            async with open_counterparties(cluster) as counterparties:
+                await Player(schedule, cluster, counterparties).play()
+                timeline.add("all faults have ended")
+                await cluster.wait_until_recovered(deadline)
+                await trio.sleep(grace)
             await cluster.stop_programs()
             await cluster.wait_until_converged(deadline)
             timeline.add("the peers have converged")
@@ -118,6 +121,7 @@ def run_programs(
             f"\nTo run it again, with seed={seed}:\n\n{IMPORTS}\nschedule = {schedule!r}"
         )
         raise
+    _report_statistics(timeline)
     return str(timeline)
 
 
@@ -144,6 +148,18 @@ async def _run_check(check: Callable[[list[Peer]], object], peers: list[Peer]) -
         result = await result
     if result is False:  # a predicate must not pass silently
         raise AssertionError("the check returned False")
+
+
+def _report_statistics(timeline: Timeline) -> None:
+    """Record each program's fills and rollbacks as events, if Hypothesis is running the test."""
+    # Imported late, so that a missing Hypothesis gets the message in strategies.py.
+    from hypothesis import currently_in_test_context, event
+
+    if currently_in_test_context():
+        for index, counts in sorted(timeline.counts.items()):
+            for name, count in (("fills", counts.fills), ("rollbacks", counts.rollbacks)):
+                amount = "none" if count == 0 else "1 to 9" if count < 10 else "10 or more"
+                event(f"{name} of the program at peer {index}", amount)
 
 
 def _adapt_genesis(genesis: Genesis, schedule: Schedule) -> Genesis:

@@ -10,14 +10,17 @@ Some episodes also have a network condition, such as NAT or slow links. The cond
 episode's first pause to its end. Conditions matter while links are being established, so they
 are combined with the other faults.
 
-The pause after each fault gives programs time to react. Faults are drawn independently, so
-Hypothesis can delete any of them when shrinking. ``_Builder`` then drops the faults that are
-impossible or outside the fault model.
+The pause after each fault gives programs time to react. Counterparties trade at the start of the
+schedule, of each pause, and after each episode.
+
+Episodes, faults and trades are optional and drawn independently, so Hypothesis can delete any of
+them when shrinking. It deletes them in the order of the draws, in which a whole precedes its parts.
+``_Builder`` then drops the faults that are impossible or outside the fault model.
 """
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, TypeVar
 
 try:
     from hypothesis import strategies as st
@@ -27,6 +30,7 @@ except ImportError as error:
         "pip install '.[testing]'"
     ) from error
 
+from gossipbook.book.commands import LimitOrder, MarketOrder
 from gossipbook.errors import UsageError
 from gossipbook.genesis import MAX_MARKETS, Genesis, Market
 from gossipbook.log.seal import quorum_of
@@ -48,14 +52,17 @@ from gossipbook.sim.faults import (
 )
 from gossipbook.sim.schedule import (
     Begin,
+    CounterpartyStep,
     Downtime,
     End,
     FaultState,
     Intent,
+    RaceProgram,
     RunFor,
     Schedule,
     Step,
-    SubmitNowait,
+    SubmitAtCounterparty,
+    TradeWithProgram,
 )
 from gossipbook.sim.strategies import DISTANT_LINKS, LOTS, TICKS, intents
 from gossipbook.transport.link_model import Link
@@ -98,6 +105,14 @@ _RECOVERIES_MS = (2_000, 2_000, 2_000, 2_500, 3_000, 300)
 before its program acts.
 """
 _DOWNTIMES_MS = (0, 0, 100, 500, 2_000)
+_MAX_INNER_FAULTS = 4
+_PERCENTS = (100, 100, 100, 50, 25)
+_RACE_COUNTS = (3, 1, 8)
+"""The possible numbers of consecutive races. A program may need to lose several before it exceeds a
+limit.
+"""
+_QUOTED_LEVELS = 3
+"""The number of a program's orders on each side of one market that counterparties reach."""
 _OFFSETS_S = (1, -1, 10, -10, 45, -45, 90, -90)
 _LINKS = (Link(), Link(latency=(0.0001, 0.0005)), Link(latency=(0.05, 0.15)))
 _LOSSY_LINKS = (
@@ -122,6 +137,8 @@ _MAX_REVISIONS = 3
 lot size, so many more revisions could overflow the prices or quantities of resting orders.
 """
 
+_T = TypeVar("_T")
+
 
 def schedules(
     genesis: Genesis,
@@ -145,8 +162,9 @@ def schedules(
     - ``spare_programs``: whether peers that run a program keep their stores and keys.
     - ``max_episodes``: the maximum number of consecutive episodes. An episode is a fault during
       which other faults begin and end.
-    - ``orders``: whether the peers without a program place, cancel and replace orders, with prices
-      in the range ``ticks`` and quantities in the range ``lots``.
+    - ``orders``: whether the peers without a program trade. They trade with the programs at the
+      programs' prices, and race their cancels. They also place, cancel and replace orders of their
+      own, with prices in the range ``ticks`` and quantities in the range ``lots``.
     - ``dialable``: the peers that can be dialled, by default all. The other peers stay behind NAT.
       The first dialable peer never loses its key, since the witnesses may need that peer as their
       relay while they replace a key.
@@ -164,39 +182,21 @@ def schedules(
     public = checked_dialable(dialable, peers)
     network = _Network(genesis, peers, witnesses or min(peers, len(genesis.witnesses)), public)
     kinds = [kind for kind in faults if network.allows(kind)]
-    submits = st.lists(
-        st.tuples(st.integers(0, peers), intents(genesis, ticks, lots)), max_size=3 if orders else 0
-    )
-
-    def pauses(durations_ms: tuple[int, ...]) -> st.SearchStrategy[_Pause]:
-        return st.builds(_Pause, st.sampled_from(durations_ms), submits)
-
-    def faults_of(weighted: tuple[str, ...]) -> st.SearchStrategy[list[_Drawn]]:
-        chosen = [network.faults(kind) for kind in weighted if kind in kinds]
-        return st.sampled_from(chosen).flatmap(lambda kind: kind) if chosen else st.just([])
-
-    inner = st.builds(
-        _Inner, faults_of(_INNER_KINDS), pauses(_DOWNTIMES_MS), pauses(_RECOVERIES_MS)
-    )
-    conditions = faults_of(_CONDITIONS)
-    if set(kinds) & set(_CONDITIONS) and set(kinds) & set(_EVENTS):
-        choices = [st.just(list[_Drawn]())] * (len(kinds) // 4 or 1) + [conditions]
-        conditions = st.sampled_from(choices).flatmap(lambda choice: choice)
-    episode = st.builds(
-        _Episode,
-        pauses(_LEAD_INS_MS),
-        faults_of(_OUTER_KINDS),
-        pauses(_PAUSES_MS),
-        st.lists(inner, max_size=4),
-        conditions,
-    )
+    trades = _trades(genesis, peers)
+    extras = _pick([_races(peers), _submits(peers, intents(genesis, ticks, lots))])
+    trading = st.tuples(_maybe(trades, 1, 2), _maybe(extras, 1, 2)) if orders else st.just(())
+    episode = _episodes(network, kinds, trading)
 
     @st.composite
     def schedule(draw: st.DrawFn) -> Schedule:
-        link, store_delay = draw(st.sampled_from(_LINKS)), draw(st.sampled_from(_STORE_DELAYS_S))
+        count = 1 + draw(st.integers(0, max_episodes - 1))
+        episodes = [draw(episode) for _ in range(count)]
         builder = _Builder(network)
-        for drawn in draw(st.lists(episode, min_size=1, max_size=max_episodes)):
+        if orders:  # not optional, so that even the simplest schedule trades
+            builder.add_trading([draw(trades)])
+        for drawn in filter(None, episodes):
             builder.add_episode(drawn)
+        link, store_delay = draw(st.sampled_from(_LINKS)), draw(st.sampled_from(_STORE_DELAYS_S))
         steps = tuple(builder.steps)
         return Schedule(
             peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs, public
@@ -215,11 +215,14 @@ def _check_range(name: str, bounds: tuple[int, int]) -> None:
     )
 
 
+_Trading: TypeAlias = Sequence[CounterpartyStep | None]
+
+
 class _Pause(NamedTuple):
-    """Orders to submit, as (peer, intent), and the time to wait afterwards."""
+    """What the counterparties do, and the time to wait afterwards."""
 
     milliseconds: int
-    orders: list[tuple[int, Intent]]
+    trading: _Trading
 
 
 class _Listing(NamedTuple):
@@ -243,11 +246,14 @@ class _Inner(NamedTuple):
 
 
 class _Episode(NamedTuple):
+    """The parts of an episode, in the order in which shrinking tries to delete them."""
+
+    inner: Sequence[_Inner | None]
+    conditions: list[_Drawn] | None
+    faults: list[_Drawn] | None
     before: _Pause
-    faults: list[_Drawn]
     during: _Pause
-    inner: list[_Inner]
-    conditions: list[_Drawn]
+    after: _Trading
 
 
 @dataclass(frozen=True, slots=True)
@@ -319,6 +325,72 @@ class _Network:
         return st.builds(_first_of, order, st.sampled_from(sizes))
 
 
+def _episodes(
+    network: _Network, kinds: Collection[str], trading: st.SearchStrategy[_Trading]
+) -> st.SearchStrategy[_Episode | None]:
+    def pauses(durations_ms: tuple[int, ...]) -> st.SearchStrategy[_Pause]:
+        return st.builds(_Pause, st.sampled_from(durations_ms), trading)
+
+    def faults_of(weighted: tuple[str, ...]) -> st.SearchStrategy[list[_Drawn]]:
+        chosen = [network.faults(kind) for kind in weighted if kind in kinds]
+        return _pick(chosen) if chosen else st.just([])
+
+    inner = st.builds(
+        _Inner, faults_of(_INNER_KINDS), pauses(_DOWNTIMES_MS), pauses(_RECOVERIES_MS)
+    )
+    if set(kinds) & set(_EVENTS):
+        conditions = _maybe(faults_of(_CONDITIONS), 1, max(2, 1 + len(kinds) // 4))
+    else:
+        conditions = _usually(faults_of(_CONDITIONS))
+    episode = st.builds(
+        _Episode,
+        st.tuples(*[_maybe(inner, 1, 2)] * _MAX_INNER_FAULTS),
+        conditions,
+        _usually(faults_of(_OUTER_KINDS)),
+        pauses(_LEAD_INS_MS),
+        pauses(_PAUSES_MS),
+        trading,
+    )
+    return _usually(episode)
+
+
+def _trades(genesis: Genesis, peers: int) -> st.SearchStrategy[TradeWithProgram]:
+    nth = st.integers(0, 2 * max(len(genesis.markets), _QUOTED_LEVELS) - 1)
+    return st.builds(TradeWithProgram, st.integers(0, peers - 1), nth, st.sampled_from(_PERCENTS))
+
+
+def _races(peers: int) -> st.SearchStrategy[CounterpartyStep]:
+    nth = st.integers(0, 2 * _QUOTED_LEVELS - 1)
+    return st.builds(RaceProgram, st.integers(0, peers - 1), nth, st.sampled_from(_RACE_COUNTS))
+
+
+def _submits(peers: int, intent: st.SearchStrategy[Intent]) -> st.SearchStrategy[CounterpartyStep]:
+    return st.builds(SubmitAtCounterparty, st.integers(0, peers - 1), st.tuples(intent))
+
+
+@st.composite
+def _maybe(draw: st.DrawFn, part: st.SearchStrategy[_T], chances: int, out_of: int) -> _T | None:
+    """Draw ``part`` with this probability, and otherwise None.
+
+    Hypothesis begins to shrink by setting each integer from 0 to 10 to zero, in the order of the
+    draws. That deletes such a part in one move, which it cannot do with a large item of a list.
+    """
+    return draw(part) if 1 <= draw(st.integers(0, out_of - 1)) <= chances else None
+
+
+def _usually(part: st.SearchStrategy[_T]) -> st.SearchStrategy[_T | None]:
+    return _maybe(part, 10, 11)
+
+
+def _pick(alternatives: Sequence[st.SearchStrategy[_T]]) -> st.SearchStrategy[_T]:
+    """Draw from one of the alternatives, which may repeat.
+
+    The index begins at 1. Otherwise Hypothesis would try random values of each earlier alternative
+    before it has deleted the parts that the failure does not need.
+    """
+    return st.integers(1, len(alternatives)).flatmap(lambda number: alternatives[number - 1])
+
+
 def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
     return tuple(sorted(peers[:count]))
 
@@ -333,27 +405,47 @@ class _Builder:
         self._network = network
         self._state = FaultState(network.peers)
         self._wiped_witnesses: set[int] = set()
+        self._with_orders: set[int] = set()
         self._revisions = {market.symbol: [market] for market in network.genesis.markets}
 
     def add_episode(self, episode: _Episode) -> None:
-        conditions = self._begin(episode.conditions)
+        conditions = self._begin(episode.conditions or [])
         self._pause(episode.before)
-        outer = self._begin(episode.faults)
+        outer = self._begin(episode.faults or [])
         self._pause(episode.during)
-        for faults, during, after in episode.inner:
-            if inner := self._begin(faults):
-                self._pause(during)
-                self._end(inner)
-                self._pause(after)
+        for faults, during, after in filter(None, episode.inner):
+            inner = self._begin(faults)
+            self._pause(during)
+            self._end(inner)
+            self._pause(after)
         self._end(outer)
         self._end(conditions)
+        self.add_trading(episode.after)
+
+    def add_trading(self, trading: _Trading) -> None:
+        for step in trading:
+            if isinstance(step, SubmitAtCounterparty):
+                self._add_submit(step)
+            elif step is not None:
+                self.steps.append(step)
+
+    def _add_submit(self, step: SubmitAtCounterparty) -> None:
+        """Add a submit. A cancel or replace goes to a counterparty with orders, if there is one."""
+        (intent,) = step.intents
+        if isinstance(intent, LimitOrder):
+            self._with_orders.add(step.counterparty)
+        if isinstance(intent, LimitOrder | MarketOrder) or step.counterparty in self._with_orders:
+            self.steps.append(step)
+        elif self._with_orders:
+            self.steps.append(replace(step, counterparty=min(self._with_orders)))
 
     def _pause(self, pause: _Pause) -> None:
-        for peer, intent in pause.orders:
-            if peer in self._state.up:
-                self.steps.append(SubmitNowait(peer, (intent,)))
-        if pause.milliseconds:
-            self.steps.append(RunFor(pause.milliseconds))
+        self.add_trading(pause.trading)
+        milliseconds = pause.milliseconds
+        if self.steps and isinstance(previous := self.steps[-1], RunFor):
+            self.steps[-1] = RunFor(previous.milliseconds + milliseconds)
+        elif milliseconds:
+            self.steps.append(RunFor(milliseconds))
 
     def _begin(self, faults: Iterable[_Drawn]) -> list[int]:
         """Begin the faults that are allowed now. Return their numbers, for ``End`` steps."""

@@ -64,8 +64,8 @@ SETTINGS = settings(
 
 
 class Case(NamedTuple):
-    """The complete input of a black-box run. If there are several peers, the last one places the
-    orders in the fault schedule.
+    """The complete input of a black-box run. If there are several peers, the last one is the
+    counterparty.
     """
 
     schedule: testing.Schedule
@@ -188,7 +188,7 @@ def search(faults: tuple[str, ...], is_wanted: Callable[[Exception], bool]) -> N
 
     @seed(0)
     @settings(SETTINGS, max_examples=400, phases=[Phase.generate])
-    @given(case=cases(faults))
+    @given(case=cases(faults).filter(lambda case: case.schedule.faults))
     def check(case: Case) -> None:
         try:
             check_case(case)

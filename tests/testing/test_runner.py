@@ -4,6 +4,9 @@ import random
 
 import pytest
 import trio
+from hypothesis import given
+from hypothesis import strategies as st
+from hypothesis.statistics import collector
 from support.programs import run_python
 from support.scenario import GENESIS, limit
 
@@ -212,6 +215,25 @@ def test_run_programs_rejects_a_call_from_inside_trio():
 
     with pytest.raises(gb.UsageError, match="call it from a plain def"):
         trio.run(main)
+
+
+def test_fills_and_rollbacks_are_reported_as_hypothesis_events():
+    async def seller(peer):
+        await peer.submit(limit("sell"))
+
+    @given(st.just(schedule_of(testing.TradeWithProgram(), RunFor(500))))
+    def run(schedule):
+        testing.run_programs(schedule, GENESIS, {0: seller, 1: lambda _: trio.sleep(0)}, grace=0)
+
+    reports = []
+    with collector.with_value(reports.append):
+        run()
+    assert sorted(reports[0]["generate-phase"]["test-cases"][0]["events"]) == [
+        "fills of the program at peer 0: 1 to 9",
+        "fills of the program at peer 1: none",
+        "rollbacks of the program at peer 0: none",
+        "rollbacks of the program at peer 1: none",
+    ]
 
 
 def test_run_restores_the_state_of_the_random_module():

@@ -3,6 +3,7 @@
 from collections import Counter
 from contextlib import suppress
 from functools import partial
+from math import inf
 
 import pytest
 import trio
@@ -13,7 +14,7 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.sim.schedule import Downtime, FaultState
 from gossipbook.sim.strategies import run_schedule
-from gossipbook.testing import Begin, End, RunFor
+from gossipbook.testing import Begin, CancelNth, End, ReplaceNth, RunFor
 
 SEARCH = settings(max_examples=100, suppress_health_check=list(HealthCheck))
 FINEST = "1e-18"
@@ -136,11 +137,54 @@ def test_schedules_contain_overlapping_faults(kinds, inner, outer):
 
 def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
     schedules = drawn(10, faults=["absence", "membership", "listing"])
-    assert all(
-        isinstance(step, RunFor | testing.SubmitNowait)
-        for schedule in schedules
-        for step in schedule.steps
-    )
+    assert not any(schedule.faults for schedule in schedules)
+
+
+def test_counterparties_trade_before_during_and_after_faults():
+    moments = Counter()
+    for schedule in drawn(20, faults=["partition"]):
+        assert isinstance(schedule.steps[0], testing.TradeWithProgram)
+        moment = "before"
+        for step in schedule.steps:
+            moment = {Begin: "during", End: "after"}.get(type(step), moment)
+            moments[type(step), moment] += 1
+    for kind in (testing.TradeWithProgram, testing.RaceProgram, testing.SubmitAtCounterparty):
+        assert moments[kind, "before"] and moments[kind, "during"] and moments[kind, "after"]
+
+
+def test_schedules_without_orders_have_only_faults_and_pauses():
+    kinds = {type(step) for schedule in drawn(15, orders=False) for step in schedule.steps}
+    assert kinds == {Begin, End, RunFor}
+
+
+def test_drawn_cancels_and_replaces_follow_an_order_of_their_counterparty():
+    amendments = 0
+    for schedule in drawn(25, faults=[], max_episodes=3):
+        with_orders = set()
+        for step in schedule.steps:
+            match step:
+                case testing.SubmitAtCounterparty(number, (gb.LimitOrder(),)):
+                    with_orders.add(number)
+                case testing.SubmitAtCounterparty(number, (CancelNth() | ReplaceNth(),)):
+                    assert number in with_orders
+                    amendments += 1
+    assert amendments
+
+
+@pytest.mark.long
+def test_failure_shrinks_to_the_needed_steps_in_few_runs():
+    """Each run of a real test takes a large part of a second."""
+    sizes = []
+
+    def fails(schedule):
+        is_failure = any(isinstance(fault, testing.DiskFull) for fault in schedule.faults)
+        if sizes or (is_failure and len(schedule.steps) >= 40):
+            sizes.append(len(schedule.steps) if is_failure else inf)
+        return is_failure and bool(sizes)
+
+    shrinking = settings(SEARCH, phases=[Phase.generate, Phase.shrink])
+    find(testing.schedules(GENESIS, witnesses=4), fails, settings=shrinking)
+    assert min(sizes[:40]) <= 20 and min(sizes) <= 6 and len(sizes) <= 150, sizes
 
 
 @pytest.mark.parametrize(
@@ -176,12 +220,11 @@ def test_simulator_can_play_schedules_drawn_for_real_peers():
 
 TEA = gb.Genesis("tea", [gb.Market("TEA")])
 BUDGET = 5
-RETRY_ON = (gb.OwnHeadUnconfirmed, gb.ClockError, gb.WriteRolledBack)
 
 
 async def seller(peer):
     while True:
-        with suppress(*RETRY_ON):
+        with suppress(*gb.RETRYABLE_ERRORS):
             await peer.submit(gb.LimitOrder("TEA", "sell", price=100, quantity=50), client_id=1)
             return
         await trio.sleep(0.5)
@@ -201,7 +244,7 @@ async def buyer(peer, bug):
             order = gb.LimitOrder(
                 "TEA", "buy", price=100, quantity=min(2, missing), time_in_force="ioc"
             )
-            with suppress(*RETRY_ON), trio.move_on_after(timeout_s):
+            with suppress(*gb.RETRYABLE_ERRORS), trio.move_on_after(timeout_s):
                 await peer.place(order)
 
 

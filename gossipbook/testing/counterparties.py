@@ -1,0 +1,233 @@
+"""Counterparties: the peers without a program, which play a schedule's trading steps.
+
+A schedule is drawn before the programs are known. So a step says only what to do, and its peer,
+market, price and quantity are chosen when it is played. A step that cannot be played yet stays
+pending, without delaying the faults.
+
+A race produces a coincidence that chance rarely would. When a program submits a cancel, a
+counterparty signs an order that takes the quote. Its clock lags meanwhile, so that its entry sorts
+first, as if it had been in transit. The program's call is not delayed, since that could reorder the
+calls of its tasks.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, TypeVar
+
+import trio
+
+from gossipbook.book.commands import (
+    CancelOrder,
+    Command,
+    LimitOrder,
+    MarketOrder,
+    OrderId,
+    ReplaceOrder,
+)
+from gossipbook.errors import GossipbookError, InvalidCommand, UnknownMarket
+from gossipbook.genesis import Side
+from gossipbook.identity import PeerId
+from gossipbook.peer.peer import Peer
+from gossipbook.sim.schedule import (
+    CounterpartyStep,
+    Intent,
+    RaceProgram,
+    SubmitAtCounterparty,
+    TradeWithProgram,
+    resolve,
+)
+from gossipbook.testing.cluster import POLL_S, LiveCluster
+from gossipbook.testing.host import Host
+from gossipbook.testing.opposing import Target, opposing_commands, resting_orders
+
+HEAD_START_S = 0.05
+"""How far a counterparty's clock lags while it signs in a race. That is more than the clocks of
+linked peers differ without a fault, and far less than they tolerate.
+"""
+
+_T = TypeVar("_T")
+
+
+@asynccontextmanager
+async def open_counterparties(cluster: LiveCluster) -> AsyncIterator[Counterparties]:
+    """Let the counterparties trade until the ``async with`` block ends. Then drop their pending
+    steps, and wait for the submits that these steps have begun.
+    """
+    async with trio.open_nursery() as nursery:
+        counterparties = Counterparties(cluster, nursery)
+        counterparties.watch_programs()
+        yield counterparties
+        nursery.cancel_scope.cancel()
+    await counterparties.finish()
+
+
+class Counterparties:
+    """Submits the orders of a schedule at the peers that run no program."""
+
+    def __init__(self, cluster: LiveCluster, nursery: trio.Nursery) -> None:
+        self._cluster = cluster
+        self._nursery = nursery
+        self._placed: dict[PeerId, list[OrderId]] = defaultdict(list)
+        self._busy: set[Peer] = set()  # their books do not show their latest order yet
+        self._watched: set[Peer] = set()
+        self._races: list[RaceProgram] = []
+        self._immediate_orders: dict[tuple[str, Side], LimitOrder | MarketOrder] = {}
+
+    async def submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
+        """Submit at the peer with this index, unless it is down or runs a program."""
+        cluster = self._cluster
+        if cluster.runs_program(index) or not cluster._host(index).is_up:
+            return
+        peer = cluster.peers[index]
+        if wait and peer.can_submit:
+            await self._submit_intents(peer, intents)
+        else:  # waiting for a peer that cannot sign would delay the faults
+            cluster.start_soon(index, self._submit_intents, peer, intents)
+
+    def start(self, step: CounterpartyStep) -> None:
+        """Play a step now, or as soon as it can be played."""
+        if isinstance(step, RaceProgram):
+            self._races.append(step)
+        elif not self._try(step):
+            self._nursery.start_soon(self._retry, step)
+
+    def watch_programs(self) -> None:
+        """Intercept the programs' calls of ``submit``. Call this after each start of a peer."""
+        for peer in self._program_peers:
+            if peer not in self._watched:
+                self._watched.add(peer)
+                intercepted = partial(self._intercept, peer, peer.submit)
+                peer.submit = intercepted  # type: ignore[method-assign]
+
+    async def finish(self) -> None:
+        """Drop the pending races, and wait for the submits that are in progress."""
+        self._races.clear()
+        while self._busy:
+            await trio.sleep(POLL_S)
+
+    async def _intercept(
+        self,
+        peer: Peer,
+        submit: Callable[..., Awaitable[Any]],
+        command: Any,
+        *,
+        client_id: int | None = None,
+    ) -> Any:
+        if peer in self._cluster.members:  # the cleanup after a crash must have no effect
+            self._race(command if isinstance(command, list | tuple) else [command])
+        return await submit(command, client_id=client_id)
+
+    def _race(self, commands: Sequence[object]) -> None:
+        """Note the commands that a program is about to submit, and play a pending race."""
+        targets = [target for command in commands if (target := _target_of(command))]
+        for target in targets:
+            if isinstance(target, LimitOrder | MarketOrder):
+                self._immediate_orders[target.market, target.side] = target
+        if not (targets and self._races):
+            return
+        race = self._races[0]
+        for peer in self._ready(race.counterparty):
+            if self._oppose(peer, targets, race.nth):
+                host = self._host_of(peer)
+                host.clock_lag_s = HEAD_START_S
+                self._cluster.timeline.add("races a command of a program", host.index)
+                self._races[:1] = [replace(race, times=race.times - 1)] if race.times > 1 else []
+                return
+
+    async def _retry(self, step: SubmitAtCounterparty | TradeWithProgram) -> None:
+        await trio.sleep(POLL_S)
+        while not self._try(step):
+            await trio.sleep(POLL_S)
+
+    def _try(self, step: SubmitAtCounterparty | TradeWithProgram) -> bool:
+        """Play a step at the first counterparty that can, and return whether there was one."""
+        programs = {peer.peer_id for peer in self._program_peers}
+        for peer in self._ready(step.counterparty):
+            if isinstance(step, SubmitAtCounterparty):
+                self._start_submit(self._submit_intents, peer, step.intents)
+                return True
+            targets = [*resting_orders(peer, programs), *self._immediate_orders.values()]
+            if self._oppose(peer, targets, step.nth, step.percent):
+                return True
+        return False
+
+    def _oppose(self, peer: Peer, targets: Sequence[Target], nth: int, percent: int = 100) -> bool:
+        """Trade with the first possible target from the n-th on. Return whether there was one."""
+        for target in _rotated(targets, nth):
+            if commands := opposing_commands(peer, target, percent):
+                if isinstance(target, LimitOrder | MarketOrder):
+                    self._immediate_orders.pop((target.market, target.side), None)
+                self._start_submit(_submit_commands, peer, commands)
+                return True
+        return False
+
+    @property
+    def _program_peers(self) -> list[Peer]:
+        cluster = self._cluster
+        return [peer for index, peer in enumerate(cluster.peers) if cluster.runs_program(index)]
+
+    def _ready(self, first: int) -> Iterator[Peer]:
+        """Yield the counterparties that would sign at once, beginning with number ``first``."""
+        members, programs = self._cluster.members, self._program_peers
+        for peer in _rotated([peer for peer in self._cluster.peers if peer not in programs], first):
+            if peer in members and peer not in self._busy and peer.can_submit:
+                yield peer
+
+    def _start_submit(
+        self, submit: Callable[[Peer, _T], Awaitable[None]], peer: Peer, batch: _T
+    ) -> None:
+        host = self._host_of(peer)
+
+        async def task() -> None:
+            try:
+                await submit(peer, batch)
+            finally:
+                self._busy.remove(peer)
+                host.clock_lag_s = 0.0
+
+        self._busy.add(peer)
+        host.start_soon(task)
+
+    def _host_of(self, peer: Peer) -> Host:
+        return self._cluster._host(self._cluster.peers.index(peer))
+
+    async def _submit_intents(self, peer: Peer, intents: Sequence[Intent]) -> None:
+        placed = self._placed[peer.peer_id]
+        commands = [
+            resolve(intent, author=peer.peer_id, placed=placed, genesis=self._cluster.genesis)
+            for intent in intents
+        ]
+        try:
+            receipts = await peer.submit(commands)
+        except (InvalidCommand, UnknownMarket):
+            raise  # the schedule was drawn for another genesis
+        except GossipbookError:
+            return  # caused by an injected fault; the timeline records the error
+        placed += [
+            receipt.order_id for receipt in receipts if receipt.order_id == receipt.command_id
+        ]
+
+
+async def _submit_commands(peer: Peer, commands: Sequence[Command]) -> None:
+    with suppress(GossipbookError):  # caused by an injected fault; the timeline records the error
+        await peer.submit(commands)
+
+
+def _target_of(command: object) -> Target | None:
+    """Return the order with which a counterparty would race this command, if any."""
+    match command:
+        case CancelOrder() | ReplaceOrder():
+            return command.order_id
+        case MarketOrder() | LimitOrder(time_in_force="ioc" | "fok"):
+            return command
+    return None
+
+
+def _rotated(items: Sequence[_T], first: int) -> list[_T]:
+    """Return all items, beginning at index ``first``, which wraps around."""
+    return [items[(first + offset) % len(items)] for offset in range(len(items))]

@@ -1,0 +1,229 @@
+"""Counterparties trade with programs at the programs' prices, and race their commands."""
+
+from datetime import timedelta
+from decimal import Decimal
+
+import pytest
+import trio
+from support.scenario import GENESIS, limit
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim.strategies import run_schedule
+from gossipbook.testing import (
+    Begin,
+    CancelNth,
+    Crash,
+    End,
+    Partition,
+    RaceProgram,
+    RunFor,
+    Submit,
+    SubmitAtCounterparty,
+    TradeWithProgram,
+    peer_key,
+)
+
+COIN = gb.Market("COIN", tick_size="0.01", lot_size="0.001")
+COIN_ASK = gb.LimitOrder("COIN", "sell", price="64000.10", quantity="0.010")
+
+
+def schedule_of(*steps):
+    return testing.Schedule(3, gb.Link(), (0.001, 0.001), (0, 0), steps, witnesses=1)
+
+
+def run(program, *steps, genesis=GENESIS):
+    """Run a program at peer 0. Return the converged peers."""
+    peers = []
+    testing.run_programs(schedule_of(*steps), genesis, {0: program}, check=peers.extend, grace=1)
+    return peers
+
+
+def placing(*orders, after_s=0):
+    async def program(peer):
+        await trio.sleep(after_s)
+        await peer.submit(orders)
+
+    return program
+
+
+def fills(peer, market="ONE"):
+    return [(fill.side, fill.price, fill.quantity) for fill in peer.fills(market)]
+
+
+@pytest.mark.parametrize(("percent", "quantity"), [(100, "0.010"), (25, "0.003")])
+def test_trade_waits_for_a_quote_and_takes_it_in_the_markets_units(percent, quantity):
+    genesis = GENESIS.changed(markets=[gb.Market("ONE"), COIN])
+    peers = run(placing(COIN_ASK, after_s=0.5), TradeWithProgram(percent=percent), genesis=genesis)
+    assert fills(peers[0], "COIN") == [("sell", Decimal("64000.10"), Decimal(quantity))]
+
+
+@pytest.mark.parametrize(
+    ("nth", "expected"),
+    [
+        (0, [("buy", 9, 1)]),
+        (1, [("sell", 11, 1)]),
+        (2, [("buy", 9, 1), ("buy", 8, 1)]),
+        (3, [("buy", 9, 1)]),
+    ],
+)
+def test_trade_selects_best_prices_first_and_sweeps_to_a_deeper_order(nth, expected):
+    ladder = placing(limit("buy", 8), limit("buy", 9), limit("sell", 11))
+    assert fills(run(ladder, TradeWithProgram(nth=nth))[0]) == expected
+
+
+def test_trade_passes_other_orders_and_cancels_the_counterpartys_own():
+    others = Submit(1, (limit("sell", 5, 2),)), Submit(2, (limit("sell", 6, 3),)), RunFor(300)
+    peers = run(placing(limit("sell", 7)), *others, TradeWithProgram())
+    assert fills(peers[1]) == [("buy", 6, 3), ("buy", 7, 1)]
+
+
+def test_trade_ignores_an_expired_quote():
+    fleeting = gb.LimitOrder("ONE", "buy", price=9, quantity=1, expires=timedelta(seconds=0.2))
+    peers = run(placing(fleeting, limit("sell", 11)), RunFor(400), TradeWithProgram())
+    assert fills(peers[0]) == [("sell", 11, 1)]
+
+
+def test_trade_ignores_a_market_that_has_closed():
+    halt = Begin(testing.MarketListing(gb.Market("ONE", closes=gb.HALTED)))
+    quotes = placing(limit(), limit(market="TWO"))
+    peers = run(quotes, RunFor(200), halt, RunFor(1000), TradeWithProgram())
+    assert fills(peers[0], "TWO") == [("buy", 100, 1)]
+
+
+@pytest.mark.parametrize(("side", "quantity"), [("sell", 3), ("buy", 2)])
+def test_trade_uses_a_counterparty_with_funds_and_stays_within_them(side, quantity):
+    funds = {peer_key(0): gb.Funds(9, 900), peer_key(2): gb.Funds(quantity=2, cash=350)}
+    genesis = GENESIS.changed(markets=[gb.Market("ONE", funds=funds)])
+    peers = run(placing(limit(side, 100, 9)), TradeWithProgram(), genesis=genesis)
+    assert fills(peers[0]) == [(side, 100, quantity)]
+
+
+def test_consecutive_trades_take_different_quotes():
+    quotes = placing(limit("sell", 7), limit("sell", 8))
+    peers = run(quotes, RunFor(200), Begin(Crash(2)), *[TradeWithProgram()] * 2, RunFor(300))
+    assert fills(peers[0]) == [("sell", 7, 1), ("sell", 8, 1)]
+
+
+def test_trade_provides_one_resting_order_for_a_program_that_only_takes():
+    async def taker(peer):
+        while True:
+            await peer.submit(gb.LimitOrder("ONE", "buy", price=7, quantity=2, time_in_force="ioc"))
+            await trio.sleep(0.2)
+
+    assert fills(run(taker, TradeWithProgram())[0]) == [("buy", 7, 2)]
+
+
+def test_trade_provides_for_a_market_order_at_the_latest_price():
+    async def taker(peer):
+        while True:
+            await peer.submit(gb.MarketOrder("ONE", "sell", quantity=2))
+            await trio.sleep(0.2)
+
+    peers = run(taker, Submit(1, (limit("buy", 7),)), TradeWithProgram())
+    assert fills(peers[0]) == [("sell", 7, 1), ("sell", 7, 2)]
+
+
+@pytest.mark.parametrize(
+    "amend", [gb.CancelOrder, lambda order_id: gb.ReplaceOrder(order_id, price=999)]
+)
+def test_race_fills_orders_that_the_program_saw_cancelled_or_replaced(amend):
+    seen = []
+
+    async def maker(peer):
+        for price in (7, 8, 9):
+            receipt = await peer.submit(limit("sell", price))
+            await trio.sleep(0.2)
+            await peer.submit(amend(receipt.order_id))
+            seen.append(peer.order(receipt.order_id).filled)
+
+    peers = run(maker, RaceProgram(times=2))
+    assert seen == [0, 0, 0] and fills(peers[0]) == [("sell", 7, 1), ("sell", 8, 1)]
+
+
+def test_race_fills_an_immediate_order_that_seemed_to_miss_after_a_restart():
+    seen = []
+
+    async def taker(peer):
+        await trio.sleep(0.5)
+        await peer.wait_until_caught_up()
+        order = gb.LimitOrder("ONE", "buy", price=7, quantity=2, time_in_force="ioc")
+        seen.append(peer.order((await peer.submit(order)).order_id).filled)
+
+    peers = run(taker, Begin(Crash(0)), End(0), RaceProgram(), RunFor(2000))
+    assert seen == [0] and fills(peers[0]) == [("buy", 7, 2)]
+
+
+def test_partitioned_counterparty_trades_on_its_stale_book():
+    async def maker(peer):
+        receipt = await peer.submit(limit("sell", 7))
+        await trio.sleep(0.3)
+        await peer.submit(gb.CancelOrder(receipt.order_id))
+
+    peers = run(maker, RunFor(200), Begin(Partition((1,))), RunFor(300), TradeWithProgram())
+    assert peers[1].entry_count == 3 and fills(peers[0]) == []
+
+
+def test_race_leaves_an_invalid_command_to_fail_as_usual():
+    async def program(peer):
+        for invalid in ("text", gb.MarketOrder("NONE", "buy", quantity=1), [limit(), None]):
+            with pytest.raises(gb.UsageError):
+                await peer.submit(invalid)
+
+    assert run(program, RaceProgram())[0].entry_count == 0
+
+
+def test_submit_moves_to_the_next_counterparty_or_waits_for_one():
+    order = SubmitAtCounterparty(0, (limit(),))
+    steps = Begin(Crash(1)), order, RunFor(200), Begin(Crash(2)), order, End(0), RunFor(3000)
+    peers = run(lambda _: trio.sleep(0), *steps)
+    assert [len(peer.orders()) for peer in peers] == [0, 1, 1]
+
+
+def test_pending_steps_end_before_the_programs_clean_up():
+    async def maker(peer):
+        receipt = await peer.submit(limit())
+        try:
+            await trio.sleep_forever()
+        finally:
+            with trio.CancelScope(shield=True):
+                await peer.submit([gb.CancelOrder(receipt.order_id), limit("sell")])
+                await trio.sleep(0.5)
+
+    peers = run(maker, TradeWithProgram(), RunFor(500), TradeWithProgram(), RaceProgram())
+    assert fills(peers[0]) == [("buy", 100, 1)]
+
+
+def test_cleanup_after_a_crash_starts_no_race():
+    async def maker(peer):
+        if not peer.entry_count:
+            receipt = await peer.submit(limit())
+            try:
+                await trio.sleep_forever()
+            finally:
+                await peer.submit(gb.CancelOrder(receipt.order_id))
+
+    assert fills(run(maker, RaceProgram(), RunFor(300), Begin(Crash(0)))[0]) == []
+
+
+def test_simulator_plays_submits_at_counterparties_and_has_no_program_to_trade_with():
+    orders = SubmitAtCounterparty(4, (limit(), limit(price=7))), RunFor(100)
+    steps = *orders, TradeWithProgram(), RaceProgram(), SubmitAtCounterparty(4, (CancelNth(0),))
+    cluster = run_schedule(schedule_of(*steps, RunFor(100)), GENESIS)
+    assert [order.price for order in cluster.peers[1].orders()] == [7]
+
+
+@pytest.mark.parametrize(
+    ("step", "options"),
+    [
+        (TradeWithProgram, {"percent": 0}),
+        (TradeWithProgram, {"percent": 0.5}),
+        (TradeWithProgram, {"nth": "buy"}),
+        (RaceProgram, {"times": 0}),
+        (RaceProgram, {"counterparty": -1}),
+    ],
+)
+def test_invalid_step_is_rejected(step, options):
+    ((name, value),) = options.items()
+    with pytest.raises(gb.UsageError, match=f"{name}={value!r}; give a whole number"):
+        step(**options)
