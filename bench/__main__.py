@@ -1,6 +1,7 @@
 """Benchmark command line: runs a scenario, stores its rows, and shows a table and a figure.
 
 python -m bench list
+python -m bench run convergence
 python -m bench run spread --set gossip.fanout=3,5 --set link.loss=0.2 --seeds 10 --jobs 2
 python -m bench show spread --x peers --y all_s --save figure.pdf
 python -m bench rows spread --csv > spread.csv
@@ -23,8 +24,8 @@ from textwrap import fill
 from typing import Any
 
 from bench import scenario
-from bench.figure import save_figure
-from bench.rows import Rows, Run, archive_codes, execute_runs
+from bench.figure import save_figure, save_grid
+from bench.rows import Row, Rows, Run, archive_codes, execute_runs
 from bench.scenario import ScenarioError
 from bench.show import measures_of, print_table, view_of
 from gossipbook.util.csv_writer import escape_formulas
@@ -81,7 +82,9 @@ def run(options: argparse.Namespace) -> bool:
         else:
             problems.append(result["error"])
 
-    execute_runs(todo, jobs=max(1, options.jobs), dask=options.dask, on_result=done, report=_report)
+    usual_jobs = (os.cpu_count() or 1) if selected.parallel else 1
+    jobs = usual_jobs if options.jobs is None else max(1, options.jobs)
+    execute_runs(todo, jobs=jobs, dask=options.dask, on_result=done, report=_report)
     for problem in dict.fromkeys(problems):
         print(f"{problems.count(problem)} runs are missing: {problem}")
     if rows.latest():
@@ -92,7 +95,31 @@ def run(options: argparse.Namespace) -> bool:
 
 def show(options: argparse.Namespace) -> bool:
     """Print the table and save the figure of the scenario's most recent ``run`` command."""
-    rows, wanted = stored_rows(options).latest(lists=True), scenario.load(options.scenario).show
+    rows, selected = stored_rows(options).latest(lists=True), scenario.load(options.scenario)
+    has_panels = rows and all(row.get("case") in selected.panels for row in rows)
+    if has_panels and not (options.x or options.y or options.by):
+        _show_panels(selected, rows, options)
+    else:
+        _show_view(selected.show, rows, options)
+    return True
+
+
+def _show_panels(selected: scenario.Scenario, rows: list[Row], options: argparse.Namespace) -> None:
+    """Print a table for each panel, and save one figure of them all."""
+    parts = []
+    for case, wanted in selected.panels.items():
+        if own_rows := [row for row in rows if row["case"] == case]:
+            view = view_of(own_rows, wanted)
+            print(view.title or case)
+            print_table(view, own_rows)
+            parts += [(view, own_rows)] if view.y else []
+    if options.save is not None and parts:
+        save_grid(selected.show.get("title", ""), parts, options.save, width_in=options.width)
+        print(f"figure: {options.save}", flush=True)
+
+
+def _show_view(wanted: dict[str, Any], rows: list[Row], options: argparse.Namespace) -> None:
+    """Print one table and save its figure. The options override the scenario's ``show``."""
     if options.y:  # the scenario's columns, lines and scales apply only to its default measures
         wanted = {name: wanted[name] for name in ("x", "by", "labels") if name in wanted}
         wanted["y"] = options.y.split(",")
@@ -111,7 +138,6 @@ def show(options: argparse.Namespace) -> bool:
     elif options.save is not None:
         save_figure(view, rows, options.save, width_in=options.width)
         print(f"figure: {options.save}", flush=True)
-    return True
 
 
 def print_rows(options: argparse.Namespace) -> bool:
@@ -136,8 +162,12 @@ def print_rows(options: argparse.Namespace) -> bool:
 def print_list(options: argparse.Namespace) -> bool:
     """Print the built-in scenarios, or the settings of one scenario."""
     if options.scenario is None:
-        for name in scenario.names():
-            print(f"{name:<14}{scenario.load(name).about}")
+        scenarios = [scenario.load(name) for name in scenario.names()]
+        for group, heading in scenario.GROUPS.items():
+            if lines := [
+                f"  {item.name:<14}{item.about}" for item in scenarios if item.group == group
+            ]:
+                print(heading, *lines, sep="\n", end="\n\n")
         return True
     selected = scenario.load(options.scenario)
     print(f"{selected.about}\n\n--set NAME=VALUE,VALUE changes:")
@@ -157,8 +187,9 @@ def run_all(options: argparse.Namespace) -> bool:
     complete, results = True, {}
     for name in options.only or scenario.names():
         print(f"{'=' * 78}\n{name}: {scenario.load(name).about}\n{'=' * 78}", flush=True)
-        command = ["run", name, "--jobs", str(options.jobs), *["--small"] * options.small]
+        command = ["run", name, *["--small"] * options.small]
         run_options = parser().parse_args(command)
+        run_options.jobs = options.jobs
         complete &= run(run_options)
         results[name] = stored_rows(run_options).latest(lists=True)
     if options.json is not None:
@@ -226,7 +257,10 @@ def parser() -> argparse.ArgumentParser:
             "--small", action="store_true", help="use fewer peers, orders and seeds"
         )
         command.add_argument(
-            "--jobs", type=int, default=1, metavar="N", help="parallel runs (default: 1)"
+            "--jobs",
+            type=int,
+            metavar="N",
+            help="parallel runs (default: 1, or one per core if the scenario is `parallel`)",
         )
 
     showing = commands.add_parser("show", help="show the latest results as table and figure")

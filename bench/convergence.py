@@ -1,5 +1,7 @@
 """Convergence benchmarks: a shortcut to the scenarios spread, loss, partition and bytes.
 
+For the figure of the README, use ``python -m bench run convergence`` instead.
+
 python -m bench.convergence --peers 500 --loss 0.05      time until 500 peers converge
 python -m bench.convergence [--small] [--only NAME ...] [--seeds N] [--output DIR] [--json FILE]
 """

@@ -6,38 +6,53 @@
 - lists without ``x``: the cumulative distribution.
 
 Each ``y`` gets a panel; the measures of an inner list share one. ``lines`` selects reference lines.
+A scenario with ``panels`` gets a grid instead, with the first ``y`` of each.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import cycle, groupby, product
+from math import ceil
 from pathlib import Path
 from statistics import mean, median
 from textwrap import wrap
 from typing import Any
 
-from bench.measures import REFERENCES, Caption, caption
+from bench.measures import MODELS, REFERENCES, Caption, caption
 from bench.rows import Row
 from bench.scenario import ScenarioError
 from bench.show import View, grouped, is_list, is_number, median_and_range, pooled
 from bench.worlds import tables
 
+Part = tuple[View, Sequence[Row]]
+
 STYLE = Path(__file__).with_name("print.mplstyle")
 GREY: Any = {"color": "0.3", "linewidth": 0.8, "marker": ""}
 AXIS_WIDTH_IN = 0.7
 """The space to the left of a panel, for its ticks and axis label."""
+GRID_COLUMNS = 2
+GRID_ROW_IN = 2.25
 
 
 def save_figure(view: View, rows: Sequence[Row], path: Path, *, width_in: float) -> None:
-    """Save the figure as PNG, SVG or PDF."""
+    """Save the figure of one view as PNG, SVG or PDF."""
+    _save(lambda: draw_figure(view, rows, width_in=width_in), path)
+
+
+def save_grid(title: str, parts: Sequence[Part], path: Path, *, width_in: float) -> None:
+    """Save a figure with a panel for each part, each ``width_in`` wide."""
+    _save(lambda: draw_grid(title, parts, width_in=width_in), path)
+
+
+def _save(draw: Callable[[], Any], path: Path) -> None:
     from matplotlib import style
 
     if path.suffix not in (".png", ".svg", ".pdf"):
         raise ScenarioError(f"--save {path}: use a file name that ends in .png, .svg or .pdf")
     path.parent.mkdir(parents=True, exist_ok=True)
     with style.context(STYLE):
-        draw_figure(view, rows, width_in=width_in).savefig(path)
+        draw().savefig(path)
 
 
 def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
@@ -59,8 +74,51 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
             panel.set_xlabel("; ".join(view.caption(key).axis for key in keys))
     note = f"{seeds} seeds{note}" if seeds > 1 else "1 seed"
     figure.supxlabel(note, x=0.99, ha="right", fontsize=6, color="0.4")
+    if heading := "\n".join(wrap(view.title, 50) + wrap(_fixed_settings(view, rows), 50)):
+        figure.suptitle(heading, fontsize=7.5)
+        height_in += 0.13 * len(heading.splitlines())
     figure.set_figheight(height_in)
     return figure
+
+
+def draw_grid(title: str, parts: Sequence[Part], *, width_in: float) -> Any:
+    """Return a matplotlib figure with a titled panel for each part, two in a row."""
+    from matplotlib.figure import Figure
+
+    lines = ceil(len(parts) / GRID_COLUMNS)
+    size_in = GRID_COLUMNS * width_in, 0.6 + GRID_ROW_IN * lines
+    figure = Figure(figsize=size_in, layout="constrained")
+    figure.get_layout_engine().set(hspace=0.06, wspace=0.05)  # type: ignore[call-arg, union-attr]
+    for number, (view, rows) in enumerate(parts, 1):
+        panel = figure.add_subplot(lines, GRID_COLUMNS, number)
+        _draw(panel, view, view.y[0], rows)
+        panel.set_xlabel(view.caption(view.x or view.y[0][0]).axis)
+        panel.set_title(view.title, loc="left", fontsize=8.5, fontweight="bold", pad=15)
+        below_title: Any = {"transform": panel.transAxes, "fontsize": 6.5, "color": "0.3"}
+        panel.text(0, 1.04, _fixed_settings(view, rows), **below_title).set_in_layout(False)
+        if panel.get_legend_handles_labels()[0]:
+            low, high = panel.get_ylim()  # make room for the legend above the data
+            panel.set_ylim(low, high * ((high / low) ** 0.25 if "y" in view.log else 1.25))
+            panel.legend(loc="upper left")
+    seeds = len({row["seed"] for _, rows in parts for row in rows})
+    marks = "Points and bold lines: medians. Bars: range of the seeds' medians. Thin lines: seeds."
+    notes = [f"Seeds: {seeds}. {marks}", *dict.fromkeys(view.note for view, _ in parts)]
+    figure.suptitle(title, fontsize=11, fontweight="bold")
+    figure.supxlabel("\n".join(filter(None, notes)), fontsize=6.5, color="0.3")
+    return figure
+
+
+def _fixed_settings(view: View, rows: Sequence[Row]) -> str:
+    """Describe those of the view's ``fixed`` settings that have one value in all rows."""
+    constant = (name for name in view.fixed if len(grouped(rows, [name])) == 1)
+    return ", ".join(_describe(view, name, rows[0][name]) for name in constant if name in rows[0])
+
+
+def _describe(view: View, setting: str, value: Any) -> str:
+    """Format a setting with its value and unit, such as "latency: 5 ms"."""
+    setting_caption = view.caption(setting)
+    text = f"{setting_caption.format_value(value)} {setting_caption.unit}".strip()
+    return text if setting == "commit" else f"{setting_caption.label}: {text}"
 
 
 def _add_legend(panel: Any, shown: set[str], width_in: float) -> float:
@@ -101,11 +159,8 @@ def _draw(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> str:
         panel.set_ylabel(y_caption.unit)
         return ": mean; one dot per seed"
     for name, (key, group) in product(names, grouped(rows, view.by)):
-        parts = [caption(name).label] if len(names) > 1 else []
-        for setting, value in zip(view.by, key, strict=True):
-            setting_caption = view.caption(setting)
-            text = f"{setting_caption.format_value(value)} {setting_caption.unit}".strip()
-            parts.append(text if setting == "commit" else f"{setting_caption.label}: {text}")
+        parts = [view.caption(name).label] if len(names) > 1 else []
+        parts += [_describe(view, *setting) for setting in zip(view.by, key, strict=True)]
         _draw_line(panel, view, name, group, ", ".join(parts))
     if not view.x:
         panel.set(ylabel="cumulative share (%)", ylim=(0, 1.02))
@@ -115,7 +170,7 @@ def _draw(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> str:
         return ", pooled"
     _set_scales(panel, view, rows, with_lines="rounds" in names[0])
     unit = {"s": "seconds", "ms": "milliseconds"}.get(y_caption.unit, y_caption.unit)
-    label = y_caption.axis if len(names) == 1 else unit
+    label = y_caption.axis if len(set(names) - set(MODELS)) == 1 else unit
     panel.set_ylabel("\n".join(wrap(label, 34 if len(view.y) == 1 else 27)))
     panel.yaxis.set_major_formatter(lambda value, _: y_caption.format_value(value))
     return ", thin; their median, bold" if is_list(rows, view.x) else ": median and range"
@@ -147,7 +202,11 @@ def _draw_line(panel: Any, view: View, name: str, rows: Sequence[Row], label: st
         ]
         categorical = any(isinstance(x, str) for x in xs)  # categories are not joined by a line
         line = {"linestyle": "" if categorical else "-", "elinewidth": 0.7, "label": label}
-        panel.errorbar(xs, [median_value for _, _, median_value, _ in points], bars, **line)
+        medians = [median_value for _, _, median_value, _ in points]
+        if name in MODELS:
+            panel.plot(xs, medians, "--", label=label, **GREY | {"marker": "_"})
+        else:
+            panel.errorbar(xs, medians, bars, **line)
         if categorical and _longest_x_label(view, rows) > 12:
             panel.tick_params(axis="x", rotation=90)
 

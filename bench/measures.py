@@ -6,15 +6,15 @@ from collections.abc import Callable
 from math import log, log2
 from typing import Any, NamedTuple
 
+from bench.worlds._theory import push_rounds
+
 
 class Caption(NamedTuple):
     """The label and unit of a setting or measure, for axes, column headers and legends."""
 
     label: str
     unit: str = ""
-    """The unit. With "%", values are fractions and are shown as percentages.
-    @S"time to half of the peers" => "time to half of the peers"
-    """
+    """The unit. With "%", values are fractions and are shown as percentages."""
 
     @property
     def axis(self) -> str:
@@ -42,6 +42,7 @@ MEASURES = {
     "half_rounds": Caption("rounds to half"),
     "most_rounds": Caption("rounds to 90 %"),
     "all_rounds": Caption("rounds to all"),
+    "push_model_s": Caption("theory of push gossip", "s"),
     "fanout": Caption("fan-out"),
     "hops": Caption("hops on longest path"),
     "delivery_s": Caption("delivery time", "s"),
@@ -73,6 +74,9 @@ MEASURES = {
     "caught_up_s": Caption("time to catch up", "s"),
     "equal_at_cut_s": Caption("time to equal cuts", "s"),
     "equal_s": Caption("time to equal books", "s"),
+    "corruption_detected_s": Caption("corruption to detection", "s"),
+    "corruption_repaired_s": Caption("detection to repair", "s"),
+    "unrepaired": Caption("unrepaired books"),
     "detected_s": Caption("failure detection time", "s"),
     "false_alarms": Caption("false positives"),
     "proven_s": Caption("time to spread fork proof", "s"),
@@ -245,6 +249,8 @@ SETTINGS = {
     "apart_ms": Caption("latency between regions", "ms"),
     "gossip.fanout": Caption("fan-out"),
     "load.orders_per_s": Caption("orders per second"),
+    "topology": Caption("topology"),
+    "push": Caption("push function"),
     "load.authors": Caption("authors"),
     "attack": Caption("attack"),
     "sources": Caption("sources"),
@@ -274,6 +280,7 @@ HEADLINES = (
     "late_share",
     "caught_up_s",
     "detected_s",
+    "corruption_detected_s",
     "proven_s",
     "joined_s",
     "taken_back_0s",
@@ -284,8 +291,10 @@ HEADLINES = (
     "settled_s",
 )
 """The main measures of the simulator harness. They are shown if a scenario selects no measures."""
+MODELS = ("push_model_s",)
+"""The measures that are computed from theory. Figures draw them as dashed lines."""
 REFERENCES: dict[str, Callable[[float, int], float]] = {
-    "push model": lambda peers, fanout: log(peers, fanout + 1) + log(peers) / fanout,
+    "push model": push_rounds,
     "log2 N + ln N": lambda peers, _: log2(peers) + log(peers),
     "log3 N": lambda peers, _: log(peers, 3),
 }

@@ -10,6 +10,15 @@
     show = { x = "peers", y = ["all_s"], by = "gossip.fanout" } # see show.py and figure.py
     small = { seeds = 1, peers = 8 }              # overrides for --small
     python = "mine.py"              # custom functions, for harnesses that support them
+    group = "gossip"                # a built-in scenario's heading in `bench list`: see GROUPS
+    parallel = true                 # only simulated time is measured: --jobs defaults to all cores
+
+A figure of several experiments has a table for each. Its keys override those above:
+
+    [[panels]]
+    case = "loss"                   # a distinct name
+    sweep = { link.loss = [0, 0.2] }
+    show = { title = "Under message loss", x = "link.loss" }
 
 After parsing, settings are flat: ``link.loss`` is a single key.
 """
@@ -32,6 +41,15 @@ from gossipbook.util.toml import read_table
 
 FOLDER = Path(__file__).resolve().parent / "scenarios"
 WORLDS = Path(__file__).resolve().parent / "worlds"
+GROUPS = {
+    "start": "Start here",
+    "gossip": "Gossip and faults, in simulated time",
+    "finality": "Finality and rollbacks, in simulated time",
+    "network": "Real peers in processes",
+    "cost": "CPU time, memory and disk",
+    "": "Other",
+}
+"""The values of a scenario's ``group`` with their headings, in the order of ``bench list``."""
 
 Settings = dict[str, Any]
 
@@ -54,6 +72,10 @@ class Scenario:
     show: dict[str, Any] = field(default_factory=dict)
     own: Path | None = None
     """The user's Python file with custom events and measures, relative to the scenario file."""
+    group: str = ""
+    parallel: bool = False
+    panels: dict[str, dict[str, Any]] = field(default_factory=dict)
+    """The ``show`` of each panel, by the ``case`` of its runs."""
 
     def combinations(self) -> list[Settings]:
         """Return the settings of each run. Each of the ``cases`` is paired with every combination
@@ -127,6 +149,13 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     smaller = document.pop("small", {})
     if small:
         document = _check_shapes(_merged(document, smaller))
+    if panels := document.pop("panels", []):
+        shared = _merged(document, {"show": {"title": ""}})  # that title is the whole figure's
+        parts = [_read(path, _merged(shared, panel), small=small) for panel in panels]
+        return _with_panels(_read(path, document, small=small), parts)
+    if (group := document.pop("group", "")) not in GROUPS:
+        raise ScenarioError(f"group = {group!r}; use one of {', '.join(filter(None, GROUPS))}")
+    parallel = document.pop("parallel", False)
     about, world = document.pop("about", ""), document.pop("world", "simulated")
     seeds, show = document.pop("seeds", 3), document.pop("show", {})
     cases, sweep = document.pop("cases", [{}]), flat(document.pop("sweep", {}))
@@ -140,8 +169,24 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
         {name: _checked(world, name, value) for name, value in flat(table).items()}
         for table in (document, *cases)
     )
-    scenario = Scenario(path.stem, about, world, defaults(world) | given, cases, show=show, own=own)
+    settings = defaults(world) | given
+    scenario = Scenario(path.stem, about, world, settings, cases, show=show, own=own)
+    scenario = replace(scenario, group=group, parallel=parallel)
     return scenario.with_seeds(seeds).with_values(sweep.items())
+
+
+def _with_panels(whole: Scenario, parts: list[Scenario]) -> Scenario:
+    """Return a scenario whose cases are the runs of all its panels."""
+    case_names = [part.settings.get("case", "") for part in parts]
+    if not all(case_names) or len(set(case_names)) < len(parts):
+        raise ScenarioError(f"panels with case = {case_names}; give each panel a distinct case")
+    cases = [
+        {name: value for name, value in settings.items() if value != whole.settings.get(name)}
+        for part in parts
+        for settings in part.combinations()
+    ]
+    panels = {name: part.show for name, part in zip(case_names, parts, strict=True)}
+    return replace(whole, cases=cases, sweep={}, panels=panels)
 
 
 def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
@@ -149,13 +194,15 @@ def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
     return the document. Raises ScenarioError if a type is wrong.
     """
     for name, value in document.items():
-        if name in ("about", "world", "python") and not isinstance(value, str):
+        if name in ("about", "world", "python", "group") and not isinstance(value, str):
             raise ScenarioError(f"{name} = {value!r}; give text in quotes")
         if name in ("small", "show", "sweep") and not isinstance(value, dict):
             raise ScenarioError(f"{name} = {value!r}; give a table")
-    cases = document.get("cases", [])
-    if not isinstance(cases, list) or not all(isinstance(case, dict) for case in cases):
-        raise ScenarioError(f"cases = {cases!r}; give a list of tables")
+        if name == "parallel" and not isinstance(value, bool):
+            raise ScenarioError(f"{name} = {value!r}; give true or false")
+        is_tables = isinstance(value, list) and all(isinstance(item, dict) for item in value)
+        if name in ("cases", "panels") and not is_tables:
+            raise ScenarioError(f"{name} = {value!r}; give a list of tables")
     return document
 
 
@@ -210,12 +257,12 @@ def _checked(world: str, name: str, value: Any) -> Any:
     return value
 
 
-def _merged(document: dict[str, Any], smaller: dict[str, Any]) -> dict[str, Any]:
-    """Apply a scenario's overrides for ``--small``. Tables of settings are merged; ``sweep`` and
-    ``cases`` are replaced.
+def _merged(document: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:
+    """Apply a scenario's overrides for ``--small`` or for a panel. Tables of settings are merged;
+    ``sweep`` and ``cases`` are replaced.
     """
     merged = dict(document)
-    for name, value in smaller.items():
+    for name, value in overrides.items():
         before = merged.get(name)
         if isinstance(value, dict) and isinstance(before, dict) and name != "sweep":
             value = before | value

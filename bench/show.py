@@ -38,7 +38,12 @@ class View:
     log: str = ""
     """The logarithmic axes: "x", "y" or "xy"."""
     labels: dict[str, str] = field(default_factory=dict)
-    """Custom axis labels for settings."""
+    """Custom labels for settings and measures."""
+    title: str = ""
+    note: str = ""
+    """A line at the foot of a figure with ``panels``."""
+    fixed: Sequence[str] = ()
+    """The settings that a figure states below its title, unless they vary."""
 
     def caption(self, name: str) -> Caption:
         """Return the label and unit of a setting or measure, preferring a custom label."""
@@ -208,10 +213,11 @@ def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, 
         groups.setdefault(key, []).append(row)
     order = _commits(rows)
 
-    def sort_key(part: Any) -> tuple[int, float, str]:
+    def sort_key(part: Any) -> tuple[int, tuple[float, ...], str]:
         if part in order:
-            return 0, order.index(part), ""
-        return (0, part, "") if is_number(part) else (1, 0, str(part))
+            return 0, (order.index(part),), ""
+        numbers = part if isinstance(part, tuple) else (part,)  # a tuple is a range of latencies
+        return (0, numbers, "") if all(map(is_number, numbers)) else (1, (), str(part))
 
     return sorted(groups.items(), key=lambda item: list(map(sort_key, item[0])))
 

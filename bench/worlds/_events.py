@@ -3,7 +3,8 @@
     at = [{ s = 5, do = "split", parts = 3, bridge = 1 }, { s = 15, do = "heal" }]
 
 An event is a function in ``EVENTS`` or in the user's Python file. It receives the cluster and a
-seeded RNG; the other keys of its table become keyword arguments.
+seeded RNG; the other keys of its table become keyword arguments. With ``every_s``, an event is
+repeated at that interval until the load stops.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import inspect
 from collections.abc import Callable
 from dataclasses import replace
 from importlib import import_module
+from math import ceil, inf
 from typing import Any
 
 import gossipbook as gb
@@ -90,16 +92,75 @@ def fork(cluster: Any, random: SeededRandom, *, branches: int = 2) -> None:
     cluster.equivocate(*_sample_live_peers(cluster, random, 1, 0.0), branches)
 
 
+def corrupt(cluster: Any, random: SeededRandom, *, what: str = "book") -> None:
+    """Corrupt one live peer's memory of the first market. ``what`` is "book" for a resting order,
+    or "trades" for a past trade.
+    """
+    if what not in ("book", "trades"):
+        raise gb.UsageError(f"at: corrupt with what = {what!r}; use 'book' or 'trades'")
+    (index,) = _sample_live_peers(cluster, random, 1, 0.0)
+    if not cluster.corrupt(index, cluster.genesis.markets[0].symbol, what):
+        raise gb.UsageError(
+            f"at: peer {index} has nothing to corrupt in its {what}; use a later `s`, or `resting`"
+        )
+
+
+def churn(
+    cluster: Any,
+    random: SeededRandom,
+    *,
+    share_per_s: float = 0.05,
+    down_s: float = 2.0,
+    seconds: float = inf,
+) -> None:
+    """For ``seconds``, crash random peers one at a time, on average ``share_per_s`` of all peers in
+    a second. Each restarts with its store after ``down_s``. The last live peer is spared.
+    """
+    if not 0 <= share_per_s <= 1 or down_s < 0:
+        raise gb.UsageError(
+            f"at: churn with share_per_s = {share_per_s}, down_s = {down_s}; "
+            "give a share from 0 to 1, and a time of 0 or more"
+        )
+    end_s = cluster.now + seconds
+
+    def schedule_crash() -> None:
+        gap_s = random.below(2_000_001) / 1_000_000 / (share_per_s * len(cluster.peers))
+        if cluster.now + gap_s < end_s:
+            cluster.call_at(gap_s, crash_one)
+
+    def crash_one() -> None:
+        if sum(peer.alive for peer in cluster.peers) > 1:
+            (index,) = _sample_live_peers(cluster, random, 1, 0.0)
+            cluster.crash(index)
+            cluster.call_at(down_s, lambda: cluster.peers[index].alive or cluster.restart(index))
+        schedule_crash()
+
+    if share_per_s:
+        schedule_crash()
+
+
 EVENTS = {
-    event.__name__: event for event in (split, heal, crash, leave, restart, join, clock, slow, fork)
+    event.__name__: event
+    for event in (split, heal, crash, leave, restart, join, clock, slow, fork, corrupt, churn)
 }
+
+
+def times_of(event: dict[str, Any], stop_s: float) -> list[float]:
+    """Return the times of an event: its ``s``, and any repetitions before ``stop_s``."""
+    if "every_s" not in event:
+        return [event["s"]]
+    first_s, every_s = event["s"], event["every_s"]
+    if not isinstance(every_s, int | float) or every_s <= 0:
+        raise gb.UsageError(f"at: every_s = {every_s!r}; give a positive number of seconds")
+    repeats = max(1, ceil((stop_s - first_s) / every_s))
+    return [first_s + repeat * every_s for repeat in range(repeats)]
 
 
 def make_action(event: dict[str, Any], peers: int, random: SeededRandom) -> Callable[[Any], None]:
     """Validate one event definition from a scenario's ``at`` list, and return a function that
     applies the event to a cluster.
     """
-    options = {name: value for name, value in event.items() if name not in ("s", "do")}
+    options = {name: value for name, value in event.items() if name not in ("s", "every_s", "do")}
     name = event.get("do", "")
     action: Any = custom_function(name) or EVENTS.get(name)
     if action is None:

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from itertools import pairwise
+from math import inf
 from time import process_time
 from typing import Any, NamedTuple
 from unittest import mock
@@ -21,6 +22,7 @@ import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._floor import check_us
 from bench.worlds._requests import percentile
+from bench.worlds._uptimes import Uptimes
 from gossipbook.log.seal import Vote
 from gossipbook.replica.replica import Replica
 
@@ -151,29 +153,35 @@ def time_to_stabilize_s(
 
 
 class Deliveries(Watcher):
-    """Measures the time that each order takes to reach each live peer."""
+    """Measures the time that each order takes to reach each peer that is up.
+
+    A peer counts for an order if it was up at the submit, and only until it next stops. So downtime
+    is never taken for delay; ``Joins`` measures how a peer catches up afterwards.
+    """
+
+    def __post_init__(self) -> None:
+        self.uptimes = Uptimes(self.cluster)
 
     def measures(self) -> Measures:
-        up = [peer.index for peer in self.cluster.peers if peer.alive]
         times: dict[str, list[float]] = {"half_s": [], "most_s": [], "all_s": [], "hops": []}
         deliveries_s: list[float] = []
         expected = late = late_us = 0
         for at_us, author, pending in self.submits:
-            if author not in up or not pending.receipts:
-                continue  # the author crashed, perhaps before any other peer had its order
-            arrivals = self.cluster.arrivals(pending.receipts[0])
-            found = {
-                arrival.peer: (round(1_000_000 * arrival.at_s) - at_us) / 1_000_000
-                for arrival in arrivals
-            }
-            deliveries_s += [time_s for peer, time_s in found.items() if peer != author]
-            times["hops"].append(max(arrival.hops for arrival in arrivals))
-            reached = sorted(found[peer] for peer in up if peer in found)
+            stops_us = self.uptimes.stops_us(at_us)
+            up_s = {peer: (stop_us - at_us) / 1_000_000 for peer, stop_us in stops_us.items()}
+            if up_s.get(author, 0) <= IN_TIME_S or not pending.receipts:
+                continue  # the author stopped, perhaps before any other peer had its order
+            delays_s, hops = self._received(pending.receipts[0], at_us, up_s)
+            deliveries_s += [time_s for peer, time_s in delays_s.items() if peer != author]
+            times["hops"].append(hops)
+            reached = sorted(delays_s.values())
+            missed_s = [time_s for peer, time_s in up_s.items() if peer not in delays_s]
             if at_us >= self.event_us:
-                missing = len(up) - sum(time_s <= IN_TIME_S for time_s in reached)
-                expected, late = expected + len(up) - 1, late + missing
+                in_time = sum(time_s <= IN_TIME_S for time_s in reached)
+                missing = sum(time_s > IN_TIME_S for time_s in (*reached, *missed_s))
+                expected, late = expected + in_time + missing - 1, late + missing
                 late_us = at_us - self.event_us if missing else late_us
-            if len(reached) == len(up):
+            if reached and inf not in missed_s:
                 times["half_s"].append(percentile(reached, 50))
                 times["most_s"].append(percentile(reached, 90))
                 times["all_s"].append(reached[-1])
@@ -183,6 +191,68 @@ class Deliveries(Watcher):
             **times,
             **found,
             "delivery_s": sorted(deliveries_s)[:: len(deliveries_s) // 1_000 + 1],
+        }
+
+    def _received(
+        self, receipt: gb.Receipt, at_us: int, up_s: dict[int, float]
+    ) -> tuple[dict[int, float], int]:
+        """Return the delay at each peer that received an order within its time in ``up_s``, and the
+        most hops to any of these peers.
+        """
+        delays_s, hops = {}, 0
+        for arrival in self.cluster.arrivals(receipt):
+            delay_s = (round(1_000_000 * arrival.at_s) - at_us) / 1_000_000
+            if delay_s <= up_s.get(arrival.peer, -1):
+                delays_s[arrival.peer], hops = delay_s, max(hops, arrival.hops)
+        return delays_s, hops
+
+
+class Repairs(Watcher):
+    """Measures the time until a corrupt book is detected, and from then until it is repaired.
+
+    Any peer's report of different books counts as the detection, so corrupt one book at a time.
+    """
+
+    def __post_init__(self) -> None:
+        self._read = {peer.index: len(peer.events) for peer in self.cluster.peers}
+        self._corrupted_s: dict[int, float] = {}  # by peer, until the repair
+        self._reported_s: dict[int, float] = {}
+        self._detected_s: list[float] = []
+        self._repaired_s: list[float] = []
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        corrupt = self.cluster.corrupt
+
+        def recorded(index: int, *arguments: Any, **options: Any) -> Any:
+            if change := corrupt(index, *arguments, **options):
+                self._corrupted_s.setdefault(index, self.cluster.now)
+            return change
+
+        with mock.patch.object(self.cluster, "corrupt", recorded):
+            yield
+
+    def after_step(self, cluster: Any) -> None:
+        for peer in cluster.peers:
+            for event in peer.events[self._read.get(peer.index, 0) :]:
+                if isinstance(event, gb.Divergence):
+                    self._on_divergence(peer.index, event.status)
+            self._read[peer.index] = len(peer.events)
+
+    def _on_divergence(self, index: int, status: str) -> None:
+        now_s = self.cluster.now
+        for corrupt in self._corrupted_s.keys() - self._reported_s.keys():
+            self._reported_s[corrupt] = now_s
+            self._detected_s.append(now_s - self._corrupted_s[corrupt])
+        if status == "healed" and index in self._corrupted_s:
+            del self._corrupted_s[index]
+            self._repaired_s.append(now_s - self._reported_s.pop(index))
+
+    def measures(self) -> Measures:
+        return {
+            "corruption_detected_s": sorted(self._detected_s),
+            "corruption_repaired_s": sorted(self._repaired_s),
+            "unrepaired": len(self._corrupted_s),
         }
 
 
@@ -446,5 +516,6 @@ WATCHERS: dict[str, Any] = {
         Work,
         Pauses,
         Priority,
+        Repairs,
     )
 }

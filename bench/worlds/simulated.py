@@ -1,15 +1,15 @@
 """Simulator harness: single orders on a quiet network, or a steady load with injected faults.
 
 Time is simulated, so all measures except CPU time and memory depend only on the seed and the code.
-A scenario can request two experiments, each on a separate cluster:
+A scenario can request two experiments, each on a separate cluster with the events in ``at``:
 
-- ``follow``: this many orders on a quiet network, each traced to every peer before the next;
-- ``load``: orders at random times for ``seconds``, while the events in ``at`` are applied and the
-  watchers in ``watch`` measure. At the end, any partition heals and all peers must converge.
+- ``follow``: this many orders on a quiet network, each traced until the books are equal again;
+- ``load``: orders at random times for ``seconds``, while the watchers in ``watch`` measure. At the
+  end, any partition heals and all peers must converge.
 
-A custom Python file (``python = "mine.py"``) may define events for ``at``; ``link(sender,
-receiver)``; ``measures(cluster)``, which is called at the end; and ``play(cluster, random)``, which
-replaces both experiments.
+A custom Python file (``python = "mine.py"``) may define functions that ``at``, ``topology`` and
+``push`` name; ``link(sender, receiver)``; ``measures(cluster)``, which is called at the end; and
+``play(cluster, random)``, which replaces both experiments.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from hashlib import sha256
 from itertools import islice
 from math import ceil
@@ -27,10 +28,12 @@ from typing import Any, Literal
 
 import gossipbook as gb
 from bench.worlds import Measures, MissingFeature, tables
-from bench.worlds._events import custom_function, make_action
+from bench.worlds._events import custom_function, make_action, times_of
 from bench.worlds._logs import EPOCH_MS
 from bench.worlds._older import OlderCluster
 from bench.worlds._platform import resident_bytes
+from bench.worlds._theory import push_rounds
+from bench.worlds._topologies import TOPOLOGIES
 from bench.worlds._watching import WATCHERS, Deliveries, Submit, Watcher
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.log.entry import encode_run
@@ -42,7 +45,6 @@ DEADLINE_S = 1_200.0
 message loss, the slowest of 32 peers may need a minute or two.
 """
 POISSON_SUBMITS = 20
-RESTING_LEVELS = 1_000
 RESTING_BATCH = 250
 FILL_GAP_S = 0.1
 
@@ -56,10 +58,14 @@ SETTINGS: dict[str, Any] = {
     "disk_ms": [0.5, 2.0],  # minimum and maximum duration of a write
     "markets": 1,  # the load uses only the first
     "resting": 0,  # initial orders per market, at prices that never trade
+    "levels": 1_000,  # the price levels of the initial orders
     "closed": False,  # the markets have funds, and close after the initial orders
     "regions": 1,  # peers are assigned round-robin
     "apart_ms": 0.0,  # additional latency between two regions
     "between": [{}],  # overrides: [{ regions = [0, 1], latency_ms = [100, 200], loss = 0.1 }]
+    "topology": "overlay",  # the peers choose their links; or a fixed graph: see _topologies.py
+    "degree": 4,  # links per peer in a ring or a random graph
+    "push": "default",  # or a function of the Python file, for ``Cluster(push_targets=...)``
     "gossip": GossipConfig,
     "follow": 0,
     "load": {
@@ -93,28 +99,62 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 def follow_orders(settings: dict[str, Any], seed: int) -> Measures:
     """Measure the propagation of single orders from random authors, with a pause after each."""
     cluster, random = make_cluster(settings, seed, tracked=True)
-    submits = []
+    for event in tables(settings, "at"):
+        if "every_s" in event:
+            raise gb.UsageError("at: every_s needs a load, whose end it stops at; set follow = 0")
+        cluster.call_at(event["s"], partial(make_action(event, settings["peers"], random), cluster))
+    deliveries, equal_s, live_counts = Deliveries(cluster, [], 0.0), [], []
     for _ in range(settings["follow"]):
-        submits.append(follow(cluster, random.below(settings["peers"]), random_order(random)))
+        if not (live := [peer.index for peer in cluster.correct_peers]):
+            raise gb.UsageError("at: no peer is left to submit an order; stop fewer peers")
+        live_counts.append(len(live))
+        submit = follow(cluster, live[random.below(len(live))], random_order(random))
+        deliveries.submits.append(submit)
+        if submit.pending.receipts and cluster.peers[submit.author].alive:
+            equal_s.append((cluster.now_us - submit.at_us) / 1_000_000)
         cluster.run_for(0.5 + random.below(500_000) / 1_000_000)  # avoid a fixed phase to timers
-    measures = Deliveries(cluster, submits, 0.0).measures()
+    measures = deliveries.measures() | {"equal_s": equal_s}
     round_s = mean(settings["link.latency_ms"]) / 1_000
     for name in ("half", "most", "all"):
         measures[f"{name}_rounds"] = [time_s / round_s for time_s in measures[f"{name}_s"]]
+    live_share = mean(live_counts) / len(cluster.peers)
+    pushes = cluster.config.fanout * (1 - settings["link.loss"]) * live_share
+    measures["push_model_s"] = round_s * push_rounds(mean(live_counts), pushes) if pushes else None
     return measures | {"fanout": cluster.config.fanout, "trace": cluster.trace_hash.hex()[:16]}
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder) -> Submit:
-    """Submit an order, and run the cluster until all peers have it."""
-    submit, reached = Submit(cluster.now_us, author, cluster.submit_nowait(author, order)), 0
-    while reached < len(cluster.peers):
+    """Submit an order, and run the cluster until the peers have it and their books are equal.
+
+    Only the peers that stay up count. Returns early if the author stops or refuses the order.
+    """
+    lives = [(peer, peer.incarnation) for peer in cluster.correct_peers]
+    submit = Submit(cluster.now_us, author, cluster.submit_nowait(author, order))
+
+    def is_done() -> bool:
+        if not submit.pending.receipts:
+            return False
+        # One peer that lacks the order ends the search, which keeps the check of a step cheap.
+        command = submit.pending.receipts[0].command_id
+        while lacking and not _is_waiting_for(command, *lacking[-1]):
+            lacking.pop()
+        return not lacking and len({peer.root for peer, life in lives if _is_up(peer, life)}) == 1
+
+    lacking = list(lives)
+    while cluster.peers[author].alive and submit.pending.error is None and not is_done():
         cluster.step()
-        receipts = submit.pending.receipts
-        reached = len(cluster.arrivals(receipts[0])) if receipts else 0
         if cluster.now_us - submit.at_us > 1_000_000 * DEADLINE_S:
-            raise gb.NotConverged(f"an order reached only {reached} peers in {DEADLINE_S} s")
-    assert len({peer.root for peer in cluster.peers}) == 1, "equal logs produced different books"
+            raise gb.NotConverged(f"the books still differ {DEADLINE_S} s after an order")
     return submit
+
+
+def _is_up(peer: Any, incarnation: int) -> bool:
+    """Return whether a peer has not stopped since it had this incarnation number."""
+    return bool(peer.incarnation == incarnation)
+
+
+def _is_waiting_for(command: gb.OrderId, peer: Any, incarnation: int) -> bool:
+    return _is_up(peer, incarnation) and peer.replica.head(command.author).length <= command.seq
 
 
 def run_load(settings: dict[str, Any], seed: int) -> Measures:
@@ -130,7 +170,8 @@ def run_load(settings: dict[str, Any], seed: int) -> Measures:
     warm_bytes, started_s, began_us = resident_bytes(), process_time(), cluster.now_us
     lead_s, peers = settings["load.lead_s"], settings["peers"]
     stop_s = lead_s + settings["load.seconds"]
-    events = [(event["s"], make_action(event, peers, random)) for event in tables(settings, "at")]
+    actions = [(event, make_action(event, peers, random)) for event in tables(settings, "at")]
+    events = [(at_s, action) for event, action in actions for at_s in times_of(event, stop_s)]
     end_s = max([stop_s + settings["load.rest_s"], *(at_s for at_s, _ in events)])
     flow = Flow(cluster, random, settings)
     watchers = [WATCHERS[name](cluster, flow.submits, stop_s) for name in names]
@@ -282,7 +323,7 @@ class Flow:
         if restarts:  # a restart resets a peer's counters
             self.traffic["bytes_per_delivery"] = sent_bytes / (orders * (peers - 1))
         else:
-            again = counted.pop("duplicate_entries") / counted.pop("novel_entries")
+            again = counted.pop("duplicate_entries") / max(1, counted.pop("novel_entries"))
             parts = {name: count / (orders * (peers - 1)) for name, count in counted.items()}
             entries = self._cluster.peers[0].replica.merged_entries()
             self.traffic |= {f"{name}_bytes": size for name, size in parts.items()}
@@ -335,6 +376,7 @@ def make_cluster(
     options |= {"witnesses": settings["witnesses"]} if settings["witnesses"] else {}
     options |= {"keypairs": keypairs} if keypairs else {}
     options |= {"watched": True} if watched else {}
+    options |= overlay_options(settings, seed)
     kind: Any = gb.sim.Cluster
     if tracked and not hasattr(kind, "arrivals"):
         kind = OlderCluster
@@ -346,7 +388,7 @@ def make_cluster(
         raise MissingFeature(str(error)) from None
     cluster.run_for(settings["warm_s"])
     if settings["resting"]:
-        fill_books(cluster, symbols, settings["resting"])
+        fill_books(cluster, symbols, settings["resting"], settings["levels"])
         cluster.run_for(settings["warm_s"])
     if settings["closed"]:
         totals = [cluster.peers[0].replica.market(symbol).engine.totals for symbol in symbols]
@@ -354,6 +396,27 @@ def make_cluster(
             "a market closed before its book was filled"
         )
     return cluster, SeededRandom(seed).child("orders")
+
+
+def overlay_options(settings: dict[str, Any], seed: int) -> dict[str, Any]:
+    """Return the arguments of ``Cluster`` for a fixed topology and a custom push function."""
+    options: dict[str, Any] = {}
+    if (name := settings["topology"]) != "overlay":
+        # Built-in names first: a file that imports the module `random` must not hide that graph.
+        if (graph := TOPOLOGIES.get(name) or custom_function(name)) is None:
+            raise gb.UsageError(
+                f"unknown topology {name!r}; use overlay, {', '.join(TOPOLOGIES)}, "
+                "or a function in the scenario's Python file"
+            )
+        random = SeededRandom(seed).child("topology")
+        options["topology"] = graph(settings["peers"], settings["degree"], random)
+    if (name := settings["push"]) != "default":
+        options["push_targets"] = custom_function(name)
+        if options["push_targets"] is None:
+            raise gb.UsageError(
+                f"unknown push {name!r}; use default, or a function in the scenario's Python file"
+            )
+    return options
 
 
 def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
@@ -367,12 +430,12 @@ def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
     return [replace(market, funds=funds, closes=closes) for market in markets]
 
 
-def fill_books(cluster: Any, symbols: list[str], count: int) -> None:
+def fill_books(cluster: Any, symbols: list[str], count: int, levels: int) -> None:
     """Submit ``count`` offers per market from peer 0. The offers are priced above every order that
     ``random_order`` returns.
     """
     offers = (
-        gb.LimitOrder(symbol, "sell", price=200 + number % RESTING_LEVELS, quantity=1)
+        gb.LimitOrder(symbol, "sell", price=200 + number % levels, quantity=1)
         for symbol in symbols
         for number in range(count)
     )

@@ -9,7 +9,7 @@ import pytest
 from support.bench_rows import ROWS, row
 
 from bench import scenario
-from bench.figure import STYLE, draw_figure, save_figure
+from bench.figure import STYLE, draw_figure, draw_grid, save_figure
 from bench.rows import Row
 from bench.show import view_of
 
@@ -94,3 +94,18 @@ def test_stacked_bars_of_two_commits_label_each_group_once() -> None:
     (panel,) = drawn(rows, {"x": "peers", "y": ["first_bytes"], "stack": True}).axes
     ticks = {label.get_position()[0]: label.get_text() for label in panel.get_xticklabels()}
     assert (ticks[0], ticks[4], ticks[8.5]) == ("4\n\n", "7\n10\n", "\n\n89abcde")
+
+
+def test_grid_panel_states_its_title_its_fixed_settings_and_the_theory() -> None:
+    rows = [
+        row(peers=peers, link__loss=0.2, equal_s=[0.3], push_model_s=peers / 100)
+        for peers in (8, 16)
+    ]
+    wanted = {"x": "peers", "y": [["equal_s", "push_model_s"]], "fixed": ["peers", "link.loss"]}
+    parts = [(view_of(rows, wanted | {"title": title}), rows) for title in "ABC"]
+    panels = draw_grid("All", parts, width_in=3.5).axes
+    assert [panel.get_title("left") for panel in panels] == ["A", "B", "C"]
+    assert [text.get_text() for text in panels[0].texts] == ["messages lost: 20 %"]
+    assert panels[0].get_ylabel() == "time to equal books (s)"
+    (theory,) = [line for line in panels[0].lines if line.get_linestyle() == "--"]
+    assert list(theory.get_ydata()) == [0.08, 0.16]

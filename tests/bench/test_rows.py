@@ -312,3 +312,25 @@ def test_dask_workers_without_a_checkout_give_the_same_results(tmp_path: Path) -
         assert answers["error"].startswith("BadZipFile")
     here, there = (Rows(tmp_path / name / "mine.jsonl").latest() for name in ("here", "there"))
     assert [row["trace"] for row in here] == [row["trace"] for row in there]
+
+
+@pytest.mark.long
+def test_scenario_with_panels_prints_a_table_for_each_and_saves_one_figure(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pytest.importorskip("matplotlib")
+    path = tmp_path / "two.toml"
+    path.write_text(
+        """
+        seeds = 1
+        peers = 2
+        follow = 1
+        show = { title = "Both", x = "peers", y = ["equal_s"] }
+        panels = [{ case = "pair" }, { case = "trio", peers = 3, show = { title = "Three" } }]
+        """
+    )
+    with pytest.raises(SystemExit):
+        main(["run", str(path), "--save", str(tmp_path / "two.svg")])
+    lines = capsys.readouterr().out.splitlines()
+    assert [line for line in lines if line.isalpha()] == ["pair", "Three"]
+    assert all(f">{text}<" in (tmp_path / "two.svg").read_text() for text in ("Both", "Three"))

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.scenario import ScenarioError, load, parse_change
+from bench.scenario import Scenario, ScenarioError, load, parse_change
 from bench.worlds import tables
 
 TEXT = """
@@ -91,6 +91,10 @@ def test_set_option_values_are_parsed_as_json_or_strings(text: str, change: obje
         ("world = 'real'", "unknown world 'real'"),
         ("python = 'none.py'", "no such file"),
         ("peers = ", "mine.toml"),
+        ("group = 'mine'", "use one of start, gossip"),
+        ("parallel = 2", "true or false"),
+        ("panels = [{ case = 'a' }, { case = 'a' }]", "a distinct case"),
+        ("panels = [{ peers = 3 }]", "a distinct case"),
     ],
 )
 def test_invalid_scenario_is_rejected_with_a_remedy(
@@ -109,3 +113,32 @@ def test_misspelled_scenario_or_set_option_gets_a_suggestion() -> None:
         parse_change("peers")
     with pytest.raises(ScenarioError, match="did you mean peers"):
         load("spread").with_values([("pers", [3])])
+
+
+PANELS = """
+peers = 5
+show = { x = "peers", y = ["all_s"] }
+
+[[panels]]
+case = "size"
+sweep = { peers = [5, 6] }
+small = { sweep = { peers = [2] } }
+
+[[panels]]
+case = "loss"
+link = { loss = 0.1 }
+show = { x = "link.loss" }
+"""
+
+
+def test_each_panel_has_its_own_runs_and_view(path: Path) -> None:
+    def runs(scenario: Scenario) -> list[tuple[str, int, float]]:
+        return [(run["case"], run["peers"], run["link.loss"]) for run in scenario.combinations()]
+
+    path.write_text(PANELS)
+    scenario = load(str(path))
+    assert runs(scenario) == [("size", 5, 0.0), ("size", 6, 0.0), ("loss", 5, 0.1)]
+    assert runs(load(str(path), small=True)) == [("size", 2, 0.0), ("loss", 5, 0.1)]
+    assert scenario.panels["loss"] == {"x": "link.loss", "y": ["all_s"], "title": ""}
+    assert runs(scenario.with_values([("follow", [3])])) == runs(scenario)
+    assert runs(scenario.with_values([("peers", [9])])) == [("", 9, 0.0)]

@@ -9,7 +9,20 @@ from bench.scenario import ScenarioError, load
 
 @pytest.mark.parametrize("value", ["true", "[[1]]", "[{}, 1]"])
 @pytest.mark.parametrize(
-    "key", ["about", "world", "python", "small", "show", "sweep", "cases", "seeds", "small.sweep"]
+    "key",
+    [
+        "about",
+        "world",
+        "python",
+        "small",
+        "show",
+        "sweep",
+        "cases",
+        "seeds",
+        "small.sweep",
+        "panels",
+        "group",
+    ],
 )
 def test_value_of_the_wrong_type_is_rejected_with_its_key(
     key: str, value: str, tmp_path: Path

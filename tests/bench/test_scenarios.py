@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from bench import scenario
+from bench.__main__ import main
 from bench.measures import CAPTIONS
 
 
@@ -36,3 +37,15 @@ def test_scenarios_with_non_default_witnesses_mention_them(name: str) -> None:
     loaded = scenario.load(name)
     runs = loaded.combinations() if loaded.world == "simulated" else []
     assert "witness" in loaded.about or all(run["members"] and not run["witnesses"] for run in runs)
+
+
+def test_list_begins_with_convergence_and_has_every_scenario_in_a_group(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    with pytest.raises(SystemExit):
+        main(["list"])
+    lines = capsys.readouterr().out.splitlines()
+    listed = [line.split()[0] for line in lines if line.startswith(" ")]
+    assert (lines[0], listed[0]) == ("Start here", "convergence")
+    assert sorted(listed) == scenario.names()
+    assert "Other" not in lines, "give each built-in scenario a `group`"

@@ -9,7 +9,7 @@ from support.bench_rows import ROWS, row
 
 from bench.rows import Row
 from bench.scenario import ScenarioError
-from bench.show import print_table, view_of
+from bench.show import grouped, print_table, view_of
 
 
 def cells(capsys: pytest.CaptureFixture[str], count: int) -> list[list[str]]:
@@ -120,3 +120,9 @@ def test_invalid_view_is_rejected_with_the_valid_choices(
 ) -> None:
     with pytest.raises(ScenarioError, match=message):
         view_of(rows, wanted)
+
+
+def test_latency_ranges_are_sorted_by_number() -> None:
+    rows = [row(link__latency_ms=pair) for pair in ([150, 150], [5, 50], [45, 45], [5, 5])]
+    keys = [key for (key,), _ in grouped(rows, ["link.latency_ms"])]
+    assert keys == [(5, 5), (5, 50), (45, 45), (150, 150)]

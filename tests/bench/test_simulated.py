@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from statistics import median
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,6 +13,7 @@ import pytest
 import gossipbook as gb
 from bench import scenario
 from bench.worlds import Measures, simulated
+from bench.worlds._events import churn
 from bench.worlds._older import OlderCluster
 from bench.worlds._watching import time_to_stabilize_s
 from gossipbook.log.seal import Vote
@@ -137,6 +140,90 @@ def test_crash_delays_no_delivery_and_is_detected_without_false_alarms() -> None
     )
 
 
+@pytest.mark.parametrize("crash_s", [0.0, 1.2])
+def test_downtime_is_not_counted_as_delivery_time(crash_s: float) -> None:
+    """Links take 0.3 s, so some orders are in flight to the peer when it crashes."""
+    at = [{"s": crash_s, "do": "crash"}, {"s": 4, "do": "restart"}]
+    load, link = {"orders_per_s": 10.0, "seconds": 2.0, "rest_s": 5.0}, {"latency_ms": [300, 300]}
+    found = measured(peers=3, link=link, load=load, at=at, watch=["deliveries"])
+    assert len(found["all_s"]) > 5
+    assert 0.3 < found["worst_s"] < 0.32 and max(found["delivery_s"]) < 0.32
+
+
+def test_peer_that_is_up_but_cut_off_makes_deliveries_late() -> None:
+    load, at = {"orders_per_s": 5.0, "seconds": 1.0, "rest_s": 2.0}, [{"s": 0, "do": "split"}]
+    found = measured(peers=2, load=load, at=at, watch=["deliveries"])
+    assert found["late_share"] == 1 and min(found["all_s"]) > 2
+
+
+def test_churn_crashes_peers_at_its_rate_and_restarts_each() -> None:
+    cluster = quiet_cluster(gb.sim.Cluster, 4, latency=(0.01, 0.01))
+    churn(cluster, SeededRandom(1), share_per_s=1.0, down_s=0.2, seconds=5.0)
+    cluster.run_for(6.0)
+    assert 15 <= cluster.counters.crashes <= 25  # 4 a second
+    assert all(peer.alive for peer in cluster.peers)
+
+
+def test_books_are_equal_one_link_delay_after_an_order_despite_a_crash() -> None:
+    delays = {"link": {"latency_ms": [10, 10]}, "disk_ms": [1, 1]}
+    found = measured(peers=5, follow=3, at=[{"s": 0, "do": "crash"}], **delays)
+    assert found["equal_s"][1:] == [0.011, 0.011]
+
+
+def test_order_is_followed_until_a_corrupt_book_is_repaired() -> None:
+    cluster = quiet_cluster(gb.sim.Cluster, 3, latency=(0.01, 0.01))
+    offer = gb.LimitOrder(simulated.SYMBOL, "sell", price=200, quantity=1)
+    simulated.follow(cluster, 0, offer)
+    cluster.corrupt(1, simulated.SYMBOL)
+    simulated.follow(cluster, 0, offer)  # joins the corrupt price level, which is then rehashed
+    events = [event for event in cluster.peers[1].events if isinstance(event, gb.Divergence)]
+    assert events[-1].status == "healed"
+
+
+def test_push_model_uses_the_successful_pushes_and_the_mean_latency() -> None:
+    link = {"latency_ms": [5, 15], "loss": 0.5}
+    found = measured(peers=2, follow=1, link=link, gossip={"fanout": 2})
+    assert found["push_model_s"] == pytest.approx(0.01 * (1 + 0.6931), rel=1e-4)  # log2 2 + ln 2
+
+
+def test_each_repeated_corruption_is_detected_and_repaired() -> None:
+    """A peer rehashes 16 of the 32 price levels in a second, and compares its root every second."""
+    load, at = {"orders_per_s": 0.0, "seconds": 15.0}, [{"s": 0, "do": "corrupt", "every_s": 5}]
+    found = measured(peers=2, resting=64, levels=32, load=load, at=at, watch=["repairs"])
+    assert len(found["corruption_detected_s"]) == len(found["corruption_repaired_s"]) == 3
+    assert 0 < max(found["corruption_detected_s"]) < 4
+    assert 0 < min(found["corruption_repaired_s"]) <= max(found["corruption_repaired_s"]) < 0.06
+    assert found["unrepaired"] == 0
+
+
+def test_corruption_that_no_other_peer_can_notice_is_reported_as_unrepaired() -> None:
+    load, at = {"orders_per_s": 0.0, "seconds": 5.0}, [{"s": 0, "do": "corrupt"}]
+    found = measured(peers=1, resting=5, load=load, at=at, watch=["repairs"])
+    assert (found["corruption_detected_s"], found["unrepaired"]) == ([], 1)
+
+
+def test_order_crosses_half_of_a_ring() -> None:
+    link = {"latency_ms": [10, 10]}
+    assert measured(peers=8, topology="ring", degree=2, link=link, follow=2)["hops"] == [4, 4]
+
+
+def test_python_file_supplies_a_topology_and_a_push_function(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    pushes = set()
+
+    def star(peers: int, degree: int, random: SeededRandom) -> list[tuple[int, int]]:
+        return [(0, peer) for peer in range(1, peers)]
+
+    def flood(sender: int, author: int, candidates: list[int], random: SeededRandom) -> list[int]:
+        pushes.update((sender, receiver) for receiver in candidates)
+        return candidates
+
+    monkeypatch.setitem(sys.modules, "bench.worlds._own", SimpleNamespace(star=star, flood=flood))
+    found = measured(peers=4, topology="star", push="flood", follow=4)
+    assert max(found["hops"]) == 2 and pushes and all(0 in pair for pair in pushes)
+
+
 def test_order_is_final_when_its_author_holds_the_seal() -> None:
     """A single witness needs no link, only three disk writes of 100 ms: the entry and two votes.
 
@@ -196,6 +283,14 @@ def test_clock_skew_causes_time_priority_inversions() -> None:
             "accepts no arguments",
         ),
         ({"load": {"seconds": 1.0}, "watch": ["weather"]}, "use one of roots, deliveries"),
+        ({"follow": 1, "topology": "torus"}, "use overlay, ring, grid, random"),
+        ({"follow": 1, "push": "mine"}, "use default, or a function"),
+        ({"follow": 1, "at": [{"s": 0, "do": "heal", "every_s": 1}]}, "every_s needs a load"),
+        ({"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "heal", "every_s": 0}]}, "positive"),
+        ({"follow": 1, "at": [{"s": 0, "do": "corrupt"}]}, "nothing to corrupt"),
+        ({"follow": 1, "at": [{"s": 0, "do": "corrupt", "what": "disk"}]}, "use 'book' or"),
+        ({"follow": 1, "at": [{"s": 0, "do": "churn", "share_per_s": 5}]}, "from 0 to 1"),
+        ({"follow": 2, "at": [{"s": 0, "do": "crash", "count": 2}]}, "no peer is left"),
     ],
 )
 def test_invalid_settings_are_rejected_with_a_remedy(changes: dict[str, Any], message: str) -> None:
