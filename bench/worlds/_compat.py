@@ -14,6 +14,7 @@ from typing import Any
 
 FORMER_MODULES = {
     "cli.common.genesis_toml": "cli.network",
+    "cli.demo.processes": "cli.processes",
     "cli.prompt.session": "cli.prompt",
     "cli.replay.runner": "cli.replay",
     "gossip.decoding": "gossip.fields",
