@@ -130,8 +130,8 @@ class HistoryUnavailable(HistoryForgotten):
 
 
 class PositionUnknown(GossipbookError):
-    """This peer cannot compute a position yet. The peer's history starts at a checkpoint, and the
-    totals of earlier trades are still missing.
+    """This peer cannot compute a position or an exposure yet. It still lacks the totals of the
+    trades before its first checkpoint, or the confirmation that its own log is complete.
     """
 
 
@@ -194,7 +194,7 @@ RETRYABLE_ERRORS = (
     HistoryUnavailable,
 )
 """The errors after which a call had no effect, and may succeed later. Pause before you repeat the
-call, since it can fail without waiting.
+call, since it can fail without waiting. Only ``cancel_orders`` may have done a part of its work.
 """
 
 

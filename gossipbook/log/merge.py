@@ -181,6 +181,10 @@ class MergeOrder:
         for at, entry in enumerate(self._entries[index:], index):
             yield entry, self.not_before_ms(at)
 
+    def entries_from(self, position: int) -> list[Entry]:
+        """Return the applied entries from a position on, and those that are waiting."""
+        return self._entries[bisect_left(self._starts, position) :] + self._added
+
     @property
     def sealed_count(self) -> int:
         """The number of sealed entries that are applied in their final positions."""

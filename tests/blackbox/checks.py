@@ -291,7 +291,7 @@ class Checker:
                 for command in self.reference.commands[sample.author]
                 if self._tap.signed_s[command.entry.id] < sample.time_s
             ]
-            is_complete = sample.caught_up and not any(
+            is_complete = not any(
                 self._may_have_lost_entry(command, sample.time_s) for command in signed
             )
             for market, exposure in sample.exposures.items() if is_complete else ():

@@ -228,12 +228,17 @@ class Recorder:
                 for market in peer.genesis.markets
                 if market.funds
             },
-            {market: peer.exposure(market) for market in self._markets},
+            self._exposures(),
         )
         self._history.samples.append(sample)
         self._history.record_outcomes(orders)
         for market in self._markets:
             self._poll_fills(market)
+
+    def _exposures(self) -> dict[str, dict]:
+        with suppress(gb.PositionUnknown):
+            return {market: self._peer.exposure(market) for market in self._markets}
+        return {}
 
     def _poll_fills(self, market: str) -> None:
         peer = self._peer

@@ -109,6 +109,29 @@ def test_orders_keep_their_quantity_in_finer_units():
     assert str(maker.exposure("TEA")["buy"]) == "5.0"
 
 
+def test_sealed_orders_count_while_their_replay_is_deferred():
+    cluster, maker, bid = with_final_bid()
+    maker.exposure("TEA")
+    market = maker.replica.market("TEA")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(type(market), "earliest_apply_us", lambda self: 1 << 62)
+        patch.setattr(type(maker), "_current_replica", lambda self, final: self.replica)
+        receipt = cluster.submit(MAKER, [tea("buy", 2), gb.CancelOrder(bid)])[0]
+        cluster.run_for(1)
+        assert maker.replica.logs[maker.peer_id].sealed_length > receipt.order_id.seq
+        assert market.order.has_changed and maker.exposure("TEA")["buy"] == 4 + 2
+
+
+def test_exposure_is_unknown_until_a_lost_log_is_recovered():
+    cluster, maker, _ = with_final_bid()
+    cluster.crash(MAKER)
+    cluster.restart(MAKER, store="lost")
+    with pytest.raises(gb.PositionUnknown, match="wait_until_caught_up"):
+        maker.exposure("TEA")
+    cluster.run_for(5)
+    assert maker.exposure("TEA")["buy"] == 4
+
+
 def test_exposure_needs_witnesses_and_a_listed_market():
     with pytest.raises(gb.NoFinality):
         gb.sim.Cluster(GENESIS, peers=1).peers[0].exposure("TEA")
