@@ -1,6 +1,6 @@
 """The default schedules trade with a market maker, find its planted bugs, and shrink them.
 
-``pytest -s -m soak tests/testing/test_market_maker.py`` prints the figures in performance.md.
+``pytest -s -m soak tests/testing/test_market_maker.py`` prints the statistics.
 """
 
 from dataclasses import dataclass, field
