@@ -249,13 +249,16 @@ async def buyer(peer, bug):
 
 
 def failing_schedule(bug, draw_seed, *, shrinks=False):
-    """Return the last schedule under which the buyer bought too much; None if there was none."""
+    """Return the last schedule under which the buyer bought too much; None if there was none.
+
+    There are no counterparties, since they would take the seller's only offer.
+    """
     failures = []
     phases = [Phase.generate, Phase.shrink] if shrinks else [Phase.generate]
 
     @seed(draw_seed)
     @settings(SEARCH, phases=phases)
-    @given(schedule=testing.schedules(TEA, peers=4, witnesses=4))
+    @given(schedule=testing.schedules(TEA, peers=4, witnesses=4, orders=False))
     def never_overbuys(schedule):
         def check(peers):
             if peers[0].position("TEA").quantity > BUDGET:
