@@ -1,6 +1,6 @@
 """An HTTP server for a peer's Prometheus metrics and health check.
 
-Applications call ``serve``, as the CLI does for ``--metrics``. ``docs/operations/monitoring.md``
+Applications call ``serve``, as the CLI does for ``--metrics``. ``docs/reference/metrics.md``
 lists all metrics, and ``docs/grafana/gossipbook.json`` is a dashboard for them.
 
 A scrape arrives in a thread of the HTTP server, but the peer can be read only in trio's thread. So

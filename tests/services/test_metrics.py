@@ -366,10 +366,13 @@ def test_dashboard_uses_exactly_the_exported_metrics(exported: dict[str, str]) -
 def test_docs_list_exactly_the_exported_metrics(
     exported: dict[str, str],
 ) -> None:
-    table = (DOCS / "operations/monitoring.md").read_text()
+    table = (DOCS / "reference/metrics.md").read_text()
+    alerts = (DOCS / "operations/monitoring.md").read_text()
     documented = set(re.findall(r"^\| `(gossipbook_\w+)", table, re.MULTILINE))
     queried = {name + "_total" if kind == "counter" else name for name, kind in exported.items()}
     assert documented == queried
+    alerted = {name.removesuffix("_bucket") for name in re.findall(r"gossipbook_\w+", alerts)}
+    assert alerted <= queried
 
 
 def test_dashboard_has_a_valid_grafana_layout() -> None:
