@@ -22,7 +22,6 @@ PAGES = sorted(
     if "_build" not in page.relative_to(DOCS).parts
 )
 PAGES_WITH_CODE = [
-    "concepts.md",
     "guides/asyncio.md",
     "guides/funds.md",
     "guides/ledger.md",
