@@ -39,6 +39,7 @@ from gossipbook.identity import short
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.peer import peer as on_trio
 from gossipbook.peer.open_peers import open_peers as open_trio_peers
+from gossipbook.peer.opening import open_peer as open_trio_peer
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
 from gossipbook.replica.market import Update
 
@@ -95,7 +96,7 @@ def _arguments_of(original: Callable[P, Any]) -> Callable[[Callable[..., T]], Ca
     return wraps(original, assigned=())
 
 
-@_arguments_of(on_trio.open_peer)
+@_arguments_of(open_trio_peer)
 @asynccontextmanager
 async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
     """Run a peer from asyncio, with the same arguments as ``gossipbook.open_peer``::
@@ -115,7 +116,7 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
     ExceptionGroup. If no call has raised the cause, it is raised when the block ends.
     """
     _require_asyncio("async with gossipbook.open_peer(...)")
-    opening = on_trio.open_peer(*arguments, **options)
+    opening = open_trio_peer(*arguments, **options)
     async with _BlockingContext(TRIO) as portal:
         supervisor = _Supervisor(portal, opening)
         async with _BlockingContext(supervisor, on_cancel=supervisor.cancel_opening) as peer:

@@ -8,7 +8,7 @@ import pytest
 import trio
 from hypothesis import HealthCheck, settings
 
-import gossipbook.peer.peer
+import gossipbook.peer.opening
 
 settings.register_profile(
     "deterministic",
@@ -29,4 +29,4 @@ def fixed_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seed trio's task scheduler, and the source from which unseeded peers draw their seed."""
     trio._core._run._r.seed(0)
     seeded_secrets = SimpleNamespace(token_bytes=Random(0).randbytes)
-    monkeypatch.setattr(gossipbook.peer.peer, "secrets", seeded_secrets)
+    monkeypatch.setattr(gossipbook.peer.opening, "secrets", seeded_secrets)

@@ -1,1 +1,3 @@
-"""The trio runtime of a peer: the public API (``peer.py``) and the driver that does its I/O."""
+"""The trio runtime of a peer: the public API (``opening.py``, ``peer.py``) and the driver that does
+its I/O.
+"""

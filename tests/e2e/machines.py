@@ -35,8 +35,9 @@ LAUNCHER = """
 import mmap, struct, sys, time
 with open(sys.argv.pop(1), "rb") as file:
     ahead = mmap.mmap(file.fileno(), 8, access=mmap.ACCESS_READ)
-import gossipbook.peer.peer as peer
-peer.default_clock = lambda: lambda: time.time() + struct.unpack("d", ahead[:8])[0]
+from gossipbook import open_peer
+opening = sys.modules[open_peer.__module__]  # the module differs between releases
+opening.default_clock = lambda: lambda: time.time() + struct.unpack("d", ahead[:8])[0]
 from gossipbook.__main__ import main
 main()
 """

@@ -15,7 +15,7 @@ from support.store_files import tamper
 
 import gossipbook as gb
 from gossipbook import aio
-from gossipbook.peer import peer as peer_module
+from gossipbook.peer import opening
 
 RELEASE = HERE / "0339918"
 
@@ -46,13 +46,13 @@ def start(opening, *arguments, **options):
 
 def after_replay(monkeypatch, action):
     """Call ``action`` when a starting peer has replayed its store, and is about to run."""
-    driver = peer_module.Driver
+    driver = opening.Driver
 
     def act_and_build(*arguments, **options):
         action()
         return driver(*arguments, **options)
 
-    monkeypatch.setattr(peer_module, "Driver", act_and_build)
+    monkeypatch.setattr(opening, "Driver", act_and_build)
 
 
 def test_successful_start_converts_the_store(released):
