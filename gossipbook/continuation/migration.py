@@ -133,7 +133,8 @@ def follow(
         return NextNetwork(
             following, _first_write(replica, state, stored.peers), (*ended.unwritten,)
         )
-    beside = replica.metadata_for_continuation(following, late_entries(replica, following))
+    late = late_entries(replica, following)
+    beside = replica.checkpointer.metadata_for_continuation(following, late)
     write = _first_write(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
     return NextNetwork(following, write, (*replica.unwritten,))
 
@@ -164,7 +165,7 @@ def _recompute_initial_state(
     assert end is not None, "the network is not a continuation"
     for seal in stored.seals:
         is_next = seal.id == end.final_id and seal.parent == sealed.id
-        if is_next and replica.holds(seal) and not replica.lacks_sums_for(seal):
+        if is_next and replica.holds(seal) and not replica.checkpointer.lacks_sums_for(seal):
             commit_seal(replica, seal)  # final, although its certificate never arrived
     if end.networks[0] != replica.genesis.network_id or sealed.id != end.final_id:
         return None

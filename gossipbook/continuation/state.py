@@ -69,7 +69,7 @@ def end_by_last_words(
         _require_enough(sealed.membership, words, accept_loss=accept_loss)
     if latest is not None and latest.number == sealed.number and latest.value != NO_SEAL:
         seal = next((seal for seal in stored.seals if seal.id == latest.value), None)
-        if seal is None or not replica.holds(seal) or replica.lacks_sums_for(seal):
+        if seal is None or not replica.holds(seal) or replica.checkpointer.lacks_sums_for(seal):
             # A witness that voted "final" may lack the seal's entries. But the witnesses that
             # accepted the seal have them, and at least one of those is among the last words.
             up_to_date = [word.witness for word in words if word.number == latest.number]

@@ -83,7 +83,7 @@ class ApplyScheduler:
             outbox.emit(update)
         paid_us = self._affordable_us(early_count + replica.latest_undo)
         self._budget_from_us = min(paid_us, outbox.now_us)  # no debt outlasts the load
-        for market, error in replica.take_faults():
+        for market, error in replica.guard.take_faults():
             cut = replica.sealed.number if replica.has_witnesses else outbox.local_ms // 1000
             outbox.emit(Divergence("healed", None, cut, market, None, None, b"", b"", error))
         self.schedule()

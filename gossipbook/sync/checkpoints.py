@@ -270,7 +270,7 @@ class Checkpoints:
         replica = self._replica
         first, *later = replica.checkpoints
         certified = takewhile(lambda checkpoint: checkpoint.number in self.vouched, later)
-        begin = replica.history_begin([first, *certified])
+        begin = replica.checkpointer.history_begin([first, *certified])
         by_number = {checkpoint.number: checkpoint for checkpoint in replica.checkpoints}
         needed = self.pins.oldest_needed(list(by_number), self._outbox.now_us)
         if needed is not None and needed < begin.number:
@@ -280,8 +280,8 @@ class Checkpoints:
             return
         if self.is_history_needed():
             self._outbox.after("prune", RETRY_PRUNING_US)
-        elif replica.is_worth_pruning(begin):
-            replica.prune_before(begin)
+        elif replica.checkpointer.is_worth_pruning(begin):
+            replica.checkpointer.prune_before(begin)
             self.save_oldest()
 
     def on_seal_number(self, link: Link, number: int) -> None:
@@ -293,7 +293,7 @@ class Checkpoints:
 
     def save_oldest(self) -> None:
         """Persist the oldest retained checkpoint, together with its local metadata."""
-        beginning = self._replica.to_store(self._replica.checkpoints[0])
+        beginning = self._replica.checkpointer.to_store(self._replica.checkpoints[0])
         self._write_queue.add_write(Write(checkpoint=beginning))
 
     def add_certified(self, certified: Iterable[Vouched]) -> None:

@@ -23,10 +23,10 @@ from gossipbook.market_data import Position
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.subscriptions import Subscription
 from gossipbook.replica import revising
+from gossipbook.replica.checkpointer import Checkpointer
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.pruned import PrunedHistory
-from gossipbook.replica.replica import Replica
 from gossipbook.replica.roster import Roster
 from gossipbook.signing.idempotency import OwnCalls
 from gossipbook.signing.own_log import OwnLog
@@ -107,7 +107,7 @@ def drop_trades_from_updates(patch):
 
 
 def skip_trades_without_a_signal(patch):
-    patch(Replica, "take_totals_updates", lambda _: [])
+    patch(Checkpointer, "take_totals_updates", lambda _, watched: [])
 
 
 def count_nothing_in_positions(patch):
@@ -211,7 +211,7 @@ def look_up_receipts_by_the_original_markets(patch):
 
 
 def prune_at_every_revision(patch):
-    patch(Replica, "history_begin", lambda _, checkpoints: checkpoints[-1])
+    patch(Checkpointer, "history_begin", lambda _, checkpoints: checkpoints[-1])
 
 
 def announce_no_listing(patch):

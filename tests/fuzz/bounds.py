@@ -162,7 +162,7 @@ def check_logs(protocol: GossipProtocol) -> None:
             assert log.length <= end, "entries after a fork are still in the log"
         check_log(log)
     assert replica.entry_count == entries, f"{entries} entries, counted {replica.entry_count}"
-    assert replica.rebuilt_count == 0, f"an engine failed: {replica._faults}"
+    assert replica.rebuilt_count == 0, f"an engine failed: {replica.guard.take_faults()}"
 
 
 def check_log(log: AuthorLog) -> None:

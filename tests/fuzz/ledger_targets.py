@@ -136,8 +136,8 @@ def _use(found: Checkpoint) -> bool:
         roots = replica.queries.ledger(market.symbol).roots
         assert not roots or roots[-1].span.end == totals.trades, "wrong ledger length"
     replica.pruned_history.note_trades(Rows.decode(ROWS))
-    stored = Checkpoint.decode(replica.to_store(found).encode())
-    again = Replica(SEALED, checkpoint=stored, owner=OWNER).to_store(stored)
+    stored = Checkpoint.decode(replica.checkpointer.to_store(found).encode())
+    again = Replica(SEALED, checkpoint=stored, owner=OWNER).checkpointer.to_store(stored)
     assert again.beside == stored.beside, "the stored form does not round-trip"
     return True
 

@@ -9,7 +9,7 @@ from support.trio_peers import keypair
 import gossipbook as gb
 from bench.worlds import growth
 from gossipbook.genesis import market as market_module
-from gossipbook.replica import replica as replica_module
+from gossipbook.replica import checkpointer
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.rescale import Units
 from gossipbook.sim import Cluster, peer_key
@@ -47,7 +47,7 @@ def test_work_for_a_revision_is_independent_of_the_earlier_ones(calls):
 
 
 def test_large_checkpoints_of_revisions_are_stored_in_batches(monkeypatch):
-    monkeypatch.setattr(replica_module, "STORED_BYTES_PER_INTERVAL", 1)
+    monkeypatch.setattr(checkpointer, "STORED_BYTES_PER_INTERVAL", 1)
     cluster, starts = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=1, witnesses=1), set()
     (peer,) = cluster.peers
     for change in (HALT, REOPEN) * 18:

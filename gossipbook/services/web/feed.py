@@ -251,7 +251,8 @@ class MarketFeed:
 
 def _latest_pruned_trade(replica: Replica, market: str) -> datetime | None:
     """Return an upper bound on the time of the market's pruned trades; None if there are none."""
-    begin, index = replica.history_begin(replica.checkpoints), replica.market(market).index
+    begin = replica.checkpointer.history_begin(replica.checkpoints)
+    index = replica.market(market).index
     if not begin.number or index >= len(begin.totals) or not begin.totals[index].trades:
         return None
     if begin.extension is None:

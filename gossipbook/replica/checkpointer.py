@@ -1,0 +1,409 @@
+"""The life cycle of a replica's checkpoints, and the trade totals that go with them.
+
+A checkpoint replaces the history before it. It is made after a seal, and history is pruned once a
+later checkpoint is certified::
+
+    pruned | checkpoint -- seals -- checkpoint -- seals -- checkpoint -- seals
+             oldest retained                               latest
+
+A replica that installs a checkpoint starts again from it, with a new ``Checkpointer``. What the old
+one knew reaches the new one as two values: ``Emitted`` and ``EndedHistory``.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import pairwise
+from typing import NamedTuple
+
+from gossipbook.book.events import Event
+from gossipbook.book.level import Key
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PeerId
+from gossipbook.ledger.tree import Segment
+from gossipbook.log.author_log import AuthorLog
+from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal
+from gossipbook.replica.calls import SealedCalls
+from gossipbook.replica.checkpoint import CarriedLog, Checkpoint
+from gossipbook.replica.engine_guard import EngineGuard
+from gossipbook.replica.extension import Extension
+from gossipbook.replica.ledger_state import LedgerState
+from gossipbook.replica.market import MarketReplica, Update
+from gossipbook.replica.missed_orders import Gap, MissedOrders, terms_in_gap
+from gossipbook.replica.pruned import CarriedEntry, PrunedHistory
+from gossipbook.replica.queries import Queries
+from gossipbook.replica.sealed import SealedHistory
+from gossipbook.replica.trade_sums import (
+    NOTHING,
+    TradeSums,
+    digest_of,
+)
+from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
+
+MAX_HISTORY_INTERVALS = 16
+"""The maximum number of checkpoint intervals in retained history. History normally reaches back
+``checkpoint_every`` commands from the latest checkpoint. Those commands span several intervals if
+market or witness changes have forced early checkpoints.
+"""
+
+STORED_BYTES_PER_INTERVAL = 131_072
+MAX_PRUNING_BATCH = 8
+"""Pruning waits for one short interval per ``STORED_BYTES_PER_INTERVAL`` of a checkpoint's
+extension, but for at most this many, since the retained checkpoints take memory.
+"""
+
+ENCODED_AHEAD_PER_COMMAND = 8
+"""How many resting orders to encode in advance per sealed command, during the last quarter of a
+checkpoint interval. At this rate, two orders are encoded for each command of the whole interval. No
+more orders than that can rest at the end of the interval.
+"""
+
+
+class Emitted(NamedTuple):
+    """What subscribers had received before a checkpoint was installed."""
+
+    events: list[tuple[list[Event], list[Event], tuple[int, int]]]
+    """The arguments of ``changed_since``, by market index."""
+    final_trade_counts: list[int]
+    is_behind: bool
+    """Whether the checkpoint skips seals, whose trades subscribers will not receive."""
+
+
+class EndedHistory(NamedTuple):
+    """The state that a replica leaves behind when it skips ahead to a checkpoint."""
+
+    markets: Sequence[MarketReplica]
+    logs: Mapping[PeerId, AuthorLog]
+    sums: TradeSums | None
+    """The trade totals at the end of the history; None unless they were certified."""
+
+
+class Checkpointer:
+    """Makes and prunes a replica's checkpoints, until the replica installs another checkpoint.
+
+    The collections are the replica's own, not copies. Only this class removes items from
+    ``checkpoints`` and ``seals``. Methods compute updates only if ``watched`` is true.
+    """
+
+    def __init__(
+        self,
+        *,
+        checkpoints: list[Checkpoint],
+        seals: list[FinalSeal],
+        logs: Mapping[PeerId, AuthorLog],
+        markets: Sequence[MarketReplica],
+        sealed: SealedHistory,
+        calls: SealedCalls,
+        pruned_history: PrunedHistory,
+        unwritten: UnwrittenBlocks,
+        queries: Queries,
+        guard: EngineGuard,
+    ) -> None:
+        self._checkpoints = checkpoints
+        self._seals = seals
+        self._logs = logs
+        self._markets = markets
+        self._sealed = sealed
+        self._table = sealed.table
+        self._calls = calls
+        self._pruned_history = pruned_history
+        self._unwritten = unwritten
+        self._queries = queries
+        self._guard = guard
+        self._interval_lengths: dict[int, int] = {}  # by the checkpoint that ends each
+        self._begin_interval()
+
+    # ---------------------------------------------------------------- making
+
+    def make(self, *, follow_table: Callable[[], None], watched: bool) -> list[Update]:
+        """Create a checkpoint after the latest seal, and prune market history. No entries may be
+        pending.
+
+        ``follow_table`` is called once the existing markets have their new engines, and must add
+        the markets that this checkpoint lists.
+        """
+        number, witnesses = self._sealed.number, self._sealed.membership.witnesses
+        segments = [
+            self._guard.run(market, market.segments)
+            for market in self._markets
+            if self._table.is_active
+        ]
+        updates = [
+            self._guard.run(market, partial(market.roll_over, number, self._table, watched=watched))
+            for market in self._markets
+        ]
+        retired = [market.pruned_history for market in self._markets if market.pruned_history]
+        follow_table()
+        self._pruned_history.advance(number, retired, self._table.genesis)
+        parts = [self._encoded_state(), *[market.begin for market in self._markets]]
+        checkpoint = Checkpoint(number, witnesses, tuple(parts), self._sealed.deciders)
+        if self._table.is_active:
+            checkpoint = checkpoint.extended(
+                self._extension(segments), self._table.encoded_revisions
+            )
+        self._checkpoints.append(checkpoint)
+        self._interval_lengths[number] = self._sealed.interval.length
+        self._queries.history_start = self.history_begin(self._checkpoints)
+        for market in self._markets:
+            market.prune(self._queries.history_start.number)
+        self._begin_interval()
+        totals_updates = self.take_totals_updates(watched=watched)
+        return [update for update in updates if update is not None] + totals_updates
+
+    def _encoded_state(self) -> bytes:
+        """Return the new checkpoint's first part: the logs, members, calls and fork proofs."""
+        logs = [
+            CarriedLog(author, log.begin_at(log.sealed_length), log.is_closed)
+            for author, log in sorted(self._logs.items())
+            if log.sealed_length or log.is_closed
+        ]
+        proofs = [log.proof for _, log in sorted(self._logs.items()) if log.is_closed and log.proof]
+        before = self._checkpoints[-1].vouched.root(self._table.genesis.network_id)
+        if self._calls:
+            resting = set[Key]().union(*[market.engine.carried_keys() for market in self._markets])
+            self._calls.prune(resting=resting, is_closed=self._is_closed)
+        return self._sealed.state(before, logs, self._calls, proofs).encode()
+
+    def _extension(self, segments: Sequence[Sequence[Segment]]) -> Extension:
+        """Return the new checkpoint's extension (market table, trade totals and ledger), and queue
+        the new ledger blocks for writing.
+        """
+        number, ledger = (
+            self._sealed.number,
+            LedgerState(self._checkpoints[-1], self._table.genesis),
+        )
+        ledgers, blocks = ledger.appended(segments, sealed_ms=self._sealed.time_ms)
+        self._unwritten.add(number, blocks)
+        sums = self._pruned_history.sums_at(number)
+        assert sums is not None
+        revisions, approvals = self._table.genesis.later_revisions, tuple(self._table.approvals)
+        return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers)
+
+    def _begin_interval(self) -> None:
+        """Start counting the commands until the next checkpoint."""
+        resting = sum(market.engine.first_position for market in self._markets)
+        self._sealed.begin_interval(resting)
+        self._encoded_until = max(self._table.genesis.checkpoint_every, resting) * 3 // 4
+
+    def encode_ahead(self) -> None:
+        """Encode some resting orders in advance, to spread the cost of the next checkpoint over the
+        last quarter of its interval.
+        """
+        length = self._sealed.interval.length
+        budget = ENCODED_AHEAD_PER_COMMAND * (length - self._encoded_until)
+        self._encoded_until = max(length, self._encoded_until)
+        for market in self._markets:
+            if budget <= 0:
+                break
+            budget -= self._guard.run(market, partial(market.encode_ahead, budget))
+
+    def carried(self, index: int) -> bytes:
+        """Return a market's encoded state as of the latest seal. No entries may be pending."""
+        market = self._markets[index]
+        return self._guard.run(market, lambda: market.as_sealed(MatchingEngine.carried))
+
+    # ---------------------------------------------------------------- pruning and storing
+
+    def history_begin(self, checkpoints: Sequence[Checkpoint]) -> Checkpoint:
+        """Return the checkpoint at which retained history starts, chosen from these consecutive
+        checkpoints.
+
+        History reaches back from the last checkpoint until it spans ``checkpoint_every`` commands
+        or ``MAX_HISTORY_INTERVALS`` intervals. If it reaches neither limit, it starts at the first
+        checkpoint.
+        """
+        length = 0
+        for count, (later, earlier) in enumerate(pairwise(reversed(checkpoints)), 1):
+            length += self._interval_lengths[later.number]
+            if length >= self._table.genesis.checkpoint_every or count == MAX_HISTORY_INTERVALS:
+                return earlier
+        return checkpoints[0]
+
+    def is_worth_pruning(self, checkpoint: Checkpoint) -> bool:
+        """Return whether to prune before a retained checkpoint now, which stores that checkpoint.
+
+        Each revision forces a checkpoint that contains all earlier revisions. Storing every one
+        would cost quadratic time, so large ones that follow closely are pruned several at a time.
+        """
+        count = self._checkpoints.index(checkpoint)
+        length = sum(
+            self._interval_lengths[kept.number] for kept in self._checkpoints[1 : count + 1]
+        )
+        size_bytes = 0 if checkpoint.extension is None else len(checkpoint.parts[-1])
+        batch = min(MAX_PRUNING_BATCH, size_bytes // STORED_BYTES_PER_INTERVAL)
+        return count >= batch or length >= self._table.genesis.checkpoint_every
+
+    def prune_before(self, checkpoint: Checkpoint) -> None:
+        """Prune the logs, seals and checkpoints before a retained checkpoint."""
+        del self._checkpoints[: self._checkpoints.index(checkpoint)]
+        self._pruned_history.prune_before(checkpoint.number)
+        self._interval_lengths = {
+            kept.number: self._interval_lengths[kept.number] for kept in self._checkpoints[1:]
+        }
+        self._seals[:] = [final for final in self._seals if final.seal.number > checkpoint.number]
+        for author, begin in checkpoint.begins.items():
+            self._logs[author].prune_before(begin.length)
+
+    def to_store(self, checkpoint: Checkpoint) -> Checkpoint:
+        """Return a retained checkpoint with this peer's local metadata attached."""
+        has_sums = checkpoint.extension is not None
+        return checkpoint.with_metadata(
+            self._pruned_history.beside(checkpoint.number, has_sums=has_sums)
+        )
+
+    def metadata_for_continuation(self, genesis: Genesis, late: Sequence[CarriedEntry]) -> bytes:
+        """Return this peer's local checkpoint metadata for the continuation ``genesis``. The peer
+        stores this metadata until it has fetched the continuation's initial state.
+        """
+        self._pruned_history.late = late
+        self._anchor_ledger()
+        engines = [market.engine for market in self._markets]
+        self._pruned_history.end(
+            self._sealed.number + 1, engines, self._table.genesis.markets, keeps_tentative=True
+        )
+        nothing = TradeSums.beginning(genesis, 0, 0)
+        return self._pruned_history.moved(genesis, nothing, at=0, is_certified=False).beside(0)
+
+    # ---------------------------------------------------------------- installing
+
+    def emitted_before(self, checkpoint: Checkpoint) -> Emitted:
+        """Return what subscribers have received, before ``checkpoint`` is installed."""
+        is_ahead = checkpoint.number > self._sealed.number
+        counts = [market.final_trade_count for market in self._markets]
+        events = [
+            self._guard.run(market, market.subscriber_state)
+            if is_ahead
+            else market.events_since(checkpoint.number)
+            for market in self._markets
+        ]
+        return Emitted(events, counts, is_ahead)
+
+    def updates_after(self, checkpoint: Checkpoint, emitted: Emitted) -> list[Update]:
+        """Return one update per market for the subscribers, after ``checkpoint`` was installed."""
+        # One update both moves the cursor and signals the gap, since a subscriber may stop between
+        # two.
+        gaps = {
+            update.market: update.forgotten for update in self.take_totals_updates(watched=True)
+        }
+        updates = []
+        for market in self._markets:
+            is_known, gap = market.index < len(emitted.events), gaps.get(market.symbol)
+            update = market.changed_since(
+                *(emitted.events[market.index] if is_known else ([], [], (0, 0)))
+            )
+            if gap is not None and emitted.is_behind:
+                first = emitted.final_trade_counts[market.index] if is_known else 0
+                gap = replace(gap, trades=range(first, checkpoint.totals[market.index].trades))
+            updates.append(replace(update, forgotten=gap))
+        return updates
+
+    def end_history(self, checkpoint: Checkpoint) -> EndedHistory:
+        """Summarize the retained history, before the replica skips ahead to ``checkpoint``."""
+        for market in self._markets:
+            self.carried(market.index)  # rebuilds an engine that is too corrupt to read
+        engines = [market.engine for market in self._markets]
+        had_sums = self._pruned_history.is_certified
+        self._anchor_ledger()
+        known = self._pruned_history.end(
+            checkpoint.number, engines, checkpoint.network(self._table.genesis).markets
+        )
+        return EndedHistory(self._markets, self._logs, known if had_sums else None)
+
+    def record_missed_orders(self, ended: EndedHistory) -> None:
+        """Record which of this peer's orders closed between the ``ended`` history and the
+        checkpoint that the replica has just skipped to.
+        """
+        checkpoint, owner = self._checkpoints[0], self._pruned_history.owner
+        sums, known = self._pruned_history.sums_at(checkpoint.number), ended.sums
+        if owner is None or owner not in ended.logs or sums is None or checkpoint.extension is None:
+            return
+        log, length = ended.logs[owner], self._logs[owner].length if owner in self._logs else 0
+        if log.length < length:
+            return  # own entries that the store has lost may have replaced any order
+        growth = (
+            sums.growth_since(known) if known is not None and sums.since == known.since else None
+        )
+        until_ms = max(self._sealed.time_ms, checkpoint.latest_entry_ms)
+        has_unknown_cancels = int(self._is_closed(owner))
+        entries = [
+            entry
+            for entry in log.between(log.sealed_length, length)
+            if self._table.commands_in(entry)
+        ]
+        from_ms, missed = min([entry.time_ms for entry in entries], default=until_ms), []
+        for before, after in zip(ended.markets, self._markets, strict=False):
+            own_lots = -1 if growth is None else sum(growth[after.index].get(owner, NOTHING)[:2])
+            trades = before.final_trade_count, after.final_trade_count
+            revisions = self._table.genesis.revisions[before.revision.number :]
+            own = [market for market in revisions if market.symbol == after.symbol]
+            terms = terms_in_gap(own, from_ms=from_ms, until_ms=until_ms)
+            gap = Gap(*trades, own_lots, until_ms, has_unknown_cancels, *terms)
+            missed.append(MissedOrders.of(owner, before, after, entries, gap))
+        self._pruned_history.add_missed(missed)
+
+    def _anchor_ledger(self) -> None:
+        """Save the ledger's current Merkle roots before state sync. The saved roots keep this
+        replica's final trades readable, even if no peer has the later ledger blocks.
+        """
+        if not self._table.is_active:
+            return
+        segments = [self._guard.run(market, market.segments) for market in self._markets]
+        ledger = LedgerState(self._checkpoints[-1], self._table.genesis)
+        ledgers, blocks = ledger.appended(segments, sealed_ms=self._sealed.time_ms)
+        self._unwritten.add(0, blocks)
+        for market, (_, _, roots) in zip(self._markets, ledgers, strict=True):
+            self._pruned_history.add_anchors(market.symbol, roots)
+
+    # ---------------------------------------------------------------- trade totals
+
+    def take_totals_updates(self, *, watched: bool) -> list[Update]:
+        """Return updates with the per-author totals of pruned trades, if the totals have changed
+        since the last call.
+        """
+        correction, first = self._pruned_history.take_correction(), self._checkpoints[0]
+        if correction is None or not watched:
+            return []
+        return [
+            replace(
+                market.empty_update(),
+                forgotten=self._queries.pruned_trades(market.index, first.number, correction),
+            )
+            for market in self._markets[: len(first.market_parts)]
+        ]
+
+    def lacks_sums_for(self, seal: Seal) -> bool:
+        """Return whether the replica must fetch trade totals before it can commit this seal. Only
+        the seal that upgrades a network from release 0.3 commits to trade totals.
+        """
+        return isinstance(seal, UpgradeSeal) and self.sums_named_by(seal) is None
+
+    def sums_named_by(self, seal: UpgradeSeal) -> TradeSums | None:
+        """Return the trade totals that an upgrade seal commits to, as of the latest checkpoint;
+        None if they cannot be derived locally. The seal's totals may start counting at a later
+        checkpoint than the local ones.
+        """
+        number = self._checkpoints[-1].number
+        sums = self._pruned_history.sums_at(number)
+        assert sums is not None, "a retained checkpoint has no trade totals"
+        for checkpoint in self._checkpoints:
+            if checkpoint.number == seal.sums_since != sums.since:
+                time_ms, earlier = (
+                    checkpoint.state(self._table.genesis).time_ms,
+                    self._pruned_history.sums_at(checkpoint.number),
+                )
+                assert earlier is not None
+                nothing = TradeSums.beginning(self._table.genesis, checkpoint.number, time_ms)
+                sums = nothing.plus(sums.growth_since(earlier))
+        if sums.since != seal.sums_since or not sums.is_encodable:
+            return None
+        return (
+            sums
+            if digest_of(self._table.genesis, number, sums.encode()) == seal.sums_digest
+            else None
+        )
+
+    # ---------------------------------------------------------------- helpers
+
+    def _is_closed(self, author: PeerId) -> bool:
+        return author in self._logs and self._logs[author].is_closed

@@ -1,0 +1,39 @@
+"""Fault recovery: replaces a matching engine that raises an error, as after memory corruption."""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from gossipbook.replica.market import MarketReplica, Update
+
+T = TypeVar("T")
+
+
+class EngineGuard:
+    """Rebuilds the failed matching engines of a replica, and records the failures."""
+
+    def __init__(self) -> None:
+        self.rebuilt_count = 0
+        """The number of engines rebuilt after a failure."""
+        self._faults: list[tuple[str, str]] = []
+
+    def run(self, market: MarketReplica, action: Callable[[], T]) -> T:
+        """Return the result of ``action``. If it fails, rebuild the market's engine and retry."""
+        try:
+            return action()
+        except Exception as error:
+            self.recover(market, error, watched=False)
+            return action()
+
+    def recover(self, market: MarketReplica, error: Exception, *, watched: bool) -> Update | None:
+        """Replace a failed matching engine with a fresh one. If that fails too, the cause is a bug
+        rather than corrupt memory, and its error propagates.
+        """
+        update = market.rebuild(watched=watched)
+        self._faults.append((market.symbol, f"{type(error).__name__}: {error}"))
+        self.rebuilt_count += 1
+        return update
+
+    def take_faults(self) -> list[tuple[str, str]]:
+        """Return (market, error) for each engine rebuilt after a failure since the last call."""
+        faults, self._faults = self._faults, []
+        return faults
