@@ -81,11 +81,11 @@ class Queries:
     # ---------------------------------------------------------------- history
 
     def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
-        return self.market(market).trades(last, final=final)
+        return self.market(market).retained.trades(last, final=final)
 
     def commands(self, market: str) -> list[CommandRecord]:
         """Return the retained commands of a market with their outcomes, in merge order."""
-        return self.market(market).commands()
+        return self.market(market).retained.commands()
 
     def ledger(self, symbol: str) -> Snapshot:
         """Return a market's ledger up to the latest applied seal. Raises UnknownMarket."""

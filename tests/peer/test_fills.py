@@ -69,7 +69,7 @@ async def test_checkpoint_preserves_fills_but_invalidates_a_pruned_cursor() -> N
         assert lots(peer.fills("ONE", 5)) == expected[-5:]
         assert lots(peer.fills("ONE", since=2)) == expected[2:]
         assert lots(peer.fills("ONE", since=before)) == [99, 99]
-        while not peer.replica.market("ONE").pruned_count:
+        while not peer.replica.market("ONE").retained.pruned_count:
             await peer.submit(limit("sell", 20))
             await trio.sleep(0.5)
         with pytest.raises(gb.HistoryForgotten, match="omit since="):

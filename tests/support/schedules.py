@@ -184,7 +184,7 @@ def _common_suffixes(
     first: SimulatedPeer, other: SimulatedPeer, symbol: str, left: list[Any], right: list[Any]
 ) -> tuple[list[Any], list[Any]]:
     """Trim two peers' result lists, ``left`` and ``right``, to the part that neither has pruned."""
-    if not any(peer.replica.market(symbol).pruned_count for peer in (first, other)):
+    if not any(peer.replica.market(symbol).retained.pruned_count for peer in (first, other)):
         return left, right
     return _newest(left, right[-len(left) :]), _newest(right, left[-len(right) :])
 
@@ -210,7 +210,8 @@ def _check_receipts(run: ScheduleRun, peers: list[SimulatedPeer], due_ms: int) -
             entry.id: entry for log in peer.replica.logs.values() for entry in log.entries
         }
         has_pruned = any(
-            peer.replica.market(market.symbol).pruned_count for market in run.genesis.markets
+            peer.replica.market(market.symbol).retained.pruned_count
+            for market in run.genesis.markets
         )
         commands = {
             record.command_id

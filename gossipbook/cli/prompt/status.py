@@ -94,7 +94,7 @@ def describe_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
 def describe_history(peer: gb.Peer) -> tuple[str, Fields]:
     """Describe where this peer's retained history begins, as text and as JSON fields."""
     markets = [peer.replica.market(market.symbol) for market in peer.genesis.markets]
-    pruned = sum(market.pruned_count for market in markets)
+    pruned = sum(market.retained.pruned_count for market in markets)
     if not pruned:
         return "complete", {"history_since": None, "forgotten_commands": 0}
     times_ms = [final.seal.time_ms for final in peer.final_seals[:1]]

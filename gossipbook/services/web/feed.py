@@ -74,7 +74,9 @@ class MarketFeed:
         if len(trades) == CHARTED_TRADES:
             # Late trades follow newer ones in the list, so the first trade's time is not a bound.
             market = self._peer.replica.market(self._market)
-            self._candles.forget(time_at(market.latest_signed_ms(trades[0].command_id[1:])))
+            self._candles.forget(
+                time_at(market.retained.latest_signed_ms(trades[0].command_id[1:]))
+            )
         if (latest := _latest_pruned_trade(self._peer.replica, self._market)) is not None:
             self._candles.forget(latest)
         for trade in trades:
