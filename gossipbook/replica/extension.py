@@ -17,17 +17,9 @@ from gossipbook.identity import PeerId
 from gossipbook.ledger.query import Origin
 from gossipbook.ledger.tree import Roots, pack_references, unpack_references
 from gossipbook.log.seal import LEVEL
+from gossipbook.replica.market_table import Approval
 
 MARKER = b"\0"
-
-
-class Approval(NamedTuple):
-    """A witness's pending approval of a market listing."""
-
-    witness: PeerId
-    market: Market
-    base: Market | None
-    """The market revision that the approved listing replaces; None for a new symbol."""
 
 
 class MarketLedger(NamedTuple):
