@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from gossipbook.consensus.seal_fetching import SEALS_AT_ONCE
 from gossipbook.gossip.decoding import read_bytes, read_int, require
 from gossipbook.log.seal import (
     STATE,
@@ -11,6 +10,9 @@ from gossipbook.log.seal import (
     pack_votes,
     unpack_votes,
 )
+
+SEALS_AT_ONCE = 16
+"""The maximum number of seals in one message."""
 
 MAX_VOTES = 900
 """The maximum number of votes in one message. That many take 127 kB, so they fit in one frame

@@ -1,0 +1,351 @@
+"""Seal exchange: serves finalized seals to linked peers, and fetches those that this peer lacks.
+
+``GetSeals(n)`` is answered with up to 16 seals after n. A peer that is far behind keeps several
+such requests in flight on the link that last delivered seals. A seal can be verified only after its
+predecessor is committed. Each link therefore has its own buffer, so that a forged seal cannot evict
+a valid one.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from gossipbook.consensus.messages import SEALS_AT_ONCE, GetSeals, Seals, Votes
+from gossipbook.consensus.voting import VotingState
+from gossipbook.errors import ProtocolViolation, RemoteError
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.flow_control import (
+    TRANSFER_TIMEOUT_US,
+    Mark,
+    Window,
+    is_lost,
+    round_trip_us,
+    timeout_us,
+)
+from gossipbook.gossip.interface import LinkId
+from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.log.seal import FINAL, SKIP, FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.replica import Replica
+from gossipbook.sync.state_sync import StateSync
+
+MAX_AHEAD = 256
+"""How far beyond our latest seal number we request and buffer seals."""
+
+MAX_BUFFERED_BYTES = 1_048_576
+
+SOURCE_TIMEOUT_US = 250_000
+"""If the link that supplies a backlog sends no batch for this long, plus two round trips, other
+links are asked too. So a link that trickles seals cannot keep us below about 60 per second.
+"""
+
+
+class SealExchange:
+    """Sends linked peers the finalized seals that they lack, and requests those that we lack.
+
+    A received seal is verified and counted in ``voting``. ``commit_decided`` then commits it.
+    """
+
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        peering: Peering,
+        state_sync: StateSync,
+        voting: VotingState,
+        commit_decided: Callable[[], object],
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._peering = peering
+        self._state_sync = state_sync
+        self._voting = voting
+        self._commit_decided = commit_decided
+        self._backlog = _Backlog(replica=replica, config=config, outbox=outbox, peering=peering)
+        self._link_to_ask: Link | None = None  # a link that has a seal or vote that we lack
+        self._highest_voted = 0  # the highest seal number in that link's votes
+        outbox.add_timer("ask seals", self._ask_seals)
+
+    def on_number(self, link: Link, number: int) -> bool:
+        """Record a linked peer's latest seal number. Return whether either side lacks seals that
+        the other can send; if so, send or request them.
+        """
+        ours = self._replica.sealed.number
+        link.seal_number = number
+        if number < ours:
+            is_far = self._replica.checkpoints[0].number <= number < ours - SEALS_AT_ONCE
+            if is_far and link.has(Capability.LEDGER):
+                link.seal_number = ours - 1  # it requests the earlier seals itself
+            self.send_seals(link)
+            return True
+        if number > ours >= self._state_sync.history_begins[link]:
+            self._request_seals(link)
+            return True
+        return False
+
+    # ---------------------------------------------------------------- serving
+
+    def on_get_seals(self, link: Link, request: GetSeals) -> None:
+        link.seal_number = request.number
+        if request.number < self._replica.sealed.number:
+            self.send_seals(link)
+
+    def help_lagging(self, link: Link, message: Votes, number: int) -> None:
+        """Send a finalized seal to a witness that is still voting on it.
+
+        Later seals are not sent, because the witness's votes may only have been delayed. A witness
+        that is further behind requests more seals itself.
+        """
+        if _is_straggler(message) and self._peering.is_in_mesh(link):
+            return
+        # Otherwise it is about to commit the seal.
+        if any(vote.kind != FINAL for vote in message.votes):
+            link.seal_number = number - 1
+            self.send_seals(link, most=1)
+
+    def send_seals(self, link: Link, *, most: int = SEALS_AT_ONCE) -> None:
+        """Send a linked peer the next batch of seals that it lacks. The peer requests the rest
+        itself.
+        """
+        seals = self._replica.seals
+        pruned = self._replica.sealed.number - len(seals)  # the last pruned seal
+        if link.seal_number < pruned:
+            return  # it needs state sync
+        first = link.seal_number - pruned
+        lacking = seals[first : first + most]
+        batch: list[tuple[bytes, bytes]] = []
+        size_bytes = 0
+        for seal, certificate in lacking:
+            if not can_read(link, seal):
+                break
+            data, votes = seal.encode(), pack_votes(certificate)
+            size_bytes += len(data) + len(votes)
+            if batch and size_bytes > self._config.reply_bytes:
+                break
+            batch.append((data, votes))
+        if batch and link.serving.take(size_bytes, self._outbox.now_us):
+            link.seal_number += len(batch)
+            self._outbox.send(link.id, Seals(tuple(batch)))
+
+    # ---------------------------------------------------------------- requesting
+
+    def ask_link_ahead(self) -> None:
+        """Schedule a request to one of the linked peers that have more seals, if there is one."""
+        latest = self._replica.sealed.number
+        ahead = [link for link in self._peering.links.values() if link.seal_number > latest]
+        if ahead and self._link_to_ask is None:
+            source = self._backlog.source
+            self.ask_soon(source if source and source in ahead else self._random.choice(ahead))
+
+    def ask_soon(self, link: Link, voted_number: int = 0) -> None:
+        """Schedule a request for seals, because a linked peer is ahead of us. The request is
+        delayed, since the seals may already be in flight.
+        """
+        self._highest_voted = max(voted_number, self._highest_voted if self._link_to_ask else 0)
+        self._link_to_ask = link
+        self._outbox.after("ask seals", self._config.seal_ask_us)
+
+    def _ask_seals(self) -> None:
+        """Request seals from the linked peer that was ahead of us, if we still lack them."""
+        link, self._link_to_ask = self._link_to_ask, None
+        if link is None or link.id not in self._peering.links:
+            return
+        number = self._voting.number
+        is_behind = link.seal_number >= number or self._highest_voted > number
+        if is_behind or self._voting.lacks_referenced_seal():
+            self._request_seals(link)
+
+    @property
+    def _has_next_seal(self) -> bool:
+        """Whether the next seal and its certificate have arrived; its entries may still be
+        missing."""
+        decided = self._voting.decided()
+        return decided is not None and decided[0] in self._voting.seals
+
+    def _request_seals(self, link: Link) -> None:
+        ours, has_next = self._replica.sealed.number, self._has_next_seal
+        if link.seal_number <= ours:
+            if not has_next:
+                self._outbox.send(link.id, GetSeals(ours))
+        elif ours >= self._state_sync.history_begins[link]:  # otherwise state sync takes its place
+            for number in self._backlog.plan(link, has_next=has_next):
+                self._outbox.send(link.id, GetSeals(number))
+
+    # ---------------------------------------------------------------- receiving
+
+    def on_seals(self, link: Link, message: Seals) -> int:
+        """Commit or buffer received seals. Return the size in bytes of those committed."""
+        network_id, before = self._replica.genesis.network_id, self._replica.sealed.number
+        seals = {
+            Seal.decode(pair[0], network_id).number: EarlySeal(*pair) for pair in message.seals
+        }
+        self._backlog.add(link, seals)
+        while self.count_early_seal():
+            self._commit_decided()
+        link.seal_number = max(link.seal_number, *seals)
+        ours = self._replica.sealed.number
+        if link.id in self._peering.links and (
+            link.seal_number > ours + 1 or (len(seals) > 1 and max(seals) == ours)
+        ):
+            self._request_seals(link)
+        return sum(seal.size_bytes for number, seal in seals.items() if before < number <= ours)
+
+    def count_early_seal(self) -> bool:
+        """Verify the next seal if it is buffered, and count the votes of its certificate. Return
+        whether the seal was buffered.
+        """
+        if self._has_next_seal or (early := self._backlog.take_next()) is None:
+            return False
+        (link, (data, votes)), network_id = early, self._replica.genesis.network_id
+        membership = self._replica.sealed.membership
+        try:
+            seal, certificate = Seal.decode(data, network_id), unpack_votes(votes)
+            if not FinalSeal(seal, certificate).is_certified(
+                membership.witnesses, membership.quorum, network_id
+            ):
+                raise ProtocolViolation(f"seal {seal.number} has no valid quorum certificate")
+        except RemoteError as error:
+            self._peering.disconnect_and_ban(link, str(error))
+        else:
+            self._voting.seals[seal.id] = seal
+            self._voting.count(certificate)
+        return True
+
+
+class EarlySeal(NamedTuple):
+    """A received seal and its certificate, still encoded and not yet verified."""
+
+    data: bytes
+    votes: bytes
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.data) + len(self.votes)
+
+
+@dataclass(eq=False, repr=False)
+class _Requests:
+    window: Window = field(default_factory=Window)
+    # By the first seal of the expected reply.
+    pending: dict[int, Mark] = field(default_factory=dict)
+    answer_bytes: int = 1 << 30  # size of the latest reply; until the first, one request at a time
+
+
+class _Backlog:
+    """Pending requests for seals, and the buffers of seals that arrived out of order."""
+
+    def __init__(
+        self, *, replica: Replica, config: GossipConfig, outbox: Outbox, peering: Peering
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._peering = peering
+        self.source: Link | None = None
+        """The link that most recently sent a full batch of seals."""
+        self._answered_us = 0
+        self._buffers: dict[LinkId, dict[int, EarlySeal]] = {}
+        self._requests = PerLink(lambda _: _Requests())
+        peering.link_lost_callbacks.append(self._on_link_lost)
+
+    def add(self, link: Link, seals: dict[int, EarlySeal]) -> None:
+        """Buffer the seals of one message, by number."""
+        ours, now_us, requests = (
+            self._replica.sealed.number,
+            self._outbox.now_us,
+            self._requests[link],
+        )
+        size_bytes = sum(seal.size_bytes for seal in seals.values())
+        buffer = self._buffers.setdefault(link.id, {})
+        buffer.update({n: seal for n, seal in seals.items() if ours < n <= ours + MAX_AHEAD})
+        if (mark := requests.pending.pop(min(seals), None)) is not None:
+            requests.window.deliver(link, mark, size_bytes, now_us)
+            requests.answer_bytes = size_bytes
+            is_full = len(seals) == SEALS_AT_ONCE or 2 * size_bytes > self._config.reply_bytes
+            # A batch after a gap cannot be verified yet, and so shows nothing.
+            if is_full and all(number in buffer for number in range(ours + 2, max(seals) + 1)):
+                self.source, self._answered_us = link, now_us
+        buffered_bytes = sum(seal.size_bytes for seal in buffer.values())
+        while buffered_bytes > MAX_BUFFERED_BYTES:
+            buffered_bytes -= buffer.pop(max(buffer)).size_bytes
+
+    def take_next(self) -> tuple[Link, EarlySeal] | None:
+        """Remove the next seal from a buffer that has it, and return (sender's link, seal)."""
+        ours = self._replica.sealed.number
+        for link_id, buffer in list(self._buffers.items()):
+            for number in [number for number in buffer if number <= ours]:
+                del buffer[number]
+            if seal := buffer.pop(ours + 1, None):
+                return self._peering.links[link_id], seal
+            if not buffer:
+                del self._buffers[link_id]
+        return None
+
+    def plan(self, link: Link, *, has_next: bool) -> Iterator[int]:
+        """Plan the ``GetSeals`` requests to a peer that is ahead, and yield each one's ``number``
+        field.
+
+        ``has_next`` means that the next seal has arrived and awaits its entries. A link other than
+        ``self.source`` is asked only for the next seal. If that link is far ahead, it is asked only
+        after ``self.source`` has stopped answering.
+        """
+        ours, now_us, requests = (
+            self._replica.sealed.number,
+            self._outbox.now_us,
+            self._requests[link],
+        )
+        self._expire(link)
+        last = min(link.seal_number, ours + MAX_AHEAD - SEALS_AT_ONCE)
+        if link is not self.source:
+            quiet_us = now_us - self._answered_us
+            is_flowing = self.source is not None and quiet_us < timeout_us(link, SOURCE_TIMEOUT_US)
+            is_far = link.seal_number > ours + SEALS_AT_ONCE
+            last = ours if is_flowing and is_far else min(last, ours + 1)
+        buffer, number = self._buffers.get(link.id, {}), ours + 1 + has_next
+        room_bytes = MAX_BUFFERED_BYTES // 2 - sum(seal.size_bytes for seal in buffer.values())
+        while number <= last and (room_bytes > 0 or number == ours + 1):
+            if number in buffer or any(0 <= number - n < SEALS_AT_ONCE for n in requests.pending):
+                number += 1
+            elif len(requests.pending) * requests.answer_bytes >= requests.window.size_bytes:
+                return
+            else:
+                requests.pending[number] = requests.window.mark(now_us)
+                yield number - 1
+
+    def _expire(self, link: Link) -> None:
+        """Drop the lost and timed-out ``GetSeals`` requests. If we are only a few seals behind, the
+        timeout is one round trip, since consensus may be waiting for us.
+        """
+        ours, pending = self._replica.sealed.number, self._requests[link].pending
+        is_far = link.seal_number > ours + SEALS_AT_ONCE
+        wait_us = timeout_us(link, TRANSFER_TIMEOUT_US) if is_far else round_trip_us(link)
+        for first, mark in list(pending.items()):
+            if is_lost(link, mark.asked_us) or self._outbox.now_us >= mark.asked_us + wait_us:
+                del pending[first]
+
+    def _on_link_lost(self, link: Link) -> None:
+        self._buffers.pop(link.id, None)
+        if link is self.source:
+            self.source = None
+
+
+def _is_straggler(message: Votes) -> bool:
+    """Return whether the message is a single vote that merely arrived after its seal was decided.
+    The votes that decided the seal are then already in flight to the sender.
+    """
+    return len(message.votes) == 1 and not message.seals and message.votes[0].kind != SKIP
+
+
+def can_read(link: Link, seal: Seal | None) -> bool:
+    """Return whether the linked peer can decode this seal. A peer that runs release 0.3 would ban
+    us for sending an upgrade seal.
+    """
+    return not isinstance(seal, UpgradeSeal) or link.has(Capability.LEDGER)
