@@ -1,0 +1,120 @@
+"""Dialling: decides which known peers to dial, and when.
+
+A peer links to all known peers if there are at most eight, and otherwise to eight random ones.
+Witnesses also link to all other witnesses. A component that may have caused a need for another link
+sets the timer "dial".
+"""
+
+from gossipbook.gossip.address_book import KnownPeer
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.interface import Address, Dial, DialFailed, LinkUp
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering, Peers
+from gossipbook.identity import PeerId
+from gossipbook.randomness import SeededRandom, random_subset
+
+WITNESS_REDIAL_US = 1_000_000
+"""How often a witness checks for other witnesses that it could dial."""
+
+
+class Dialling:
+    """Starts dials, and tracks them until they succeed or fail."""
+
+    def __init__(
+        self, *, config: GossipConfig, outbox: Outbox, random: SeededRandom, peering: Peering
+    ) -> None:
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._peering = peering
+        self._address_book = peering.address_book
+        self.pending: dict[Address, None] = {}
+        """The addresses being dialled."""
+        self._unproven: set[Address] = set()  # those of them that have never worked
+        self._asked_us = -WITNESS_REDIAL_US  # when witness addresses were last requested
+        outbox.add_timer("dial", self.dial)
+
+    def on_link_up(self, up: LinkUp) -> None:
+        if up.dialled and up.address is not None:
+            self.pending.pop(up.address, None)
+
+    def on_dial_failed(self, failed: DialFailed) -> None:
+        self.pending.pop(failed.address, None)
+        self._peering.on_dial_failed(failed)
+
+    def on_peers(self, link: Link, peers: Peers) -> None:
+        """Learn the addresses in a message, and dial them if we need more links."""
+        is_accepted = self._peering.on_peers(link, peers)
+        if is_accepted and (self._peering.missing_witnesses() or self._room() > 0):
+            self._outbox.after("dial", 0)
+
+    def dial(self) -> None:
+        """Dial the missing witnesses, and enough other peers to reach ``link_target``."""
+        if self._peering.has_left:
+            return
+        now_us, room, book = self._outbox.now_us, self._room(), self._address_book
+        missing = self._peering.missing_witnesses()
+        if missing or any(link.via for link in self._peering.links.values()):
+            self._outbox.after("dial", WITNESS_REDIAL_US)
+            self._request_witness_addresses(missing)
+        elif room <= 0:
+            return
+        linked = {key for key, link in self._peering.by_peer.items() if link.via is None}
+        candidates = book.candidates(linked, set(self.pending), now_us)
+        priority = {*self._peering.fellow_witnesses, *(self._peering.relays if missing else ())}
+        chosen = [known for known in candidates if known.peer_id in priority]
+        rest = [known for known in candidates if known.peer_id not in priority]
+        chosen += self._choose(rest, room - len(chosen))
+        for known in chosen:
+            self.pending[known.address] = None
+            self._outbox.put(Dial(known.address, known.peer_id))
+        if len(chosen) < room or len(candidates) <= room:
+            due_us = book.next_due_us(linked, set(self.pending))
+            if due_us is not None:  # an overdue address is being throttled: see `_choose`
+                self._outbox.at("dial", due_us if due_us > now_us else now_us + WITNESS_REDIAL_US)
+
+    def _choose(self, candidates: list[KnownPeer], room: int) -> list[KnownPeer]:
+        """Choose up to ``room`` peers to dial. Bootstrap addresses come first, because gossip may
+        flood the address book. Peers that have too many links are skipped, unless we have too few
+        outbound links.
+        """
+        now_us = self._outbox.now_us
+        if len(self._peering.dialled_links()) >= self._config.links_dialled:
+            candidates = [known for known in candidates if known.crowded_until_us <= now_us]
+        bootstrap = [known for known in candidates if known.bootstrap]
+        chosen = random_subset(bootstrap, max(0, room), self._random)
+        others = [known for known in candidates if not known.bootstrap]
+        self._unproven &= self.pending.keys()
+        if self._address_book.is_throttled and self._peering.links:
+            unproven = [known for known in others if not known.has_worked]
+            is_due = not self._unproven and now_us >= self._address_book.unproven_not_before_us
+            others = [known for known in others if known.has_worked]
+            others += random_subset(unproven, int(is_due), self._random)
+        others = random_subset(others, max(0, room - len(chosen)), self._random)
+        self._unproven.update(known.address for known in others if not known.has_worked)
+        return chosen + others
+
+    def _room(self) -> int:
+        """Return the number of peers to dial now. In a large network, half of each peer's links are
+        outbound and half inbound, so that all peers have about the same degree.
+        """
+        target = self._config.link_target
+        dialled = sum(link.dialled for link in self._peering.links.values()) + len(self.pending)
+        room = target - len(self._peering.links) - len(self.pending)
+        if self._address_book.peer_count > target:
+            room = min(room, target // 2 - dialled)
+        return max(room, self._config.links_dialled - dialled)
+
+    def _request_witness_addresses(self, missing: list[PeerId]) -> None:
+        """Ask a linked peer that runs release 0.3 for its known addresses, in order to find the
+        ``missing`` witnesses. Witnesses normally find each other with ``Seeking`` messages, but
+        release 0.3 cannot forward them.
+        """
+        now_us = self._outbox.now_us
+        links = [link for link in self._peering.links.values() if not link.has(Capability.SEEKING)]
+        is_unknown = None in map(self._address_book.address_of, missing)
+        if links and is_unknown and now_us >= self._asked_us + WITNESS_REDIAL_US:
+            self._asked_us = now_us  # rate-limited, because each response triggers another `dial`
+            self._outbox.send(self._random.choice(links).id, Peers(()))
