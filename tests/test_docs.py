@@ -22,6 +22,7 @@ PAGES = sorted(
     if "_build" not in page.relative_to(DOCS).parts
 )
 PAGES_WITH_CODE = [
+    "design/core.md",
     "guides/asyncio.md",
     "guides/funds.md",
     "guides/ledger.md",
