@@ -1,6 +1,18 @@
 """Order book: commands, events, the price-time matching engine and its Merkle digest.
 
 The package is pure. It takes decoded commands in merge order and returns values. It has no access
-to logs, peers, clocks or randomness, and the engines of different markets are independent. Start
-with `commands.py` for the inputs, `events.py` for the outputs and `matching.py` for the rules.
+to logs, peers, clocks or randomness, and the engines of different markets are independent.
+
+Modules, in reading order::
+
+    inputs                    commands.py, order_types.py, payload.py
+    outputs                   events.py
+    the rules of matching     matching.py
+    the resting orders        order_book.py, level.py, expired.py
+    funds                     balances.py, holdings.py
+    history and its queries   outcomes.py, reports.py, accounts.py, trade_columns.py
+    what a rollback changes   tentative.py, rollbacks.py
+    Merkle roots              digest.py, scrubber.py
+    checkpoints               snapshot.py, handover.py
+    replay in bounded memory  streaming.py
 """

@@ -1,1 +1,9 @@
-"""The `gossipbook` command line: `app` assembles the subcommands in `commands`."""
+"""The `gossipbook` command line.
+
+Modules, in reading order::
+
+    the entry point                  app.py
+    options and help of subcommands  commands/
+    the work of the larger ones      prompt/, demo/, replay/, ledger/
+    what several of them share       common/
+"""

@@ -1,4 +1,11 @@
 """Byzantine fault tolerant (BFT) consensus: the witnesses finalize one seal after another.
 
-``voting.py`` has the voting rules, and ``engine.py`` connects them to the store and the links.
+Modules, in reading order::
+
+    the voting rules              voting.py
+    persisting and sending votes  engine.py, messages.py
+    when to propose and to skip   pace.py, timeouts.py
+    missed seals and lost votes   seal_exchange.py, vote_recovery.py
+    why nothing becomes final     stalls.py, witness_status.py
+    the upgrade seal              activation.py
 """

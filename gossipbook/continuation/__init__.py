@@ -1,4 +1,10 @@
 """Continuation: restarts a network from a new genesis, and carries its final state over.
 
 It is the recovery path for a network that has permanently lost its quorum of witnesses.
+
+Modules, in reading order::
+
+    the witnesses' final vote states  last_word.py
+    the next network                  state.py, names.py
+    a peer's store in that network    migration.py
 """

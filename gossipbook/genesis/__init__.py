@@ -1,4 +1,11 @@
-"""A network's definition: its genesis, its markets and their units, and the network file."""
+"""A network's definition: its genesis, its markets and their units, and the network file.
+
+Modules, in reading order::
+
+    the genesis and its file  network.py, file.py, member_names.py
+    a market and its terms    market.py, funds.py
+    exact amounts and times   amounts.py, notation.py, timestamps.py
+"""
 
 from gossipbook.genesis.amounts import MAX_DECIMALS, DecimalLike, Unit, plain
 from gossipbook.genesis.funds import Funds

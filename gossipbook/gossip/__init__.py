@@ -1,11 +1,15 @@
 """The gossip layer: the peer-to-peer overlay, and the dissemination of log entries over it.
 
 Nothing here does I/O. Each component handles inputs and appends outputs to a shared outbox;
-``protocol/machine.py`` combines the components into one state machine. Read ``interface`` first::
+``protocol/machine.py`` combines the components into one state machine.
 
-    shared         interface, events, config, outbox, decoding, write_queue, apply_scheduler
-    overlay        peering, dialling, link, address_book, scopes, capabilities, clock_sync,
-                   duplicate_key, tunnels
-    dissemination  relay, mesh, fetching, requests, flow_control, anti_entropy
-    verification   forks, divergence
+Modules, in reading order::
+
+    inputs and outputs    interface.py, events.py, outbox.py
+    push                  relay.py, mesh.py
+    pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py
+    detecting faults      forks.py, divergence.py, claims.py, duplicate_key.py
+    the overlay           peering.py, dialling.py, link.py, capabilities.py, clock_sync.py
+    addresses and NAT     address_book.py, scopes.py, tunnels.py
+    shared by components  config.py, decoding.py, write_queue.py, apply_scheduler.py
 """

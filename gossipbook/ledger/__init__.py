@@ -1,5 +1,11 @@
 """The ledger: each market's final trades, in blocks that checkpoints commit to by hash.
 
-``rows`` encodes trades, ``tree`` links blocks, ``builder`` collects trades from a matching engine,
-and ``query`` reads them. This package performs no I/O.
+This package performs no I/O.
+
+Modules, in reading order::
+
+    the encoding of trades         rows.py
+    the Merkle forest of blocks    tree.py
+    collecting an engine's trades  builder.py
+    reading pages of trades        query.py, newest.py
 """

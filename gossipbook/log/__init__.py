@@ -2,4 +2,12 @@
 
 Every result depends only on the set of entries, never on their arrival order or their senders. This
 package treats payloads as opaque.
+
+Modules, in reading order::
+
+    one author's hash chain        entry.py, verification.py, author_log.py
+    a summary of all logs          frontier.py
+    time and the total order       clock.py, merge.py
+    equivocation                   fork.py, void_entries.py
+    seals, votes and certificates  seal.py
 """

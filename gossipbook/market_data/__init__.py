@@ -4,6 +4,13 @@ Each kind is an ``Aggregate``: it consumes updates, corrects itself when trades 
 returns what changed. ``peer.subscribe(market, aggregate=...)`` streams those changes. You can also
 feed it a simulated peer's ``updates``, or the result of ``Peer.history``. This package never blocks
 or performs I/O.
+
+Modules, in reading order::
+
+    the base class                aggregate.py
+    candles, depth and positions  windows.py, depth.py, positions.py
+    columns for data frames       columns.py
+    decimal arithmetic            exact.py
 """
 
 from typing import TYPE_CHECKING

@@ -1,3 +1,10 @@
-"""The trio runtime of a peer: the public API (``opening.py``, ``peer.py``) and the driver that does
-its I/O.
+"""The trio runtime of a peer: the public API, and the driver that does the protocol's I/O.
+
+Modules, in reading order::
+
+    the public API              opening.py, peer.py, open_peers.py
+    inputs in, outputs out      driver.py
+    the driver's network tasks  dialer.py, connections.py, junction.py
+    the driver's disk tasks     writer.py, ledger_io.py
+    notifying the program       subscriptions.py, seal_waiters.py, event_log.py
 """

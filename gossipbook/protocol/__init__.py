@@ -1,5 +1,8 @@
 """The protocol of one peer, as a state machine without I/O.
 
-``wiring.py`` constructs the components of gossip, signing, sync and consensus, ``machine.py``
-dispatches each input to them, and ``messages.py`` assigns the message numbers.
+Modules, in reading order::
+
+    dispatching each input to its component  machine.py
+    constructing the components              wiring.py
+    numbering and encoding the messages      messages.py
 """

@@ -1,6 +1,9 @@
 """Signing: turns submissions into entries of the peer's own log, without ever forking it.
 
-``guard.py`` decides whether signing is safe, ``own_log.py`` builds the entries, and ``signer.py``
-persists them before they are sent. At a witness, ``renewals.py`` signs overtaken listings again,
-and ``approval_requests.py`` announces the changes that await it.
+Modules, in reading order::
+
+    batch, sign, persist, send  own_log.py, signer.py
+    whether signing is safe     guard.py, head_check.py, length_claims.py, duplicate_reports.py
+    retries and overload        idempotency.py, backpressure.py
+    a witness's approvals       approval_requests.py, renewals.py, roster_repeater.py
 """

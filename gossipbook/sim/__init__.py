@@ -2,6 +2,15 @@
 
 Use ``Cluster`` in property tests and experiments. It simulates thousands of peers with partitions,
 crashes and Byzantine faults, reproducibly from one seed and without sleeping.
+
+Modules, in reading order::
+
+    running peers    cluster.py, simulated_peer.py, scheduler.py, approvals.py
+    their network    network.py, connection.py, relays.py, topology.py, push_targets.py
+    workloads        order_flow.py, filler.py
+    faults           faults.py, adversaries.py, corruption.py
+    property tests   schedule.py, strategies.py, runner.py, checkers.py
+    observing a run  counters.py, arrivals.py, sent_message.py, explain.py
 """
 
 from gossipbook.replica.stand_ins import peer_key

@@ -1,1 +1,9 @@
-"""Storage: persists a peer's logs across restarts, in an SQLite file or in memory."""
+"""Storage: persists a peer's logs across restarts, in an SQLite file or in memory.
+
+Modules, in reading order::
+
+    the contract of a store  interface.py, environment.py
+    implementations          memory.py, memory_ledger.py, sqlite/
+    tools for store files    offline_peer.py, audit.py, backup.py, continuation.py, member_names.py
+    exported logs            tape.py, tape_markets.py
+"""

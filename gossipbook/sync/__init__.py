@@ -1,9 +1,9 @@
 """Checkpoints, pruning and state sync, and the replication of the ledger between peers.
 
-Start with ``checkpoints``, then read ``state_sync``::
+Modules, in reading order::
 
-    checkpoints   checkpoints (certification and pruning), trade_totals
-    state sync    state_sync, chunk_download, retention
-    catching up   progress
-    ledger        local_blocks, block_exchange, backfill
+    certification and pruning  checkpoints.py, trade_totals.py
+    installing a checkpoint    state_sync.py, chunk_download.py, retention.py
+    catching up                progress.py
+    replicating the ledger     local_blocks.py, block_exchange.py, backfill.py
 """

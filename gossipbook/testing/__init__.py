@@ -7,6 +7,13 @@ time. ``open_cluster`` opens peers that a hand-written test can crash and restar
                                                  '--> Counterparties        '--> your program
 
 Steps and faults are shared with the simulator. This package needs Hypothesis (extra ``testing``).
+
+Modules, in reading order::
+
+    drawing and running schedules  strategies.py, runner.py, player.py, determinism.py
+    peers and their faults         cluster.py, host.py, disk.py
+    trading with the programs      counterparties.py, opposing.py
+    the report of a failure        timeline.py, trading_trace.py
 """
 
 from gossipbook.replica.stand_ins import peer_key

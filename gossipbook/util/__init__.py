@@ -1,1 +1,11 @@
-"""Utilities that are independent of order books and peers: clocks, files, limits and text."""
+"""Utilities that are independent of order books and peers: clocks, files, limits and text.
+
+Modules::
+
+    time                       clocks.py, alarms.py, times.py
+    durable files and locks    disk.py, file_locks.py, descriptors.py
+    reading and writing text   text.py, toml.py, toml_slips.py, csv_writer.py, terminal.py
+    rate and size limits       limits.py
+    imports and old pickles    lazy_imports.py, pickles.py
+    checks of the environment  trio_only.py, ed25519_vectors.py
+"""

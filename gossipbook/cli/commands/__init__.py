@@ -1,1 +1,10 @@
-"""The subcommands of `gossipbook`: options, help and exit status."""
+"""The subcommands of `gossipbook`: options, help and exit status.
+
+Modules, in reading order::
+
+    the list of subcommands      catalog.py
+    running a peer               peer.py, peer_options.py, start.py, join.py, ask.py
+    defining a network           keygen.py, genesis.py, continuation.py
+    reading stores and files     store.py, trades.py, replay.py
+    the demo and the simulation  demo.py
+"""

@@ -1,1 +1,10 @@
-"""Output, logging and parsing that several commands share."""
+"""Output, logging and parsing that several commands share.
+
+Modules::
+
+    output              output.py, logs.py, progress.py
+    reports             terms.py, settlement.py, store_report.py
+    a network's TOML    genesis_toml.py, market_toml.py
+    `start` and `join`  invitation.py, member_folder.py, watermark.py
+    a running peer      signals.py, start_failure.py, held_store.py, capacity.py, bot.py
+"""

@@ -1,1 +1,9 @@
-"""The fault scenario of `gossipbook demo` and `gossipbook simulate`, and its displays."""
+"""The fault scenario of `gossipbook demo` and `gossipbook simulate`, and its displays.
+
+Modules, in reading order::
+
+    the scenario        scenario.py, processes.py
+    in a terminal       screen.py
+    as a recorded page  recorder.py, page.py, page_file.py
+    a live market       live_market.py
+"""

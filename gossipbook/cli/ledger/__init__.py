@@ -1,1 +1,8 @@
-"""Reads the ledger of final trades, for `gossipbook trades` and `gossipbook audit`."""
+"""Reads the ledger of final trades, for `gossipbook trades` and `gossipbook audit`.
+
+Modules, in reading order::
+
+    an export of trades   source.py, export.py
+    resuming exports      series.py, cursors.py
+    verifying the blocks  audit.py
+"""

@@ -1,1 +1,12 @@
-"""The prompt of `gossipbook peer`, served at a terminal, on a pipe and on the control socket."""
+"""The prompt of `gossipbook peer`, served at a terminal, on a pipe and on the control socket.
+
+Modules, in reading order::
+
+    parsing and running a line   session.py, state.py, arguments.py, commands/
+    where lines come from        line_editor.py, pipe.py, control_socket.py
+    trades and positions         positions.py, ledger_page.py, ledger_requests.py
+    notifications                notifications.py, missed_orders.py
+    the peer's status            status.py, reachability.py
+    approving changes            members.py, listings.py, naming.py, upgrading.py
+    invitations and local names  inviter.py, invitation_table.py, names.py
+"""

@@ -1,1 +1,9 @@
-"""The file formats of `gossipbook replay`, and the code that runs them."""
+"""The file formats of `gossipbook replay`, and the code that runs them.
+
+Modules, in reading order::
+
+    test cases, and running them     cases.py, runner.py
+    CSV tables, from bytes to cases  csv_records.py, table_rows.py, table_columns.py,
+                                     table_words.py, table_numbers.py, order_table.py
+    other formats                    lobster.py, tape.py
+"""

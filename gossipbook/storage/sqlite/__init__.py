@@ -1,4 +1,13 @@
-"""The SQLite store: ``store.py`` is the asynchronous interface, ``database.py`` writes the file."""
+"""The SQLite store: a peer's logs in one file, and its ledger in another.
+
+Modules, in reading order::
+
+    the asynchronous store       store.py, worker.py
+    tables, writes and reads     schema.py, database.py, reader.py
+    files and consistent copies  files.py, snapshot.py, archive.py
+    the ledger                   ledger_file.py
+    reading corrupt files        salvage.py, ledger_salvage.py
+"""
 
 from gossipbook.storage.sqlite.store import SqliteStore
 

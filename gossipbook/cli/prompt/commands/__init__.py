@@ -1,4 +1,11 @@
-"""The commands of the prompt: each is one function that click parses, documents and completes."""
+"""The commands of the prompt: each is one function that click parses, documents and completes.
+
+Modules, in reading order::
+
+    orders and books  trading.py, queries.py, waiting.py
+    this peer         operations.py
+    the network       governance.py, invitations.py
+"""
 
 import click
 
