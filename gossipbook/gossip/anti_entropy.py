@@ -2,8 +2,20 @@
 
 Pushing entries is best-effort, so anti-entropy runs continuously to find the entries that were
 lost. Two peers first compare the Merkle roots of their frontiers (the heads of all their logs). If
-the roots differ, the peers exchange all heads. With many authors, they exchange only the parts of
-the frontier whose hashes differ. ``fetching`` then requests the missing entries.
+the roots are equal, the exchange ends there. Otherwise::
+
+    initiator                                 responder
+       | -- Compare: frontier root, cuts -------> |
+       | <-- AllHeads --------------------------- |   with few authors
+       | -- News: the heads that are longer ----> |
+
+       | -- Compare: frontier root, cuts -------> |
+       | <-- GetHeads: a hash of each part ------ |   with many authors
+       | -- AllHeads: the parts that differ ----> |
+       | <-- News: the heads that are longer ---- |
+
+Each side now knows what it lacks, and ``fetching`` requests it. No message is acknowledged or
+repeated: if one is lost, a later comparison starts over.
 
 The first message also carries the Merkle roots of the order books at recent cuts (log prefixes),
 which ``divergence`` checks.
