@@ -88,8 +88,10 @@ async def terms_and_ledgers(peer: Any) -> dict[str, Any]:
 async def _ledger(peer: Any, symbol: str) -> dict[str, Any]:
     try:
         page = await peer.ledger(symbol)
-    except (gb.NoFinality, gb.HistoryForgotten) as error:
-        return {"error": type(error).__name__}
+    except gb.NoFinality:
+        return {"error": "NoFinality"}
+    except gb.HistoryForgotten:  # a program of the release also catches a later subclass
+        return {"error": "HistoryForgotten"}
     limits = {name: plain(getattr(page, name)) for name in ("first", "next", "begins")}
     return limits | {"trades": plain(page)}
 
