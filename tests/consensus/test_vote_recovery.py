@@ -96,8 +96,9 @@ def test_witness_that_has_recovered_reports_to_the_next_one():
     club.peers[A].place(ORDER, deadline=5)
 
 
-def test_two_of_three_unanimous_witnesses_regain_complete_votes():
-    club = Club(3, witnesses=3)
+@pytest.mark.parametrize("seed", range(6))
+def test_two_of_three_unanimous_witnesses_regain_complete_votes(seed):
+    club = Club(3, witnesses=3, seed=seed)
     club.run_for(2)
     club.peers[A].place(ORDER)
     club.lose_store(B, C)
