@@ -22,6 +22,9 @@ settings.load_profile("deterministic")
 
 # A shell starts background jobs with SIGINT ignored, and our subprocesses would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+# So does nohup with SIGHUP. An empty handler protects this process as well, and is not inherited.
+if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 
 @pytest.fixture(autouse=True)
