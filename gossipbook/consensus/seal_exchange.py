@@ -13,7 +13,6 @@ from typing import NamedTuple
 from gossipbook.consensus.messages import SEALS_AT_ONCE, GetSeals, Seals, Votes
 from gossipbook.consensus.voting import VotingState
 from gossipbook.errors import ProtocolViolation, RemoteError
-from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.flow_control import (
     TRANSFER_TIMEOUT_US,
@@ -27,7 +26,7 @@ from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
-from gossipbook.log.seal import FINAL, SKIP, FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
+from gossipbook.log.seal import FINAL, SKIP, FinalSeal, Seal, pack_votes, unpack_votes
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
 from gossipbook.sync.state_sync import StateSync
@@ -82,7 +81,7 @@ class SealExchange:
         link.seal_number = number
         if number < ours:
             is_far = self._replica.checkpoints[0].number <= number < ours - SEALS_AT_ONCE
-            if is_far and link.has(Capability.LEDGER):
+            if is_far:
                 link.seal_number = ours - 1  # it requests the earlier seals itself
             self.send_seals(link)
             return True
@@ -124,8 +123,6 @@ class SealExchange:
         batch: list[tuple[bytes, bytes]] = []
         size_bytes = 0
         for seal, certificate in lacking:
-            if not can_read(link, seal):
-                break
             data, votes = seal.encode(), pack_votes(certificate)
             size_bytes += len(data) + len(votes)
             if batch and size_bytes > self._config.reply_bytes:
@@ -342,10 +339,3 @@ def _is_straggler(message: Votes) -> bool:
     The votes that decided the seal are then already in flight to the sender.
     """
     return len(message.votes) == 1 and not message.seals and message.votes[0].kind != SKIP
-
-
-def can_read(link: Link, seal: Seal | None) -> bool:
-    """Return whether the linked peer can decode this seal. A peer that runs release 0.3 would ban
-    us for sending an upgrade seal.
-    """
-    return not isinstance(seal, UpgradeSeal) or link.has(Capability.LEDGER)

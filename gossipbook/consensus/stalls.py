@@ -28,8 +28,6 @@ class Evidence(NamedTuple):
     has_links: bool = True
     is_behind: bool = False
     """Whether a later seal than ours is proven, or most linked peers claim to have one."""
-    outdated: Collection[PeerId] = ()
-    """The witnesses that cannot read the current seal format."""
     seeking: Collection[PeerId] = ()
     """The witnesses that are not linked to this peer and are still trying to reach another witness.
     They announce this in ``Seeking`` messages.
@@ -57,18 +55,13 @@ def _cause(evidence: Evidence) -> StallCause:
     waits_for_others = any(witness.problem in ("new store", "unconfirmed") for witness in witnesses)
     if not evidence.has_links and (evidence.present < needed or waits_for_others):
         return "no links"
-    able = [
-        witness
-        for witness in witnesses
-        if witness.problem in (None, "away", "new store") or witness.peer_id in evidence.outdated
-    ]
+    able = [witness for witness in witnesses if witness.problem in (None, "away", "new store")]
     if len(able) < needed:
         return "faults"
     online = [witness for witness in able if witness.absence != "offline"]
-    current = [witness for witness in online if witness.peer_id not in evidence.outdated]
-    connected = [witness for witness in current if not _is_cut_off(witness)]
-    if len(current) < needed:
-        return "offline" if len(online) < needed else "outdated"
+    connected = [witness for witness in online if not _is_cut_off(witness)]
+    if len(online) < needed:
+        return "offline"
     if len(connected) < needed:
         return "unreachable"
     if evidence.is_behind:  # only a claim, so it hides none of the above

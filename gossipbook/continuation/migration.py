@@ -220,8 +220,8 @@ def _check_witnesses_are_known(replica: Replica, following: Genesis) -> None:
 
 
 def listed_network(replica: Replica, peers: Mapping[PeerId, bytes]) -> NextNetwork:
-    """Return the continuation of a network that was ended by a market listing. In release 0.3,
-    every listing ends the network. All peers derive the same genesis and initial state.
+    """Return the continuation of a network that was ended by a legacy listing. All peers derive
+    the same genesis and initial state.
 
     ``peers`` are the peer addresses to carry over.
     """

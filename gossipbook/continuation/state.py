@@ -7,7 +7,7 @@ remaining ones (``end_by_last_words``). The final state becomes the new first ch
                                        |           813: seals all remaining applied entries
     new network                       813 --- 814 ...
 
-Witnesses on release 0.3 also end a network by listing a market (``replica/legacy_listing.py``).
+A legacy listing also ends a network (``replica/legacy_listing.py``).
 """
 
 from __future__ import annotations
@@ -159,7 +159,7 @@ def continued(
 
     With ``commits_to_totals``, the genesis includes a digest of each author's trade totals. Pass
     False if every peer derives the genesis independently, since the peers' totals may differ. The
-    witnesses then certify the totals later.
+    upgrade seal then commits to the totals.
     """
     last = last_checkpoint(replica)
     old = replica.genesis

@@ -6,13 +6,11 @@ sets the timer "dial".
 """
 
 from gossipbook.gossip.address_book import KnownPeer
-from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, Dial, DialFailed, LinkUp
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering, Peers
-from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom, random_subset
 
 WITNESS_REDIAL_US = 1_000_000
@@ -33,7 +31,6 @@ class Dialling:
         self.pending: dict[Address, None] = {}
         """The addresses being dialled."""
         self._unproven: set[Address] = set()  # those of them that have never worked
-        self._asked_us = -WITNESS_REDIAL_US  # when witness addresses were last requested
         outbox.add_timer("dial", self.dial)
 
     def on_link_up(self, up: LinkUp) -> None:
@@ -58,7 +55,6 @@ class Dialling:
         missing = self._peering.missing_witnesses()
         if missing or any(link.via for link in self._peering.links.values()):
             self._outbox.after("dial", WITNESS_REDIAL_US)
-            self._request_witness_addresses(missing)
         elif room <= 0:
             return
         linked = {key for key, link in self._peering.by_peer.items() if link.via is None}
@@ -106,15 +102,3 @@ class Dialling:
         if self._address_book.peer_count > target:
             room = min(room, target // 2 - dialled)
         return max(room, self._config.links_dialled - dialled)
-
-    def _request_witness_addresses(self, missing: list[PeerId]) -> None:
-        """Ask a linked peer that runs release 0.3 for its known addresses, in order to find the
-        ``missing`` witnesses. Witnesses normally find each other with ``Seeking`` messages, but
-        release 0.3 cannot forward them.
-        """
-        now_us = self._outbox.now_us
-        links = [link for link in self._peering.links.values() if not link.has(Capability.SEEKING)]
-        is_unknown = None in map(self._address_book.address_of, missing)
-        if links and is_unknown and now_us >= self._asked_us + WITNESS_REDIAL_US:
-            self._asked_us = now_us  # rate-limited, because each response triggers another `dial`
-            self._outbox.send(self._random.choice(links).id, Peers(()))

@@ -17,7 +17,7 @@ from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
 
 NO_MESH = 0
-"""The mesh digest of a peer that is not a witness, runs release 0.3, or has not sent a ping yet."""
+"""The mesh digest of a peer that is not a witness, or has not sent a ping yet."""
 
 _TAG = b"gossipbook/1 mesh"
 

@@ -86,7 +86,7 @@ def _forcible(message: str, effect: str) -> UsageError:
 
 
 def pending_listings(replica: Replica) -> list[Listing]:
-    """Return the markets with pending approvals, including those signed by release 0.3."""
+    """Return the markets with pending approvals, including legacy listings."""
     membership = replica.sealed.membership
     listings = replica.table.pending(membership.quorum)
     if replica.is_upgraded:
@@ -124,7 +124,7 @@ def why_pending(listing: Listing, replica: Replica) -> str:
             f"it lacks {listing.missing} of the {replica.sealed.membership.quorum} approvals needed"
         )
     if not replica.is_upgraded:
-        return "it waits for the witnesses to activate the upgrade from 0.3"
+        return "it waits for the witnesses to activate the upgrade"
     retry = "it takes effect at the next checkpoint, or when a witness approves it again"
     if (unfit := _why_unfit(market, replica)) is not None:
         return f"{unfit}; then {retry}"

@@ -374,7 +374,7 @@ class Checkpointer:
 
     def lacks_sums_for(self, seal: Seal) -> bool:
         """Return whether the replica must fetch trade totals before it can commit this seal. Only
-        the seal that upgrades a network from release 0.3 commits to trade totals.
+        the upgrade seal commits to trade totals.
         """
         return isinstance(seal, UpgradeSeal) and self.sums_named_by(seal) is None
 

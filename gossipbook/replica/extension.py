@@ -1,9 +1,9 @@
-"""The checkpoint extension: market table, trade totals and ledger, added after release 0.3.
+"""The checkpoint extension: market table, trade totals and ledger, from activation on.
 
     0x00 [level, revisions, approvals, trade totals, [origin], ledger of each market]
 
 It is the last part of a checkpoint. Its first byte distinguishes it from a market's part, which
-begins with an array. Release 0.3 rejects a checkpoint with an extension.
+begins with an array.
 """
 
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ class MarketLedger(NamedTuple):
 
 
 class Extension(NamedTuple):
-    """The replicated state that checkpoints of release 0.3 lack."""
+    """The replicated state that checkpoints lack before activation."""
 
     revisions: tuple[Market, ...]
     """The market revisions made since the genesis."""

@@ -11,8 +11,8 @@ from gossipbook.replica.market import MarketReplica
 
 
 class LedgerState:
-    """The ledgers of all markets at the latest checkpoint. A checkpoint in the format of release
-    0.3 has no ledgers. In that case, each ledger starts empty at that checkpoint.
+    """The ledgers of all markets at the latest checkpoint. A checkpoint from before activation
+    has no ledgers. In that case, each ledger starts empty at that checkpoint.
     """
 
     def __init__(self, checkpoint: Checkpoint, genesis: Genesis) -> None:

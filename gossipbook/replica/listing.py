@@ -1,10 +1,10 @@
-"""The payloads with which witnesses approve market changes and the upgrade from release 0.3.
+"""The payloads with which witnesses approve market changes.
 
-    [3, market]          a listing by 0.3, which ends the network (``legacy_listing.py``)
+    [3, market]          a legacy listing, which ends the network (``legacy_listing.py``)
     [4, market, base]    a listing; ``base`` is 1 + the revision that it replaces, or 0
-    [5, level]           a request to upgrade the protocol without waiting for peers on 0.3
+    [5, level]           a request for activation, which has no effect
 
-Release 0.3 ignores the last two. ``market_table.py`` counts the approvals of listings.
+``market_table.py`` counts the approvals of listings.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -81,9 +81,8 @@ class ListMarket:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """Activate the ledger and in-band market changes in a network that began with release 0.3. The
-    upgrade does not wait for peers that still run 0.3. Those peers receive no more seals until they
-    are upgraded.
+    """A request for activation. Approving it has no effect, since witnesses activate a network as
+    soon as they can.
     """
 
     def __str__(self) -> str:

@@ -1,8 +1,8 @@
 """Trade totals: what each author has bought and sold, preserved when the trades are pruned.
 
-From the upgrade seal on, every checkpoint contains them. Checkpoints of release 0.3 do not: until
-the upgrade, a peer stores the totals as local metadata, and a peer that lacks them adopts totals
-that enough witnesses have signed (``sync/trade_totals.py``).
+From the upgrade seal on, every checkpoint contains them. Until then, a peer stores the totals as
+local metadata. A peer that lacks them fetches those that the upgrade seal commits to
+(``sync/trade_totals.py``).
 
     since, since_ms, one table per market     128 bytes per author, sorted
 """

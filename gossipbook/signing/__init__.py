@@ -6,4 +6,5 @@ Modules, in reading order::
     whether signing is safe     guard.py, head_check.py, length_claims.py, duplicate_reports.py
     retries and overload        idempotency.py, backpressure.py
     a witness's approvals       approval_requests.py, renewals.py, roster_repeater.py
+    stores of older releases    legacy_approvals.py
 """

@@ -6,17 +6,17 @@ the operator nor crowd out the others. A change beyond the rate is announced lat
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Hashable, Iterator
+from collections.abc import Collection, Hashable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import TERMS, Market
-from gossipbook.gossip.events import ApprovalRequested, UpgradeStatus
+from gossipbook.gossip.events import ApprovalRequested
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL
-from gossipbook.replica.listing import UPGRADE_APPROVAL, ListMarket, Upgrade
+from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.market_change import MarketChange
 from gossipbook.replica.membership import MemberChange, decode_change
 from gossipbook.replica.replica import Replica
@@ -48,20 +48,17 @@ class ApprovalRequests:
         outbox: Outbox,
         own: OwnLog,
         renewals: Renewals,
-        upgrade_status: Callable[[], UpgradeStatus],
     ) -> None:
         self._own_id = own_id
         self._replica = replica
         self._outbox = outbox
         self._own = own
         self._renewals = renewals
-        self._upgrade_status = upgrade_status
         self._announced: dict[Hashable, int | None] = {}  # since when each is no longer pending
         self._budgets = defaultdict[PeerId, TokenBucket](
             lambda: TokenBucket(1, AT_ONCE * INTERVAL_S)
         )
         self._read_lengths: dict[PeerId, int] = {}
-        self._upgraders: set[PeerId] = set()
         self._seal_number = self._checkpoint_number = -1
         self._retry_us: int | None = None
 
@@ -90,8 +87,6 @@ class ApprovalRequests:
                 continue
             for entry in log.between(self._read_lengths.get(witness, 0), log.sealed_length):
                 has_changed |= entry.kind == KIND_APPROVAL
-                if entry.kind == KIND_APPROVAL and entry.payload == UPGRADE_APPROVAL:
-                    self._upgraders.add(witness)
             self._read_lengths[witness] = log.sealed_length
         return has_changed
 
@@ -137,11 +132,6 @@ class ApprovalRequests:
             if self._own_id not in approved_by and change not in unsealed:
                 yield change, ApprovalRequested(change, approved_by, missing)
         yield from self._awaiting_listings()
-        upgraders = tuple(key for key in membership.witnesses if key in self._upgraders)
-        if upgraders and not replica.is_upgraded:
-            ready = {*upgraders, *self._upgrade_status().ready}
-            if self._own_id not in ready and (missing := membership.quorum - len(ready)) > 0:
-                yield Upgrade(), ApprovalRequested(Upgrade(), upgraders, missing)
 
     def _awaiting_listings(self) -> Iterator[tuple[Hashable, ApprovalRequested]]:
         genesis, quorum = self._replica.genesis, self._replica.sealed.membership.quorum

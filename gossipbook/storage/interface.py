@@ -47,7 +47,7 @@ class OpenStore(Protocol):
     - ``genesis``: the peer's current network, which may continue the one given to ``open``.
     - ``async go_on(genesis, write)``: switch to the continued network ``genesis``, and replace the
       logs with ``write``. It raises the same errors as the method ``write``. It is needed only if
-      witnesses that run release 0.3 have listed a market.
+      the store ends at a legacy listing, which replaces the network.
     """
 
     @property

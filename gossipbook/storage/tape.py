@@ -44,7 +44,7 @@ from gossipbook.replica.membership import Membership, Replace, approvals_in
 
 MAGIC = b"gossipbook tape 3\n"
 MAGIC_BEFORE_UPGRADE = b"gossipbook tape 2\n"
-"""The header of a tape that release 0.3 can read."""
+"""The header of a tape that ends before activation."""
 MAX_GENESIS_BYTES = 16 * 1024 * 1024
 MAX_CHECKPOINT_BYTES = MAX_CHUNKS * CHUNK_BYTES
 RUN_ENTRIES = 64

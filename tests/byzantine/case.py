@@ -52,6 +52,10 @@ class World(Brief):
     restarted: int = TRADER
     """The honest peer that crashes and restarts."""
     store: Literal["kept", "lost"] = "kept"
+    activates_late: bool = False
+    """Whether no witness is ready for the upgrade seal until the end of the step "restart". The
+    stores are then like those of a release without a ledger.
+    """
     idle_s: int = 1
     """How long the network idles while the liar is active."""
     lifts_bans: bool = True

@@ -6,6 +6,7 @@ from byzantine.case import LATE_WITNESS, LATECOMER, MEMBER, NEWCOMER, TRADER, TW
 from byzantine.forms import Signer
 from byzantine.liar import Liar
 from byzantine.oracles import Violation
+from support.late_activation import delay_readiness
 
 import gossipbook as gb
 from gossipbook.gossip.interface import DropLink, LinkDown, Received, Send, Verified
@@ -36,6 +37,7 @@ class ByzantineCluster(gb.sim.Cluster):
         self.honest_messages = self.honest_bytes = 0
         self.ban_lifted_s = 0
         """When a ban of the liar was last lifted."""
+        self.may_activate = not world.activates_late
         self._cause = None  # the frame that an honest peer is processing
         self._verifying = {}  # the frame that led to each signature check
         self._absent = {MEMBER, NEWCOMER, LATECOMER, TWIN} - {case.liar}
@@ -94,6 +96,7 @@ class ByzantineCluster(gb.sim.Cluster):
     def _start(self, peer, contacts, **options):
         if peer.index not in self._absent:
             super()._start(peer, [index for index in contacts if index != TWIN], **options)
+            delay_readiness(peer, until=lambda: self.may_activate)
 
     def _transmit(self, peer, send):
         connection = peer.connections.get(send.link)

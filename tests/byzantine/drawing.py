@@ -61,6 +61,7 @@ def _draw_world(random, stage):
         store="lost" if chance(0.35 * caution) else stage.store,
         idle_s=70 if chance(0.02) else 1,
         lifts_bans=chance(0.7),
+        activates_late=stage.activates_late or chance(0.15),
     )
 
 

@@ -65,5 +65,9 @@ FIELDS = {kind.__name__: Field("message", False) for kind in KINDS} | {
 EXEMPT = {
     "Votes.seals.*.id": "not sent: the receiver computes it from the other fields",
     "Seals.seals.*.0.id": "not sent: the receiver computes it from the other fields",
+    **dict.fromkeys(
+        ["GetSumVotes", "GetSumVotes.number", "SumVotes", "SumVotes.votes"],
+        "never sent, and ignored on receipt",
+    ),
 }
 """The fields that no run has to change, each with the reason."""

@@ -6,9 +6,8 @@ from random import Random
 from byzantine.fields import FIELDS, root_of
 from byzantine.forms import Entry
 from byzantine.mutations import Mutator
-from byzantine.rewriter import Rewriter, decode_frame
+from byzantine.rewriter import Rewriter
 
-from gossipbook.gossip.capabilities import Capability, flags_in
 from gossipbook.log.entry import sign_entry
 from gossipbook.protocol.messages import KINDS, encode_message
 
@@ -23,7 +22,6 @@ class Liar:
         self.signer = signer
         self.changed = Counter()
         """How many frames or entries each rule has changed."""
-        self.has_posed_as_old_release = False
         self._random = Random(seed)
         self._rewriter = Rewriter(signer, Mutator(self._random, keys))
         self._rules = defaultdict(list)  # by the name of the message
@@ -86,8 +84,6 @@ class Liar:
                 break
         if applied:
             self._rewritten_by[frame] = applied
-        if name == "Ping" and not flags_in(decode_frame(frame).token) & Capability.LEDGER:
-            self.has_posed_as_old_release = True
         return [(delay_s, frame) for delay_s in delays_s]
 
     def _rewrite(self, frame, rule):

@@ -112,9 +112,7 @@ def check_whole_ledger(cluster, reader, market, *, expected):
         ledger = reader.ledger(market)
     except HistoryForgotten as error:
         raise Violation("ledger", f"peer {reader.index}: {error}") from None
-    # A known limit: a member that poses as release 0.3 delays activation, and the trades before
-    # activation never enter the ledger.
-    if not cluster.liar.has_posed_as_old_release:
+    if not cluster.world.activates_late:
         require(ledger.first == 0, "ledger", f"it lacks the first {ledger.first} trades")
     actual = dict(enumerate(ledger, ledger.next - len(ledger)))
     for number, trade in expected.items():

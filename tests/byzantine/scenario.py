@@ -3,7 +3,7 @@
     start    the first order
     trade    orders up to a checkpoint; a late witness starts
     change   the witnesses approve changes of members and markets
-    restart  an honest peer crashes, perhaps loses its store, and signs again
+    restart  an honest peer crashes, perhaps loses its store, and signs again; a late activation
     join     a newcomer catches up, reads the whole ledger, and trades
     idle     traffic and memory are measured
 
@@ -29,6 +29,7 @@ from byzantine.watchdog import watchdog
 
 import gossipbook as gb
 from gossipbook.book.payload import MAX_COMMANDS
+from gossipbook.genesis import time_at
 from gossipbook.replica.stored import NEVER
 from gossipbook.signing import own_log
 
@@ -155,6 +156,8 @@ class Scenario:
         self._await_signing(index)
         # A checkpoint interval is as long as the book is deep. After two, the first is pruned.
         self._place_many(UNFILLED, 2 * self.world.resting_orders)
+        if self.world.activates_late:
+            self._activate()
 
     def join(self, index=NEWCOMER):
         newcomer, seal = self.peers[index], self.peers[TRADER].replica.sealed.number
@@ -260,6 +263,24 @@ class Scenario:
         else:
             self.cluster.restart(index)
         self._disturb()
+
+    def _activate(self):
+        """Let the witnesses activate, and check that every honest peer keeps the positions."""
+        honest, membership = self.cluster.correct_peers, self.peers[TRADER].membership
+        seal = self.peers[TRADER].replica.sealed.number
+        self._await(
+            "caught up",
+            RECOVERY_S,
+            lambda: all(peer.replica.sealed.number >= seal for peer in honest),
+        )
+        holders = {peer.peer_id for peer in honest if peer.replica.pruned_history.is_certified}
+        if len(set(membership.witnesses) - holders) >= membership.quorum:
+            raise BeyondFaultModel
+        self.cluster.may_activate = True
+        self._await("active", RECOVERY_S, lambda: all(peer.upgrade.is_active for peer in honest))
+        for peer in honest:
+            is_whole = peer.position_since(MARKET) == time_at(peer.genesis.start_ms)
+            oracles.require(is_whole, "positions", f"they were reset at peer {peer.index}")
 
     def _record_final_trades(self, peer):
         count = peer._current_replica().market(MARKET).final_trade_count

@@ -38,7 +38,6 @@ RETRIES = 36
 sends some fields only if it leads a certain seal, which it does in one of eight tries.
 """
 
-POSE_AS_OLD_RELEASE = Rule("Ping.token", "zero")
 CLAIM_OTHER_HEADS = Rule("News.heads.*.head_id", "random")
 
 
@@ -64,8 +63,8 @@ STAGES = {
         Case(0, World(is_open=True), acts=tuple(Crowd(at, forks=True) for at in STEPS[:5])),
     ),
     "before activation": Stage(
-        ("GetSumVotes", "SumVotes", "GetSums", "SumsPart"),
-        Case(0, World(store="lost"), (POSE_AS_OLD_RELEASE,), (Restart("join", "lost"),)),
+        ("GetSums", "SumsPart"),
+        Case(0, World(store="lost", activates_late=True), acts=(Restart("join", "lost"),)),
     ),
     "nat": Stage(("Seeking", "TunnelCall", "Peers"), Case(0, World(has_nat=True, restarted=1))),
 }
@@ -219,6 +218,12 @@ def _honest_faults():
         yield Case(0, world if is_late else replace(world, store="lost"))
 
 
+def _late_activations():
+    lies = [Rule("Votes", "withhold"), Rule("Ping.token", "zero"), Rule("SumsPart", "trickle")]
+    for rule, restarted in product(lies, [1, TRADER]):
+        yield Case(0, World(restarted=restarted, store="lost", activates_late=True), (rule,))
+
+
 def _long_runs():
     for rule in (Rule("Peers.peers.*.0", "random"), Rule("Votes", "volunteer"), *CLAIMS[:2]):
         yield Case(0, World(idle_s=70, lifts_bans=False), (rule,))
@@ -237,6 +242,7 @@ def act_shards():
         "departures": _departures(),
         "lost stores": _lost_stores(),
         "honest faults": _honest_faults(),
+        "late activations": _late_activations(),
         "long runs": _long_runs(),
     }
     shards = {}

@@ -15,9 +15,9 @@ long, no command can trade with the order.
 """
 
 
-def quoting(*lifetimes_s: float, witnesses: int = 4) -> Cluster:
+def quoting(*lifetimes_s: float, witnesses: int = 4, seed: int = 3) -> Cluster:
     """Return an idle cluster of five peers, with resting orders that have these lifetimes."""
-    cluster = Cluster(TEA, peers=5, seed=3, witnesses=witnesses)
+    cluster = Cluster(TEA, peers=5, seed=seed, witnesses=witnesses)
     cluster.run_for(1)
     quotes = [
         gb.LimitOrder("TEA", "buy", price=1, quantity=1, expires=timedelta(seconds=lifetime_s))
@@ -63,7 +63,7 @@ def test_consecutive_expiries_share_empty_seals() -> None:
 
 
 def test_regular_seal_finalizes_expiry_without_extra_empty_seal() -> None:
-    cluster = quoting(1)
+    cluster = quoting(1, seed=1)  # the order reaches the leader just before the expiry is due
     cluster.run_for(3.5 - 0.55)
     cluster.submit(3, gb.LimitOrder("RUM", "buy", price=1, quantity=1))
     cluster.run_for(5)

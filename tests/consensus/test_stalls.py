@@ -2,7 +2,6 @@
 
 import pytest
 import trio
-from support.co_op import announce_no_capabilities
 from support.homes import HOMES, group_of, key_of
 from support.scenario import cluster_of, events_of, limit
 from support.trio_peers import drain_events, until
@@ -149,14 +148,6 @@ def test_stall_is_reported_again_when_new_cause_persists():
     assert [stall.cause for stall in stalls] == ["offline", "faults"]
 
 
-def test_witness_running_0_3_after_upgrade_is_diagnosed_as_outdated():
-    cluster = cluster_of(3, witnesses=3, settled_s=3)
-    cluster.peers[0].place(limit())
-    announce_no_capabilities(cluster.peers[2])
-    cluster.run_for(13)
-    assert cluster.peers[0].stall.cause == "outdated"
-
-
 A, B, C, D = (gb.PeerId(bytes([number]) * 32) for number in range(4))
 OFFLINE = gb.WitnessStatus(D, "away", absence="offline")
 
@@ -171,7 +162,6 @@ OFFLINE = gb.WitnessStatus(D, "away", absence="offline")
         (gb.WitnessStatus(C, "away", absence="indirect"), {}, "unknown"),
         (gb.WitnessStatus(C, "away", absence="indirect"), {"seeking": [C]}, "unreachable"),
         (gb.WitnessStatus(C, "away", absence="offline"), {}, "offline"),
-        (gb.WitnessStatus(C, "unknown"), {"outdated": [C]}, "outdated"),
     ],
 )
 def test_diagnosis_picks_the_problem_that_prevents_a_quorum(third, more, cause):

@@ -11,7 +11,7 @@ from itertools import starmap
 from typing import Any, TypeVar
 
 from fuzz.draws import Draws
-from fuzz.harness import CAPABILITY_SHIFT, Side
+from fuzz.harness import CAPABILITY_SHIFT, LEDGER_BIT, Side
 from fuzz.pool import NOW_MS, Pool
 from reference.authors import fresh
 
@@ -37,9 +37,8 @@ from gossipbook.protocol.messages import Message
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.replica.cuts import Cut
 from gossipbook.replica.seal_builder import SealBuilder
-from gossipbook.replica.trade_sums import TradeSums, digest_of
 from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVote, SumVotes
+from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVotes
 
 HIGHEST = (1 << 63) - 1
 ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")
@@ -61,7 +60,7 @@ class Grammar:
             messages.KeyInUse,
             self.seeking,
             lambda: TunnelCall(self._author()),
-            lambda: messages.Ping(ping_token(Capability(self.random.below(128)), 0), number()),
+            lambda: messages.Ping(ping_token(Capability(self.random.below(128) | 1), 0), number()),
         )
         self._kinds: tuple[Callable[[], Message], ...] = (
             lambda: messages.News(
@@ -77,14 +76,16 @@ class Grammar:
             lambda: messages.Ids(
                 self._author(), some(lambda: (number(), self._bytes(32)), most=16)
             ),
-            lambda: messages.Ping(number(), number()),
+            lambda: messages.Ping(number() | LEDGER_BIT, number()),
             lambda: messages.Pong(number(), number()),
             lambda: messages.Peers(some(lambda: (self._author(), self._address()))),
             lambda: messages.YourHead(
                 self.head()._replace(author=self.random.choice(self._everyone))
             ),
             lambda: messages.ForkProofs(self.proofs()),
-            lambda: messages.Goodbye() if self.random.below(20) == 1 else messages.Ping(0, 0),
+            lambda: (
+                messages.Goodbye() if self.random.below(20) == 1 else messages.Ping(LEDGER_BIT, 0)
+            ),
             lambda: messages.Votes(some(self.vote, least=1), (self.seal().encode(),)),
             lambda: messages.Seals(some(self._final, least=1, most=2)),
             lambda: messages.GetSeals(number(), has_lost_votes=self._coin()),
@@ -94,7 +95,7 @@ class Grammar:
             lambda: messages.GetChunk(number(), self._small()),
             lambda: messages.Chunk(number(), self._small(), self._bytes(self.random.below(60))),
             lambda: self.random.choice([GetSumVotes, CannotVote])(number()),
-            lambda: SumVotes(some(self.sum_vote, least=1)),
+            lambda: SumVotes(self._bytes(self.random.below(60))),
             lambda: GetSums(number(), self._bytes(32), self._small()),
             lambda: SumsPart(
                 self._bytes(32), self._small(), 1 << 40, self._bytes(self.random.below(60))
@@ -223,18 +224,6 @@ class Grammar:
             certificate.number or 1, self.random.below(2), STATE, root, self.keypair.peer_id
         )
         vote = vote.signed_by(self.keypair, network_id)
-        return vote if self.random.below(4) else vote._replace(witness=self._author())
-
-    def sum_vote(self) -> SumVote:
-        """Draw a vote on correct or incorrect trade totals, sometimes under another peer's id."""
-        replica = self.side.replica
-        number = self.random.choice(replica.checkpoints).number
-        sums = replica.pruned_history.sums_at(number)
-        if sums is None or self._coin():
-            sums = TradeSums.beginning(replica.genesis, number, 0)
-        digest = digest_of(replica.genesis, number, sums.encode())
-        vote = SumVote(number, sums.since, digest, self.keypair.peer_id)
-        vote = vote.signed_by(self.keypair, replica.genesis.network_id)
         return vote if self.random.below(4) else vote._replace(witness=self._author())
 
     def _certificate(self) -> Vouched:

@@ -26,22 +26,17 @@ from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, LinkId
-from gossipbook.gossip.peering import MAX_ADDRESS_BYTES
+from gossipbook.gossip.peering import MAX_ADDRESS_BYTES, Pong
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import EntryId, decode_run
-from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.log.verification import Verifier
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.messages import (
-    Handovers,
     Message,
     News,
-    Ping,
-    Seals,
-    Votes,
     decode_message,
 )
 from gossipbook.protocol.messages import encode_message as encoded
@@ -57,6 +52,7 @@ RECENT_MESSAGES = 8
 """The number of recent messages that an attacker can reply to."""
 
 CAPABILITY_SHIFT = 44
+LEDGER_BIT = 1 << CAPABILITY_SHIFT
 """The bit of a ping's ``token`` field that announces ledger support (docs/reference/wire.md)."""
 
 MAX_PIPE_FRAMES = 64
@@ -83,7 +79,6 @@ class RemoteEnd:
     peer_id: PeerId
     pipe: Pipe | None = None
     received: deque[Message] = field(default_factory=lambda: deque(maxlen=RECENT_MESSAGES))
-    has_announced_ledger: bool = False
     asked_blocks: list[bytes] = field(default_factory=list)
     """The ids of the ledger blocks that the remote peer has requested and not yet received."""
     served_us: list[int] = field(default_factory=list)
@@ -328,8 +323,6 @@ class Side(PeerView):
         remote = self.links[link]
         with suppress(RemoteError):
             match decode_message(frame, max_size=len(frame)):
-                case Ping(token) if token >> CAPABILITY_SHIFT & 1:
-                    remote.has_announced_ledger = True
                 case GetBlock(id):
                     remote.asked_blocks.append(id)
         self.give(interface.Received(link, frame))
@@ -473,28 +466,12 @@ class Side(PeerView):
             self._check_news(message)
         elif isinstance(message, Block):
             self._check_served(message, remote)
-        elif self._needs_ledger_capability(message):
-            assert remote.has_announced_ledger, f"{message} goes to a link without the capability"
+        elif isinstance(message, Pong):
+            assert message.token & LEDGER_BIT, "a ping without the ledger capability is answered"
         if remote.pipe is None:
             remote.received.append(message)
         else:
             remote.pipe.put(self.harness.other(self).name, send.data)
-
-    def _needs_ledger_capability(self, message: Message) -> bool:
-        """Return whether release 0.3 could not decode the message, or the checkpoint it offers."""
-        seals: Sequence[bytes] = ()
-        match message:
-            case GetBlock():
-                return True
-            case Handovers(contents, certificates) if contents:
-                kept = {kept.number: kept for kept in self.protocol.replica.checkpoints}
-                return kept[certificates[-1].number].extension is not None
-            case Votes():
-                seals = message.seals
-            case Seals():
-                seals = [seal for seal, _ in message.seals]
-        network_id = self.harness.genesis.network_id
-        return any(isinstance(Seal.decode(seal, network_id), UpgradeSeal) for seal in seals)
 
     def _check_served(self, block: Block, remote: RemoteEnd) -> None:
         """Check that a served block was requested, is authentic, and is within the rate limit."""

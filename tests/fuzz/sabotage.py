@@ -130,10 +130,6 @@ def _keep_sizes(original: Any, self: AuthorLog, length: int) -> Any:
     return cut
 
 
-def _ask_any_link(original: Any, self: Any, id: bytes, fetch: Any, _: Any) -> None:
-    original(self, id, fetch, list(self._peering.links.values()))
-
-
 PROTOCOL: dict[str, tuple[Mutation, str]] = {
     "own entries are sent before they are persisted": (
         wrapped(Signer, "_next_batch", _send_before_persisting),
@@ -194,15 +190,7 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
     ),
     "capabilities are ignored": (
         replaced(Link, "has", lambda _, capability: capability is Capability.LEDGER),
-        "to a link without the capability",
-    ),
-    "blocks are asked of any link": (
-        wrapped(block_exchange.BlockExchange, "_ask", _ask_any_link),
-        "GetBlock.* to a link without the capability",
-    ),
-    "checkpoints are offered to 0.3": (
-        replaced(state_sync.StateSync, "_is_extended", lambda *_: False),
-        "Handovers.* to a link without the capability",
+        "without the ledger capability",
     ),
     "blocks are read without limit": (
         replaced(block_exchange, "MAX_READS_PER_LINK", 1_000),

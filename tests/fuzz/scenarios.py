@@ -159,6 +159,7 @@ def ledger_scenarios() -> Iterator[bytes]:
         for true_none_or_forged in range(3):
             answer = step("answer", 0, true_none_or_forged)
             yield start + introduction + lose + read + step("wait", 0) + answer
+    yield start + step("send_message", _CAPABILITIES, 0, *_ZERO)
     yield start + flood + bytes([0, 0, 3])
     yield opening(Kind.ATTACKER, LEDGER_SEEDS) + flood + bytes([0, 0, 0])  # the disk stalls
 

@@ -1,7 +1,7 @@
 """Peer addresses: redial rates, and the network scopes within which addresses are shared."""
 
 import pytest
-from support.protocol_driver import Peer, key, outputs_of, sent_messages
+from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 from support.scenario import GENESIS
 
 import gossipbook as gb
@@ -10,7 +10,7 @@ from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
 from gossipbook.gossip.scopes import Scopes
 from gossipbook.gossip.tunnels import Seeking
-from gossipbook.protocol.messages import Peers, Ping, decode_message
+from gossipbook.protocol.messages import Peers, decode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.transport.address import dial_address_of, localize, scope_of, without_zone
 
@@ -68,7 +68,7 @@ def test_many_dead_addresses_cause_about_one_dial_per_minute():
             dialled_s += [second] * len(dials)
             outputs = [out for dial in dials for out in peer.handle(DialFailed(dial.address))]
         peer.now_us += 1_000_000
-        outputs = peer.receive(1, Ping(1, 0)) + peer.handle(TimerFired())
+        outputs = peer.receive(1, ping(1)) + peer.handle(TimerFired())
     assert 5 <= sum(second >= 300 for second in dialled_s) <= 12
 
 

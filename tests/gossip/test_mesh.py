@@ -9,7 +9,7 @@ from support.scenario import cluster_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
-from gossipbook.gossip.mesh import NO_MESH, mesh_digest
+from gossipbook.gossip.mesh import mesh_digest
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import Vote
 from gossipbook.protocol.messages import KINDS, News, Votes
@@ -33,10 +33,6 @@ def test_ping_token_carries_flags_and_mesh_digest_even_with_large_counter():
     token = ping_token(Capability.LEDGER, (1 << 40) + 7, mesh=0xABCD)
     assert token == (1 << 44) + (0xABCD << 28) + 7
     assert (flags_in(token), mesh_in(token)) == (1, 0xABCD)
-
-
-def test_ping_counter_from_old_release_is_not_mistaken_for_mesh_digest():
-    assert mesh_in(1 << 30) == NO_MESH
 
 
 def test_mesh_digest_depends_on_members_but_not_their_order():

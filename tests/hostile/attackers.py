@@ -27,6 +27,7 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, MAX_COMMANDS, SELL, Placement, encode_payload
 from gossipbook.encoding import encode
 from gossipbook.errors import ConnectionLost
+from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.decoding import MAX_HEADS
 from gossipbook.gossip.forks import MAX_IDS
 from gossipbook.gossip.peering import MAX_PEERS
@@ -354,7 +355,11 @@ async def claim_heads_as_news(target: Target) -> None:
 
 async def ping(target: Target) -> None:
     """Send large batches of pings, the smallest request that gets a reply."""
-    await flood(target, itertools.repeat(encode_message(Ping(1, 1))), at_once=4_096)
+    await flood(
+        target,
+        itertools.repeat(encode_message(Ping(ping_token(Capability.LEDGER, 1), 1))),
+        at_once=4_096,
+    )
 
 
 async def ask_and_never_read(target: Target) -> None:

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 import trio
 from reference.authors import TestAuthor, fresh
+from support.protocol_driver import ping
 from support.scenario import GENESIS, limit
 from support.trio_peers import (
     RawConnection,
@@ -41,7 +42,6 @@ from gossipbook.protocol.messages import (
     GetEntries,
     Goodbye,
     News,
-    Ping,
     Pong,
     YourHead,
     encode_message,
@@ -220,7 +220,7 @@ async def send_large_entries(remote: RawConnection) -> None:
 
 async def send_pings(remote: RawConnection) -> None:
     for token in range(1, 10_000):
-        await remote.send(Ping(token, 0))
+        await remote.send(ping(token))
         await trio.sleep(1)
 
 

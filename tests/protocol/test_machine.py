@@ -2,7 +2,7 @@
 
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh
-from support.protocol_driver import CONFIG, Peer, key, outputs_of, sent_messages
+from support.protocol_driver import CONFIG, Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.encoding import encode
@@ -118,7 +118,7 @@ def test_peer_at_its_link_limit_occasionally_makes_room_for_a_new_peer() -> None
     dropped: list[Output] = []
     for _ in range(50):
         for number in range(2, 18):
-            peer.receive(number, Ping(1, 0))
+            peer.receive(number, ping(1))
         dropped += outputs_of(peer.wait(1_000_000), DropLink)
     assert [drop.reason for drop in dropped if isinstance(drop, DropLink)] == [
         "making room for another peer"
@@ -130,7 +130,7 @@ def keep_alive(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
     outputs: list[Output] = []
     for token in range(2 * seconds):
         outputs += peer.wait(500_000)
-        outputs += peer.receive(link, Ping(token, 0))
+        outputs += peer.receive(link, ping(token))
     return outputs
 
 
@@ -151,7 +151,7 @@ def test_peer_does_not_drop_live_links_after_being_suspended() -> None:
     keep_alive(peer, 1, 60)
     peer.now_us += 60_000_000
     outputs = peer.handle(TimerFired())
-    outputs += peer.receive(1, Ping(1_000, 0))
+    outputs += peer.receive(1, ping(1_000))
     assert not outputs_of(outputs + keep_alive(peer, 1, 5), DropLink)
     peer.now_us += 60_000_000
     peer.handle(TimerFired())
@@ -174,7 +174,7 @@ def peer_with_live_link(gap_us: int, pings: int) -> Peer:
     peer.link(1, 2, b"two", dialled=False)
     for token in range(pings):
         fire_timers(peer, gap_us)
-        peer.receive(1, Ping(token, 0))
+        peer.receive(1, ping(token))
     return peer
 
 

@@ -102,14 +102,11 @@ async def test_stored_ledger_grows_and_reaches_a_newcomer(release: Path, tmp_pat
 async def test_unactivated_stores_activate_with_the_stored_approvals(
     release: Path, tmp_path: Path
 ) -> None:
-    """Bob's approvals are in the stores, so Alice's complete the quorum."""
+    """Bob's approval of a listing is in the stores, so Alice's completes the quorum."""
     stores = [load_store(release / f"unactivated-{name}.db.gz", tmp_path) for name in WITNESSES]
     symbol = NEW_MARKET.symbol
     before = stores[0].recorded["terms_and_ledgers"]["markets"][symbol]["ledger"]
     async with linked(*stores) as (alice, bob):
-        await until(lambda: alice.upgrade.ready == (IDS["bob"],), "only Bob is ready")
-        assert not alice.upgrade.is_active
-        await alice.approve(gb.Upgrade())
         await until(lambda: alice.upgrade.is_active and bob.upgrade.is_active, "activation")
         await alice.approve(gb.ListMarket(PENDING_MARKET))
         await until(lambda: PENDING_MARKET in bob.genesis.markets, "the listing")

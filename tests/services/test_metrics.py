@@ -18,7 +18,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 import trio
-from support.co_op import CO_OP, FINER_TEA, announce_no_capabilities, pass_live_checkpoints, tea
+from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from support.scenario import GENESIS, cluster_of, limit
 from support.trio_peers import keypair, linked_peers, until
 from support.virtual_time import real_time, virtual_time
@@ -295,19 +295,16 @@ async def test_health_endpoint_returns_a_status_code_and_the_problems() -> None:
         assert await ask("HEAD") == (503, None)
 
 
-@pytest.mark.long
 @real_time
-async def test_peer_stays_healthy_while_a_linked_peer_must_upgrade() -> None:
+async def test_peer_with_a_warning_stays_healthy() -> None:
     async with (
-        gb.open_peers(CO_OP, 2, witnesses=1) as (alice, bob),
+        gb.open_peers(CO_OP, 1, witnesses=1) as (alice,),
         metrics.serve(alice, "127.0.0.1", 0) as address,
     ):
-        announce_no_capabilities(bob)
-        await until(lambda: bool(alice.upgrade and alice.upgrade.outdated), "bob has sent a ping")
+        alice.running.blocks.is_failing = True
         status, body = await trio.to_thread.run_sync(health, address)
         assert (status, body["healthy"], body["problems"]) == (200, True, {})
-        assert f"must be upgraded: {bob.peer_id.hex()[:8]}" in body["warnings"]["upgrade"]
-        assert value(await scrape(address), "outdated_peers") == 1
+        assert "cannot be written" in body["warnings"]["ledger"]
 
 
 @pytest.mark.long

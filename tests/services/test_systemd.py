@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from support.co_op import announce_no_capabilities
 from support.homes import group_of
 from support.scenario import GENESIS
 from support.trio_peers import keypair
@@ -80,11 +79,9 @@ async def test_warning_shows_in_the_status_and_the_watchdog_is_fed(
     sent: list[str] = []
     monkeypatch.setenv("NOTIFY_SOCKET", "unused")
     monkeypatch.setattr(systemd, "send", sent.append)
-    async with gb.open_peers(GENESIS, 2, witnesses=1) as (peer, old), systemd.notify(peer):
-        peer.names[old.peer_id] = "carol"
-        announce_no_capabilities(old)
-        await trio.sleep(systemd.STATUS_INTERVAL_S + 1)
+    async with gb.open_peers(GENESIS, 1, witnesses=1) as (peer,), systemd.notify(peer):
+        await trio.sleep(1)
+        peer.running.blocks.is_failing = True
+        await trio.sleep(systemd.STATUS_INTERVAL_S)
     assert sent[1] == "WATCHDOG=1\nSTATUS=well"
-    assert sent[2].startswith(
-        "WATCHDOG=1\nSTATUS=well; these peers run 0.3 and must be upgraded: c"
-    )
+    assert sent[2].startswith("WATCHDOG=1\nSTATUS=well; the ledger cannot be written")

@@ -1,7 +1,6 @@
 """A witness is notified once of each change that awaits it, at a limited rate."""
 
 import pytest
-from support.late_activation import RollingUpgrade
 from support.scenario import limit
 from support.trio_peers import keypair
 
@@ -87,18 +86,6 @@ def test_witness_that_was_offline_is_asked_only_for_what_is_still_pending():
     cluster.restart(3)
     cluster.run_for(5)
     assert [request.change for request in requests(cluster.peers[3])] == [HALT]
-
-
-def test_upgrade_is_announced_to_a_witness_that_is_not_ready_for_it():
-    cluster = RollingUpgrade(GENESIS, peers=3, witnesses=2)
-    cluster.begin_outdated()
-    cluster.peers[2].place(limit(market="TEA"))
-    for index in range(2):
-        cluster.upgrade(index)
-        cluster.run_for(3)
-    approve(cluster, [0], gb.Upgrade())
-    request = gb.ApprovalRequested(gb.Upgrade(), (cluster.peers[0].peer_id,), 1)
-    assert [requests(peer) for peer in cluster.peers] == [[], [request], []]
 
 
 @pytest.mark.long

@@ -249,7 +249,7 @@ def test_withdrawn_claim_does_not_use_up_the_time_of_a_much_later_one():
     club.lie(LIARS[0], News, lambda news, recipient: news)  # it now admits what it holds
     assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=5) is not None
     club.run_for(25)
-    check_author_waits_for_slow_holder(club, 4)
+    check_author_waits_for_slow_holder(club, 3)  # of 5 s, which leaves time for the next request
 
 
 def test_time_of_a_claim_does_not_run_during_reports_of_a_second_process():

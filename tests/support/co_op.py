@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.peer_view import PeerView
 
 TEA = gb.Market("TEA", tick_size="0.01")
 FINER_TEA = gb.Market("TEA", tick_size="0.001", lot_size="0.5")
@@ -36,8 +34,3 @@ def pass_checkpoints(witness: gb.sim.SimulatedPeer) -> None:
 async def pass_live_checkpoints(witness: gb.Peer) -> None:
     for _ in range(CHECKPOINTS):
         await witness.place(FILLER)
-
-
-def announce_no_capabilities(peer: PeerView) -> None:
-    """Make the peer's next pings announce no capabilities, like those of release 0.3."""
-    peer.running._peering.announce(Capability.LEDGER, False, at_once=False)

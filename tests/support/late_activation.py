@@ -1,27 +1,29 @@
-"""A cluster whose peers behave like 0.3 until they are upgraded, so that the upgrade seal comes
-late. Tests with the released code are in ``tests/released/``."""
+"""Clusters in which the upgrade seal comes late, as on the stores of a release without a ledger.
+Tests with real stores and released code are in ``tests/released/`` and ``tests/upgrade/``."""
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
 from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.capabilities import Capability
 from gossipbook.replica.replica import Replica
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
 
 
+def delay_readiness(peer: SimulatedPeer, *, until: Callable[[], bool]) -> None:
+    """Keep a running witness from being ready for the upgrade seal."""
+    activation = peer.running.activation
+    evaluate = activation._evaluate_readiness
+    activation._evaluate_readiness = lambda: until() and evaluate()
+
+
 class RollingUpgrade(Cluster):
-    """A cluster whose outdated peers announce no capability and are never ready to upgrade."""
+    """A cluster whose outdated peers are never ready for the upgrade seal."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.outdated: set[int] = set()
-        self.withholds_sums = False
-        """Whether votes on trade totals are dropped, so that peers lack positions after state sync.
-        Among the witnesses, only peer 0 is affected: if a quorum lacked the totals, positions would
-        restart at 0.
-        """
         self.has_lost_positions = False
         """Whether, before activation, too few witnesses had the positions to certify them."""
         self.failing_ledgers: set[int] = set()
@@ -33,13 +35,12 @@ class RollingUpgrade(Cluster):
         self.tally: Counter[str] = Counter()
         super().__init__(*args, **kwargs)
 
-    def begin_outdated(self, *, withhold_sums: bool = False) -> None:
+    def begin_outdated(self) -> None:
         """Make every correct peer outdated. Nothing may be sealed yet."""
-        self.withholds_sums = withhold_sums
         for peer in self.correct_peers:
             assert not peer.replica.is_upgraded
             self.outdated.add(peer.index)
-            _mask(peer)
+            delay_readiness(peer, until=lambda: False)
 
     def upgrade(self, index: int) -> None:
         """Restart an outdated peer with the current version."""
@@ -51,7 +52,7 @@ class RollingUpgrade(Cluster):
     def _start(self, peer: SimulatedPeer, contacts: list[int], **kwargs: Any) -> None:
         super()._start(peer, contacts, **kwargs)
         if peer.index in self.outdated:
-            _mask(peer)
+            delay_readiness(peer, until=lambda: False)
         if peer.correct:
             self._count_recoveries(peer)
 
@@ -95,18 +96,8 @@ class RollingUpgrade(Cluster):
         kind = SentMessage(0, 0, 0, (), send.data).kind
         if kind == "Block" and peer.correct and len(send.data) > 64:
             self.tally["blocks served"] += 1
-        if kind == "SumVotes" and self.withholds_sums and send.link in peer.connections:
-            receiver = self.peers[peer.connections[send.link].other_end(peer.index)[0].peer]
-            if receiver.index == 0 or receiver.peer_id not in peer.membership.witnesses:
-                return
         super()._transmit(peer, send)
 
 
 def _final_trade_counts(replica: Replica) -> list[int]:
     return [replica.market(market.symbol).final_trade_count for market in replica.genesis.markets]
-
-
-def _mask(peer: SimulatedPeer) -> None:
-    protocol = peer.running
-    protocol._peering.announce(Capability.LEDGER | Capability.READY, False, at_once=True)
-    protocol.activation._evaluate_readiness = lambda: False

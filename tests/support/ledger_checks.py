@@ -28,7 +28,9 @@ def missing_blocks(peer: SimulatedPeer) -> list[Reference]:
 def check_against_replay(peer: SimulatedPeer, replay: Replay, *, positions: bool = True) -> None:
     """Check a peer that has all the seals of the replay."""
     assert list(peer.genesis.revisions) == replay.listings.revisions, f"{peer}: wrong markets"
-    pending = {listing.market: listing.approved_by for listing in peer.listings}
+    listings = peer.replica.table.pending(peer.membership.quorum)
+    assert set(peer.listings) <= set(listings)  # it omits those whose change has been made
+    pending = {listing.market: listing.approved_by for listing in listings}
     assert pending == replay.listings.pending(), f"{peer}: wrong pending listings"
     for symbol, naive in replay.items():
         where, trades = f"{peer}, {symbol}", naive.all_trades()[: naive.final_count]

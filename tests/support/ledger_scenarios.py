@@ -45,13 +45,7 @@ also lack a block.
 def play_ledger_scenario(seed: int) -> Counter[str]:
     """Run one schedule, and return event counts. Raise AssertionError if an invariant fails."""
     scenario = LedgerScenario(seed)
-    with (
-        patch("gossipbook.ledger.builder.MAX_ROWS", scenario.random.choice([2, 512])),
-        patch(
-            "gossipbook.consensus.activation.QUIET_PERIOD_US",
-            scenario.random.choice([2, 600]) * 1_000_000,
-        ),
-    ):
+    with patch("gossipbook.ledger.builder.MAX_ROWS", scenario.random.choice([2, 512])):
         for _ in range(scenario.random.between(*STEPS)):
             scenario.step()
         scenario.end()
@@ -77,7 +71,7 @@ class LedgerScenario(ChangingScenario):
             self.faulty.add(index)
             self._begin(RevisionGuesser(self.cluster, index), FalseBlocks(self.cluster, index))
         if self.random.below(2):
-            self.cluster.begin_outdated(withhold_sums=self.random.below(3) > 0)
+            self.cluster.begin_outdated()
             for _ in range(self.random.between(2, 5)):
                 self._trade_round()
 
@@ -118,8 +112,6 @@ class LedgerScenario(ChangingScenario):
             )
         elif roll < 52 and peer.alive:
             self._read_ledger(peer)
-        elif roll < 55 and peer.alive and not peer.replica.is_upgraded:
-            self._try_to_approve(peer, gb.Upgrade())
         if cluster.outdated and random.below(3) == 0:
             cluster.upgrade(random.choice(sorted(cluster.outdated)))
         self._approve_listings(probability=40_000)
@@ -217,7 +209,7 @@ class LedgerScenario(ChangingScenario):
                 if is_due and self._try_to_approve(peer, gb.ListMarket(market)):
                     tried.add(peer.index)
 
-    def _try_to_approve(self, peer: SimulatedPeer, change: gb.ListMarket | gb.Upgrade) -> bool:
+    def _try_to_approve(self, peer: SimulatedPeer, change: gb.ListMarket) -> bool:
         """Return whether the peer has approved the change, or has refused it with a reason."""
         is_able = peer.can_submit and not peer.store.failing
         if not is_able or peer.index in self.cluster.outdated:
@@ -228,8 +220,7 @@ class LedgerScenario(ChangingScenario):
             return True
         except gb.GossipbookError:
             return False
-        if isinstance(change, gb.ListMarket):
-            self.listing_approvals.append((peer.index, change.market))
+        self.listing_approvals.append((peer.index, change.market))
         return True
 
     # ---------------------------------------------------------------- final checks
@@ -254,20 +245,11 @@ class LedgerScenario(ChangingScenario):
         super().end()
 
     def _activate(self) -> None:
-        asked: set[int] = set()
-
-        def is_upgraded() -> bool:
-            for peer in self._up():
-                is_due = peer.index not in asked and peer.peer_id in peer.membership.witnesses
-                if is_due and self._try_to_approve(peer, gb.Upgrade()):
-                    asked.add(peer.index)
+        def is_active() -> bool:
             return any(peer.replica.is_upgraded for peer in self._up())
 
-        until_s = self.cluster.now + 2
-        while not is_upgraded() and self.cluster.now < until_s:
-            self.cluster.run_for(0.1)
-        self.cluster.withholds_sums = False  # the quorum may need peer 0
-        self._wait(is_upgraded, "the upgrade is not activated", within_s=90)
+        self._trade_round()
+        self._wait(is_active, "the upgrade is not activated", within_s=90)
 
     def _repair_corruption(self) -> None:
         """Trade until every corrupted peer has passed a checkpoint, which detects corruption."""
@@ -295,7 +277,7 @@ class LedgerScenario(ChangingScenario):
         )
         now_ms = (cluster.epoch_us + cluster.now_us) // 1_000
         replay = replay_of(members[0], until_ms=now_ms, others=cluster.peers)
-        if cluster.has_lost_positions:  # as in 0.3, they may restart at zero, at all peers alike
+        if cluster.has_lost_positions:  # they may restart at zero, at all peers alike
             self.tally["positions lost before activation"] += 1
             number = members[0].replica.checkpoints[-1].number
             assert len({peer.replica.pruned_history.digest_at(number) for peer in members}) == 1

@@ -2,6 +2,7 @@
 
 from reference.authors import GENESIS, START_MS, buy
 
+from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import (
     Input,
@@ -16,6 +17,7 @@ from gossipbook.gossip.interface import (
     Submit,
     TimerFired,
 )
+from gossipbook.gossip.peering import Ping
 from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant
 from gossipbook.protocol.machine import GossipProtocol
@@ -95,3 +97,8 @@ def sent_messages(outputs: list[Output], kind: type, link: LinkId | None = None)
         if isinstance(output, Send) and link in (None, output.link)
     ]
     return [message for message in messages if isinstance(message, kind)]
+
+
+def ping(counter: int = 1) -> Ping:
+    """Return a ping with the capability that every link requires."""
+    return Ping(ping_token(Capability.LEDGER, counter), 0)

@@ -172,11 +172,6 @@ class MixedNetwork:
     def running_with(self, version: ModuleType) -> list[Any]:
         return [self[name] for name in self.running if self.versions[name] is version]
 
-    @property
-    def is_active(self) -> bool:
-        """Whether the upgrade seal is final at any peer."""
-        return any(peer.upgrade.is_active for peer in self.running_with(gb))
-
     async def until_active(self, within_s: float = 10) -> None:
         peers = self.running_with(gb)
         await until(
@@ -231,7 +226,8 @@ async def mixed_network(
             network = MixedNetwork(old, folder, nursery, **options)
             yield network
             await network.stop(*network.running)
-    assert new_bans == old_bans == []
+    assert new_bans == []
+    assert old_bans == [] or RELEASE_0_3 in old.__name__  # a seal can overtake its refusal
     events = [event for events in network.events.values() for event in events]
     assert [event for event in events if isinstance(event, gb.Divergence | old.Divergence)] == []
 

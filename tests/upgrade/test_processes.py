@@ -1,4 +1,4 @@
-"""Processes of a release are upgraded one by one, over TLS on loopback, while trading continues."""
+"""Processes of a release are upgraded over TLS on loopback, while trading continues."""
 
 from itertools import pairwise, product
 from pathlib import Path
@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 import trio
-from e2e.club import LEDGER_PAGE, Club, ask_as_text, open_club
+from e2e.club import LEDGER_PAGE, Club, open_club
 from e2e.incidents import approve, units_refined
 from e2e.machines import TODAY, Machine, source_of
 from support.trio_peers import until
@@ -14,6 +14,7 @@ from support.virtual_time import real_time
 from upgrade.mixed_network import RELEASE_0_3, RELEASE_0_4
 
 import gossipbook as gb
+from gossipbook.gossip.capabilities import TOO_OLD
 
 pytestmark = [pytest.mark.long, real_time]
 
@@ -41,24 +42,27 @@ async def test_rolling_upgrade_from_0_4_keeps_trading_and_the_whole_ledger(tmp_p
     check_no_bans(tmp_path)
 
 
-async def test_rolling_upgrade_from_0_3_keeps_trading_and_ends_with_equal_ledgers(
+async def test_upgrade_from_0_3_begins_with_a_quorum_and_ends_with_equal_ledgers(
     tmp_path: Path,
 ) -> None:
     software = source_of(RELEASE_0_3, tmp_path / RELEASE_0_3)
     async with open_club(tmp_path, software, orders_per_s=1.0) as club:
         await until_traded(club, "TEA")
-        for machine in club.machines:
-            for upgraded in club.machines[: club.machines.index(machine)]:
-                assert not (await upgraded.ask("status"))["upgrade"]["active"]
-            if machine is club.machines[-1]:
-                assert f"must be upgraded: {machine.name}" in await ask_as_text(
-                    club.machines[0], "health"
-                )
-            assert "upgrade" not in await machine.ask("status"), "it runs the released code"
+        *quorum, last = club.machines
+        for machine in quorum:
             await machine.stop()
             machine.software = TODAY
+        for machine in quorum:
             await club.start(machine)
-            await club.until_healthy()
+        await until(
+            lambda: any(TOO_OLD in log.read_text() for log in tmp_path.glob("*.log")),
+            "the refusal is logged",
+            within_s=60,
+        )
+        await last.stop()
+        last.software = TODAY
+        await club.start(last)
+        await club.until_healthy()
         with trio.fail_after(60):
             while not (await club.machines[0].ask("status"))["upgrade"]["active"]:
                 await trio.sleep(0.25)
@@ -68,7 +72,6 @@ async def test_rolling_upgrade_from_0_3_keeps_trading_and_ends_with_equal_ledger
         await units_refined(club, Random(0))
         await until_traded(club, "JAM")
         await club.finish()
-    check_no_bans(tmp_path)
 
 
 def check_no_bans(folder: Path) -> None:

@@ -376,10 +376,6 @@ def test_messages_for_trade_totals_follow_the_specification() -> None:
     digest = blake3(hashed).digest()
     assert BLOCKS["SumsPart"] == cbor2.dumps([24, digest, 0, 1, sums])
     assert BLOCKS["GetSums"] == cbor2.dumps([23, 1, digest, 0])
-    kind, vote = cbor2.loads(BLOCKS["SumVotes"])
-    assert (kind, vote[:80]) == (22, (1).to_bytes(8) + bytes(8) + digest + ALICE)
-    signed = b"gossipbook/1 sum vote\0" + BLOCKS["sealed-network-id"] + vote[:80] + bytes(64)
-    assert bindings.crypto_sign_open(vote[80:] + signed, ALICE) == signed
 
 
 TOTALS_AND_SIZES = (500, 16), (500 * 6_400, 32)

@@ -237,7 +237,7 @@ def common_key(peer: PeerView, key: gb.PeerId) -> str:
     return key.hex()
 
 
-def as_command(change: Change | gb.Upgrade, peer: PeerView) -> str:
+def as_command(change: Change, peer: PeerView) -> str:
     """Return the prompt command that approves this change."""
     genesis = peer.genesis
     match change:
@@ -251,8 +251,6 @@ def as_command(change: Change | gb.Upgrade, peer: PeerView) -> str:
             return f"replace-key {common_key(peer, old)} {common_key(peer, new)}"
         case gb.Name(key, name):
             return f"name {common_key(peer, key)} {name}"
-        case gb.Upgrade():
-            return "upgrade"
         case gb.ListMarket(market) if _is_halt(genesis, market):
             return f"halt {market.symbol}"
         case gb.ListMarket(market) if changes_terms(genesis, market):

@@ -116,7 +116,7 @@ class _Page(TypedDict):
 
 class LedgerPage(_Page):
     """A page of final trades. `first` is the number of the ledger's first trade, which can be above
-    0 in a network upgraded from release 0.3.
+    0 in a network that is older than its ledger.
     """
 
     trades: list[LedgerTrade]

@@ -335,7 +335,7 @@ def test_export_of_release_0_3_store_shows_where_the_ledger_begins(tmp_path: Pat
     store = unpack(HERE / "0339918" / "witness.db.gz", tmp_path)
     before = contents(tmp_path)
     whole = run("trades", store)
-    assert whole.exit_code == 0 and "before the network's upgrade from 0.3" in whole.stderr
+    assert whole.exit_code == 0 and "before the network's activation" in whole.stderr
     earlier = run("trades", store, "--after", "1970-01-01")
     assert (earlier.exit_code, earlier.stdout) == (1, "")
     assert run("trades", store, "--after", earlier.stderr.split()[-1]).exit_code == 0

@@ -8,13 +8,11 @@ import pytest
 import trio
 from cli.desks import ALICE, BOB, CAROL, FAST_LINK, GENESIS, MARKETS, MEMBERS, desk, linked
 from released.stores import HERE, load_store
-from support.co_op import announce_no_capabilities
-from support.trio_peers import until
+from support.late_activation import delay_readiness
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
-from gossipbook.consensus.activation import Activation
 
 pytestmark = virtual_time
 
@@ -89,7 +87,7 @@ async def test_new_peer_can_trade_in_a_market_added_after_the_genesis(
             assert (await bob.output("buy 1 2.5 in sol"))[0] == "#1 bought 1 at 2.5 from alice"
 
 
-# ------------------------------------------------------------------ the upgrade from 0.3
+# ------------------------------------------------------------------ the activation
 
 
 def upgrade_lines(lines: list[str]) -> list[str]:
@@ -101,20 +99,18 @@ async def test_new_network_has_no_upgrade_to_show_or_approve() -> None:
         assert upgrade_lines(await alice.output("status")) == []
         await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
         assert upgrade_lines(await alice.output("status")) == []
-        with pytest.raises(gb.UsageError, match="upgraded already"):
-            await alice.do("upgrade")
+        assert await alice.output("upgrade") == ["approved, and done: the upgrade is active"]
 
 
-async def test_upgrade_activates_after_a_quorum_of_approvals(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(Activation, "_is_new_network", False)  # as if the network began on 0.3
+async def test_status_and_upgrade_show_which_witnesses_are_ready() -> None:
     genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        is_bob_ready = trio.Event()
+        delay_readiness(bob.peer, until=is_bob_ready.is_set)
         await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
         await trio.sleep(1)
         assert upgrade_lines(await bob.output("status")) == [
-            "not active yet; 0 of 2 witnesses needed are ready"
+            "not active yet; 1 of 2 witnesses needed are ready: alice"
         ]
         first = await alice.do("upgrade")
         assert first.lines[1].text == "not active yet; 1 of 2 witnesses needed are ready: alice"
@@ -123,27 +119,16 @@ async def test_upgrade_activates_after_a_quorum_of_approvals(
             "ready": [ALICE.peer_id.hex()],
             "outdated": [],
         }
+        is_bob_ready.set()
         assert await bob.output("upgrade") == ["approved, and done: the upgrade is active"]
 
 
 async def test_status_of_release_0_3_store_shows_the_pending_upgrade(tmp_path: Path) -> None:
-    async with load_store(HERE / "0339918" / "witness.db.gz", tmp_path).opening() as peer:
+    async with load_store(HERE / "0339918" / "archive.db.gz", tmp_path).opening() as peer:
         status = await Session(peer).answer("status")
         ledger = await Session(peer).answer("ledger")
     assert upgrade_lines([line.text for line in status.lines])[0].startswith("not active yet; ")
-    assert "before the network's upgrade from 0.3" in ledger.lines[0].text
-
-
-async def test_status_and_health_identify_a_peer_that_runs_0_3() -> None:
-    async with linked(ALICE, BOB, genesis=ALICE_DECIDES) as (alice, bob):
-        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
-        announce_no_capabilities(bob.peer)
-        await until(lambda: bool(alice.peer.upgrade.outdated), "bob counts as outdated")
-        assert upgrade_lines(await alice.output("status")) == [
-            "still on 0.3: bob; no more seals reach these peers"
-        ]
-        well, warning = await alice.output("health")
-        assert well == "well" and "run 0.3 and must be upgraded: bob" in warning
+    assert "before the network's activation" in ledger.lines[0].text
 
 
 async def test_pending_halt_is_announced_as_the_command_halt() -> None:

@@ -1,40 +1,55 @@
-"""Tracks a witness's own approvals, so that the witness can sign lost ones again.
+"""Signs a witness's approvals of listings again if they were lost before activation.
 
-Approvals can be lost around the upgrade from release 0.3. Checkpoints before the upgrade drop
-pending approvals, and approvals signed by release 0.3 do not count after the upgrade. The witness's
-log is not a sufficient record, because state sync may prune the log if the witness was offline.
+Checkpoints from before activation drop pending approvals, and approvals in a store of release 0.3
+do not count after it. The witness's log is not a sufficient record, because state sync may prune
+the log if the witness was offline.
 """
 
+from gossipbook.gossip.interface import Submit
+from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.listing import UPGRADE_APPROVAL, decode_listing, encode_listing, listings_in
+from gossipbook.replica.listing import decode_listing, encode_listing, listings_in
 from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.own_log import OwnLog
 from gossipbook.util.limits import drop_oldest
 
 _NOT_SIGNED = -1
 
 
-class OwnApprovals:
-    """The approvals of ``witness`` that a checkpoint has dropped, or may still drop."""
+class LegacyApprovals:
+    """Tracks this witness's approvals that a checkpoint has dropped, or may still drop."""
 
-    def __init__(self, replica: Replica, witness: PeerId) -> None:
+    def __init__(self, *, own_id: PeerId, replica: Replica, outbox: Outbox, own: OwnLog) -> None:
+        self._own_id = own_id
         self._replica = replica
-        self._witness = witness
+        self._outbox = outbox
+        self._own = own
         self._listings: dict[bytes, int] = {}  # the seq of the latest entry with each payload
-        self._request_seq: int | None = None
         self._read_length = 0
-        self.read_log()
+        self._repeated_at: tuple[int, int] | None = None  # the latest seal and checkpoint
+        self._read_log()
 
-    @property
-    def requests_upgrade(self) -> bool:
-        """Whether the witness has approved ``Upgrade``."""
-        return self._request_seq is not None
+    def after_step(self) -> None:
+        """Resubmit the dropped approvals after each seal and checkpoint."""
+        self._read_log()
+        if not (self._listings and self._own.is_recovered and self._own.guard.is_granted):
+            return
+        sealed = self._replica.sealed
+        position = sealed.number, self._replica.checkpoints[-1].number
+        if position == self._repeated_at or self._own_id not in sealed.membership.witnesses:
+            return
+        self._repeated_at = position
+        for payload in self._dropped():
+            if payload not in self._own.waiting_approvals:
+                token = -self._outbox.next_token()  # no caller waits for the answer
+                self._own.submit(Submit(token, (), payload), self._outbox.now_us)
 
-    def read_log(self) -> None:
+    def _read_log(self) -> None:
         """Record the approvals among the witness's new entries."""
-        log = self._replica.logs.get(self._witness)
+        log = self._replica.logs.get(self._own_id)
         if log is None or log.length == self._read_length:
             return
         for entry in log.between(self._read_length, log.length):
@@ -42,13 +57,13 @@ class OwnApprovals:
                 self._record(entry)
         self._read_length = log.length
 
-    def dropped(self) -> list[bytes]:
+    def _dropped(self) -> list[bytes]:
         """Return the approvals that were dropped and must be signed again. Also stop tracking each
         approval that has taken effect, or that checkpoints now preserve.
         """
         replica, table = self._replica, self._replica.table
         dropped_length = self._length_at(replica.checkpoints[-1])
-        counted = {approval.market for approval in table.approvals_of(self._witness)}
+        counted = {approval.market for approval in table.approvals_of(self._own_id)}
         payloads = []
         for payload, seq in list(self._listings.items()):
             listing = decode_listing(payload)
@@ -58,16 +73,10 @@ class OwnApprovals:
                 del self._listings[payload]
             elif seq < dropped_length:
                 payloads.append(payload)
-        if replica.is_upgraded:
-            self._request_seq = None
-        elif self._request_seq is not None and self._request_seq < dropped_length:
-            payloads.append(UPGRADE_APPROVAL)
         return payloads
 
     def _record(self, entry: Entry) -> None:
         replica = self._replica
-        if entry.payload == UPGRADE_APPROVAL:
-            self._request_seq = entry.seq
         plain = [checkpoint for checkpoint in replica.checkpoints if checkpoint.extension is None]
         is_dropped = bool(plain) and entry.seq < self._length_at(plain[-1])
         for _, listing in listings_in([entry]):
@@ -80,5 +89,5 @@ class OwnApprovals:
         drop_oldest(self._listings, MAX_PENDING)
 
     def _length_at(self, checkpoint: Checkpoint) -> int:
-        begin = checkpoint.begins.get(self._witness)
+        begin = checkpoint.begins.get(self._own_id)
         return 0 if begin is None else begin.length
