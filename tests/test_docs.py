@@ -24,7 +24,6 @@ PAGES = sorted(
 PAGES_WITH_CODE = [
     "design/core.md",
     "guides/asyncio.md",
-    "guides/funds.md",
     "guides/ledger.md",
     "guides/markets.md",
     "tutorial.md",

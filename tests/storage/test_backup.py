@@ -48,7 +48,7 @@ def in_empty_folder(monkeypatch):
 
 def steps(heading):
     """Return the blocks of commands in a section of the manual."""
-    page = (ROOT / "docs/operations/backups.md").read_text()
+    page = (ROOT / "docs/operations/storage.md").read_text()
     section = page.partition(f"## {heading}\n")[2].partition("\n## ")[0]
     return [block.splitlines() for block in re.findall(r"(?:^    .*\n)+", section, re.MULTILINE)]
 

@@ -1,4 +1,4 @@
-"""Runs a real nginx on loopback, with the configuration of docs/operations/serving.md."""
+"""Runs a real nginx on loopback, with the configuration of docs/guides/web.md."""
 
 import re
 import shutil
@@ -33,7 +33,7 @@ def documented_configuration(port: int, peer_port: int) -> str:
     TLS keys changed.
     """
     (block,) = re.findall(
-        r"```nginx\n(.*?)```", (ROOT / "docs/operations/serving.md").read_text(), re.DOTALL
+        r"```nginx\n(.*?)```", (ROOT / "docs/guides/web.md").read_text(), re.DOTALL
     )
     changes = {
         "listen 443": f"listen 127.0.0.1:{port}",

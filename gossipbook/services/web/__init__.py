@@ -1,7 +1,7 @@
 """The web service of a peer: a trading page, an HTTP API and a stream of market data.
 
 ``serve`` runs them alongside a peer. docs/reference/http_api.md describes the routes, and
-docs/operations/serving.md the access control.
+docs/guides/web.md the access control.
 
 The server runs asyncio in its own thread, so the peer keeps trading if the server fails::
 

@@ -1,4 +1,4 @@
-"""The configuration of docs/operations/serving.md works with a real nginx: TLS, a host name, a
+"""The configuration of docs/guides/web.md works with a real nginx: TLS, a host name, a
 sub-path."""
 
 import re
