@@ -228,7 +228,7 @@ def test_abandoned_submission_via_portal_can_be_retried_by_client_id() -> None:
 
 def test_notebook_cells_of_the_guide_run_in_order() -> None:
     """``test_docs.py`` runs the asyncio guide's other code blocks."""
-    _service_excerpt, _ledger_excerpt, *cells = blocks_of("py")
+    _service_excerpt, *cells = blocks_of("py")
     assert len(cells) == 3
 
     async def notebook() -> None:
