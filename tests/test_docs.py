@@ -35,6 +35,16 @@ PAGES_OUTSIDE_DOCS = [
     "bench/README.md",
     "examples/README.md",
 ]
+PAGES_ABOUT_OLD_RELEASES = [
+    "docs/operations/upgrades.md",
+    "docs/reference/wire.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",  # names the releases that the upgrade tests run
+]
+ALL_PAGES = [*(f"docs/{page}" for page in PAGES), *PAGES_OUTSIDE_DOCS]
+
+OLD_RELEASE = re.compile(r"(?<![\d.])0\.[1-4](?:\.\d)?\b(?!\s(?:[mµ]?s\b|[kMG]B|%|to\s\d))")
+"""A number from 0.1 to 0.4 that is not a measurement."""
 
 NOTHING_COLLECTED = 5
 """pytest's exit status for a file that imports successfully and contains no tests."""
@@ -61,7 +71,7 @@ def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) 
         offset = found + len(expected)
 
 
-@pytest.mark.parametrize("page", [*(f"docs/{page}" for page in PAGES), *PAGES_OUTSIDE_DOCS])
+@pytest.mark.parametrize("page", ALL_PAGES)
 def test_links_resolve_to_existing_files_and_headings(page: str) -> None:
     source = ROOT / page
     broken = []
@@ -74,6 +84,16 @@ def test_links_resolve_to_existing_files_and_headings(page: str) -> None:
         elif anchor and anchor not in anchors_of(file.read_text()):
             broken.append(f"{target}#{anchor}")
     assert not broken, f"{page} has broken links: {', '.join(broken)}"
+
+
+@pytest.mark.parametrize("page", sorted({*ALL_PAGES} - {*PAGES_ABOUT_OLD_RELEASES}))
+def test_page_mentions_no_old_release(page: str) -> None:
+    text = (ROOT / page).read_text()
+    if page == "docs/design/consensus.md":
+        text = re.sub(r"(?s)\n## Activation\n.*?(?=\n## )", "", text)
+    prose = re.sub(r"(?ms)^```.*?^```|^    [^\n]*|`[^`]*`", "", text)
+    found = [prose[match.start() :][:50] for match in OLD_RELEASE.finditer(prose)]
+    assert not found, f"move this from {page} to docs/operations/upgrades.md: {found}"
 
 
 @pytest.mark.parametrize(
