@@ -27,8 +27,8 @@ from gossipbook.ledger.tree import LedgerBlock
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.seal import SealId, quorum_of
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.legacy_listing import with_markets
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.revisions.legacy_listing import with_markets
 from gossipbook.replica.stored import StoredState, Write, restored
 
 

@@ -7,7 +7,7 @@ remaining ones (``end_by_last_words``). The final state becomes the new first ch
                                        |           813: seals all remaining applied entries
     new network                       813 --- 814 ...
 
-A legacy listing also ends a network (``replica/legacy_listing.py``).
+A legacy listing also ends a network (``replica/revisions/legacy_listing.py``).
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.log.seal import NO_SEAL, Seal, SealId
 from gossipbook.replica.checkpoint import CarriedState, Checkpoint
 from gossipbook.replica.extension import Extension, MarketLedger
+from gossipbook.replica.history.pruned import CarriedEntry
 from gossipbook.replica.listing import decode_listing, encode_listing
 from gossipbook.replica.membership import Membership
-from gossipbook.replica.pruned import CarriedEntry
-from gossipbook.replica.rescale import Units, units_between
-from gossipbook.replica.revising import revised
+from gossipbook.replica.revisions.rescale import Units, units_between
+from gossipbook.replica.revisions.revising import revised
 from gossipbook.replica.seal_builder import MIN_AGE_MS, SealBuilder
 from gossipbook.replica.trade_sums import TradeSums, first_digest
 

@@ -45,7 +45,7 @@ from gossipbook.gossip.relay import Relay
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import ALL_PARTS, PARTS, Head, pack_heads
 from gossipbook.randomness import SeededRandom, jittered
-from gossipbook.replica.cuts import Cut
+from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.replica import Replica
 
 PART_HASH_BYTES = 8

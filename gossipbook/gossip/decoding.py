@@ -11,7 +11,7 @@ from typing import Any
 from gossipbook.errors import ProtocolViolation
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import HEAD_BYTES, Head, unpack_heads
-from gossipbook.replica.cuts import Cut
+from gossipbook.replica.divergence.cuts import Cut
 
 MAX_HEADS = 1_024
 MAX_CUTS = 64

@@ -17,7 +17,7 @@ from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer.opening import open_peer
 from gossipbook.peer.peer import POLL_S, Peer
-from gossipbook.replica.stand_ins import dependence_on_keys, joined_by
+from gossipbook.stand_ins import dependence_on_keys, joined_by
 from gossipbook.transport.link_model import Links
 from gossipbook.transport.memory import MemoryNetwork
 from gossipbook.util.trio_only import require_trio

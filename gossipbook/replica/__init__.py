@@ -1,7 +1,17 @@
 """The replicated state machine: a peer's logs, their merge order, and the resulting order books.
 
-Entries arrive in any order; books, trades and net changes are derived from them. ``replica.py`` is
-the entry point, ``delivery.py`` its causal hold-back queue, ``market.py`` a single market, and
-``queries.py`` and ``retained.py`` its read side. ``checkpointer.py`` makes and prunes checkpoints,
-and ``audit.py`` checks a market against a fresh replay.
+Entries arrive in any order; books, trades and net changes are derived from them.
+
+Modules, in reading order::
+
+    merge and replay      replica.py, delivery.py, waiting_tail.py, market.py
+    detecting corruption  divergence/, engine_guard.py
+    reading               queries.py, retained.py, own_orders.py, final_position.py
+    seals                 sealed.py, seal_builder.py
+    members and markets   membership.py, names/, listing.py, revisions/, approvals/
+    checkpoints           checkpointer.py, checkpoint.py, extension.py, calls.py, trade_sums.py
+    pruning and storage   history/, stored.py
+
+Users' pickles name the modules of checkpoints, listings, members, markets and stores, so those
+cannot move into subpackages.
 """

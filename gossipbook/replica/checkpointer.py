@@ -28,10 +28,11 @@ from gossipbook.replica.calls import SealedCalls
 from gossipbook.replica.checkpoint import CarriedLog, Checkpoint
 from gossipbook.replica.engine_guard import EngineGuard
 from gossipbook.replica.extension import Extension
-from gossipbook.replica.ledger_state import LedgerState
+from gossipbook.replica.history.ledger_state import LedgerState
+from gossipbook.replica.history.missed_orders import Gap, MissedOrders, terms_in_gap
+from gossipbook.replica.history.pruned import CarriedEntry, PrunedHistory
+from gossipbook.replica.history.unwritten_blocks import UnwrittenBlocks
 from gossipbook.replica.market import MarketReplica, Update
-from gossipbook.replica.missed_orders import Gap, MissedOrders, terms_in_gap
-from gossipbook.replica.pruned import CarriedEntry, PrunedHistory
 from gossipbook.replica.queries import Queries
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.trade_sums import (
@@ -39,7 +40,6 @@ from gossipbook.replica.trade_sums import (
     TradeSums,
     digest_of,
 )
-from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
 
 MAX_HISTORY_INTERVALS = 16
 """The maximum number of checkpoint intervals in retained history. History normally reaches back

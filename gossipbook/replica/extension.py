@@ -17,7 +17,7 @@ from gossipbook.identity import PeerId
 from gossipbook.ledger.query import Origin
 from gossipbook.ledger.tree import Roots, pack_references, unpack_references
 from gossipbook.log.seal import LEVEL
-from gossipbook.replica.market_table import Approval
+from gossipbook.replica.revisions.market_table import Approval
 
 MARKER = b"\0"
 

@@ -1,10 +1,10 @@
 """The payloads with which witnesses approve market changes.
 
-    [3, market]          a legacy listing, which ends the network (``legacy_listing.py``)
+    [3, market]          a legacy listing, which ends the network (``revisions/legacy_listing.py``)
     [4, market, base]    a listing; ``base`` is 1 + the revision that it replaces, or 0
     [5, level]           a request for activation, which has no effect
 
-``market_table.py`` counts the approvals of listings.
+``revisions/market_table.py`` counts the approvals of listings.
 """
 
 from collections.abc import Collection, Iterable, Iterator

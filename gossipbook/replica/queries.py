@@ -1,6 +1,6 @@
 """Read access to a replica: books, orders, history, positions and the ledger.
 
-A query combines what the markets retain with the summary of pruned history (``pruned.py``).
+A query combines what the markets retain with the summary of pruned history (``history/pruned.py``).
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,10 +17,10 @@ from gossipbook.genesis import Genesis, time_at
 from gossipbook.identity import PeerId
 from gossipbook.ledger.query import Snapshot
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.ledger_state import LedgerState
+from gossipbook.replica.history.ledger_state import LedgerState
+from gossipbook.replica.history.pruned import PrunedHistory, newest
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
-from gossipbook.replica.market_table import MarketTable, Revision
-from gossipbook.replica.pruned import PrunedHistory, newest
+from gossipbook.replica.revisions.market_table import MarketTable, Revision
 from gossipbook.replica.trade_sums import Forgotten, SumsByAuthor, add_sums
 
 

@@ -20,7 +20,7 @@ from gossipbook.errors import EncodingError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
-from gossipbook.replica.rescale import Units
+from gossipbook.replica.revisions.rescale import Units
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 __all__ = ["Forgotten"]

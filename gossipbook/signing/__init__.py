@@ -4,7 +4,7 @@ Modules, in reading order::
 
     batch, sign, persist, send  own_log.py, signer.py
     whether signing is safe     guard.py, head_check.py, length_claims.py, duplicate_reports.py
-    retries and overload        idempotency.py, backpressure.py
+    retries and overload        idempotency.py, pruned_orders.py, backpressure.py
     a witness's approvals       approval_requests.py, renewals.py, roster_repeater.py
     stores of older releases    legacy_approvals.py
 """

@@ -17,9 +17,9 @@ from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.replica.listing import ListMarket
-from gossipbook.replica.market_change import MarketChange
 from gossipbook.replica.membership import MemberChange, decode_change
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.revisions.market_change import MarketChange
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.signing.renewals import Renewals
 from gossipbook.util.limits import TokenBucket

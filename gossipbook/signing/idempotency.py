@@ -8,8 +8,8 @@ from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.calls import Call, calls_in
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.pruned_orders import PrunedOrders, expiry_matches
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.pruned_orders import PrunedOrders, expiry_matches
 
 
 class OwnCalls:

@@ -11,8 +11,8 @@ from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.listing import decode_listing, encode_listing, listings_in
-from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.revisions.market_table import MAX_PENDING
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.util.limits import drop_oldest
 

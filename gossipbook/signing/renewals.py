@@ -1,8 +1,8 @@
 """Renews a witness's approvals of market changes after another revision of the market.
 
-``replica/own_listings.py`` decides which changes are still open. All of them are renewed after each
-revision, not only the next one: signing one listing drops the witness's void approvals of that
-market from the replicated state, which is their only record after pruning.
+``replica/approvals/own_listings.py`` decides which changes are still open. All of them are renewed
+after each revision, not only the next one: signing one listing drops the witness's void approvals
+of that market from the replicated state, which is their only record after pruning.
 """
 
 from gossipbook.genesis import Market
@@ -10,8 +10,8 @@ from gossipbook.gossip.events import ListingOverruled
 from gossipbook.gossip.interface import Submit
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
+from gossipbook.replica.approvals.own_listings import OwnListings
 from gossipbook.replica.listing import encode_listing
-from gossipbook.replica.own_listings import OwnListings
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog

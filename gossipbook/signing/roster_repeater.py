@@ -16,9 +16,8 @@ from gossipbook.gossip.interface import Submit
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL
-from gossipbook.replica.replica import Replica
-from gossipbook.replica.roster import MAX_STATEMENTS
-from gossipbook.replica.statements import (
+from gossipbook.replica.names.roster import MAX_STATEMENTS
+from gossipbook.replica.names.statements import (
     REPEAT_REQUEST,
     STATEMENTS_PER_ENTRY,
     Claim,
@@ -27,6 +26,7 @@ from gossipbook.replica.statements import (
     decode_statements,
     encode_statements,
 )
+from gossipbook.replica.replica import Replica
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 

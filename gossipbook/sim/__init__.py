@@ -13,12 +13,12 @@ Modules, in reading order::
     observing a run  counters.py, arrivals.py, sent_message.py, explain.py
 """
 
-from gossipbook.replica.stand_ins import peer_key
 from gossipbook.sim import adversaries, checkers
 from gossipbook.sim.arrivals import Arrival
 from gossipbook.sim.cluster import Cluster, ClusterReport, PeerReport
 from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.stand_ins import peer_key
 from gossipbook.transport.link_model import Link
 
 __all__ = [

@@ -32,8 +32,8 @@ from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, Entry, EntryId
 from gossipbook.log.fork import ForkProof
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.membership import approvals_in
+from gossipbook.replica.revisions.market_table import MarketTable
 
 if TYPE_CHECKING:
     from gossipbook.sim.cluster import Cluster

@@ -22,7 +22,7 @@ from gossipbook.continuation.names import with_names
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
-from gossipbook.replica.roster import Roster
+from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names

@@ -9,7 +9,7 @@ from gossipbook.book.digest import MarketDigest
 from gossipbook.book.events import Trade
 from gossipbook.book.streaming import ClosedOrderStore, StreamingMarket
 from gossipbook.log.entry import KIND_APPROVAL, Entry
-from gossipbook.replica.market_table import MarketTable
+from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.sealed import CheckpointInterval
 from gossipbook.storage.tape import TapeReader, TapeSeal
 

@@ -6,7 +6,7 @@ missing. A pass begins after each start, state sync and repair. It runs only whi
 caught up, and holds only a few references in memory, however long the ledger is.
 
 The pass also finds the trades of this peer's orders that closed while it was offline
-(``replica/missed_orders.py``).
+(``replica/history/missed_orders.py``).
 """
 
 from dataclasses import dataclass, field

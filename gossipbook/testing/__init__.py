@@ -16,7 +16,6 @@ Modules, in reading order::
     the report of a failure        timeline.py, trading_trace.py
 """
 
-from gossipbook.replica.stand_ins import peer_key
 from gossipbook.sim.faults import (
     Absence,
     Admission,
@@ -44,6 +43,7 @@ from gossipbook.sim.schedule import (
     SubmitNowait,
     TradeWithProgram,
 )
+from gossipbook.stand_ins import peer_key
 from gossipbook.testing.cluster import LiveCluster, open_cluster
 from gossipbook.testing.host import Program
 from gossipbook.testing.runner import run_programs

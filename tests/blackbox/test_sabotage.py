@@ -22,12 +22,12 @@ from gossipbook.ledger.tree import decode_block
 from gossipbook.market_data import Position
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.subscriptions import Subscription
-from gossipbook.replica import revising
 from gossipbook.replica.checkpointer import Checkpointer
-from gossipbook.replica.market_table import MarketTable
-from gossipbook.replica.missed_orders import MissedOrders
-from gossipbook.replica.pruned import PrunedHistory
-from gossipbook.replica.roster import Roster
+from gossipbook.replica.history.missed_orders import MissedOrders
+from gossipbook.replica.history.pruned import PrunedHistory
+from gossipbook.replica.names.roster import Roster
+from gossipbook.replica.revisions import revising
+from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.signing.idempotency import OwnCalls
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.signing.renewals import Renewals

@@ -26,7 +26,7 @@ from gossipbook.genesis import HALTED, SELF_TRADE_POLICIES, Funds, Market, time_
 from gossipbook.identity import Keypair
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.membership import Replace
-from gossipbook.replica.revising import revised
+from gossipbook.replica.revisions.revising import revised
 
 KEYS = [Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(12)]
 START_MS = 1_767_225_600_000

@@ -23,8 +23,8 @@ from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_hea
 from gossipbook.log.fork import prove_fork
 from gossipbook.merkle import hash_bytes
 from gossipbook.protocol.messages import encode_message
-from gossipbook.replica.roster import MAX_STATEMENTS
-from gossipbook.replica.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
+from gossipbook.replica.names.roster import MAX_STATEMENTS
+from gossipbook.replica.names.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
 
 FRAME_BYTES = 100_000
 FRAME_ENTRIES = 256

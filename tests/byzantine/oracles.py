@@ -15,7 +15,7 @@ from gossipbook.errors import HistoryForgotten
 from gossipbook.log.author_log import MAX_WAITING_BYTES
 from gossipbook.log.entry import MAX_PAYLOAD_BYTES
 from gossipbook.log.seal import votes_needed
-from gossipbook.replica.statements import Kind
+from gossipbook.replica.names.statements import Kind
 from gossipbook.sim import checkers
 
 FINAL_S = 10

@@ -61,5 +61,5 @@ def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
 
 
 def test_sweep_finds_statement_that_holds_on_the_word_of_one_witness(monkeypatch):
-    monkeypatch.setattr("gossipbook.replica.roster.statements_needed", lambda _: 1)
+    monkeypatch.setattr("gossipbook.replica.names.roster.statements_needed", lambda _: 1)
     assert first_violated_oracle(play_shard("misstatements, witness")) == "roster"

@@ -16,7 +16,7 @@ from gossipbook.gossip.requests import Requests
 from gossipbook.log.author_log import MAX_WAITING, MAX_WAITING_BYTES, AuthorLog
 from gossipbook.log.frontier import Head
 from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.replica.roster import MAX_STATEMENTS
+from gossipbook.replica.names.roster import MAX_STATEMENTS
 from gossipbook.sync.backfill import BLOCKS_AT_ONCE
 from gossipbook.sync.block_exchange import MAX_READS_PER_LINK
 from gossipbook.sync.local_blocks import MAX_UNWRITTEN

@@ -35,7 +35,7 @@ from gossipbook.log.seal import (
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message
 from gossipbook.replica.checkpoint import Vouched
-from gossipbook.replica.cuts import Cut
+from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.seal_builder import SealBuilder
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVotes

@@ -27,7 +27,7 @@ from gossipbook.ledger.tree import Roots, block_id, decode_block, pack_reference
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.extension import MARKER, Extension
-from gossipbook.replica.missed_orders import MissedOrders
+from gossipbook.replica.history.missed_orders import MissedOrders
 from gossipbook.replica.replica import Replica
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
 

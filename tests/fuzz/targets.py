@@ -54,11 +54,11 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
 from gossipbook.protocol.messages import decode_message, encode_message
-from gossipbook.replica.directory import find_member
 from gossipbook.replica.listing import decode_listing
-from gossipbook.replica.revising import revised
-from gossipbook.replica.roster import Roster
-from gossipbook.replica.statements import decode_statements, encode_statements
+from gossipbook.replica.names.directory import find_member
+from gossipbook.replica.names.roster import Roster
+from gossipbook.replica.names.statements import decode_statements, encode_statements
+from gossipbook.replica.revisions.revising import revised
 from gossipbook.services.web.decoding import decode_body
 from gossipbook.services.web.requests import NewOrder
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape

@@ -13,9 +13,9 @@ import gossipbook as gb
 from gossipbook.cli.prompt.names import read_names, write_names
 from gossipbook.continuation.names import with_names
 from gossipbook.genesis.member_names import is_member_name, name_key, normalized_name
-from gossipbook.replica.directory import Directory, find_member, with_suffix
-from gossipbook.replica.roster import Roster
-from gossipbook.replica.statements import (
+from gossipbook.replica.names.directory import Directory, find_member, with_suffix
+from gossipbook.replica.names.roster import Roster
+from gossipbook.replica.names.statements import (
     Claim,
     Kind,
     Statement,

@@ -17,8 +17,8 @@ from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.audit import Audit
-from gossipbook.replica.cuts import Cut
+from gossipbook.replica.divergence.audit import Audit
+from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.replica import Replica
 from gossipbook.sim.corruption import corrupt
 

@@ -20,9 +20,9 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, in_units
 from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.log.seal import Seal, UpgradeSeal
-from gossipbook.replica.market_table import MarketTable
+from gossipbook.replica.history.unwritten_blocks import UnwrittenBlocks
+from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.trade_sums import TradeSums
-from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
 from gossipbook.sim.adversaries import Adversary
 from gossipbook.sim.checkers import check_all
 from gossipbook.sync.checkpoints import Checkpoints
@@ -106,15 +106,23 @@ def do_nothing(*_: object) -> None:
 
 SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "commands are not converted": (
-        "replica.market_table.in_finer_units",
+        "replica.revisions.market_table.in_finer_units",
         lambda command, market, *_: command._replace(market=market),
         2,
     ),
-    "oversized commands are capped": ("replica.market_table.in_finer_units", in_units, 10),
-    "resting orders are not converted": ("replica.revising.converted", lambda part, *_: part, 0),
+    "oversized commands are capped": (
+        "replica.revisions.market_table.in_finer_units",
+        in_units,
+        10,
+    ),
+    "resting orders are not converted": (
+        "replica.revisions.revising.converted",
+        lambda part, *_: part,
+        0,
+    ),
     "positions are not converted": ("replica.trade_sums.TradeSums.revised", only_add_markets, 0),
     "an unknown revision voids only its command": (
-        "replica.market_table.MarketTable._resolve",
+        "replica.revisions.market_table.MarketTable._resolve",
         skip_unknown_revisions,
         8,
     ),
@@ -135,7 +143,11 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         4,
     ),
     "there is no backfill": ("sync.backfill.Backfill.after_step", do_nothing, 2),
-    "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 8),
+    "missed orders get no fills": (
+        "replica.history.missed_orders.MissedOrders._add_fill",
+        do_nothing,
+        8,
+    ),
 }
 """For each injected bug: the patch target, its replacement, and a seed that detects the bug. If a
 protocol change makes that seed miss it, the following seeds are tried.

@@ -30,7 +30,7 @@ from gossipbook.log.clock import hlc_milliseconds, hlc_second
 from gossipbook.log.entry import Entry, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.audit import Audit
+from gossipbook.replica.divergence.audit import Audit
 from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR, ReplicaSettings, Update
 from gossipbook.replica.replica import Replica
 from gossipbook.sim.corruption import corrupt

@@ -49,7 +49,7 @@ from gossipbook.protocol.messages import (
     YourHead,
 )
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.cuts import Cut
+from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.listing import encode_listing
 from gossipbook.replica.membership import Admit, encode_change
 from gossipbook.replica.replica import Replica

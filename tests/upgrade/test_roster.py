@@ -12,7 +12,7 @@ from support.virtual_time import virtual_time
 from upgrade.mixed_network import KEYS, NAMES, RELEASE_0_4, MixedNetwork, mixed_network
 
 import gossipbook as gb
-from gossipbook.replica.statements import (
+from gossipbook.replica.names.statements import (
     STATEMENTS_PER_ENTRY,
     Claim,
     Kind,

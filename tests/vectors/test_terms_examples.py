@@ -15,7 +15,7 @@ from gossipbook.encoding import encode
 from gossipbook.genesis import Funds, Market
 from gossipbook.identity import Keypair
 from gossipbook.replica.membership import Replace
-from gossipbook.replica.revising import revised
+from gossipbook.replica.revisions.revising import revised
 
 ALICE, BOB = BLOCKS["alice"], BLOCKS["bob"]
 NEW_KEY = Keypair.from_seed(b"\3" * 32).peer_id

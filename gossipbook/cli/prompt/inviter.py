@@ -22,7 +22,7 @@ from gossipbook.errors import EncodingError
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import short
 from gossipbook.replica.membership import MAX_APPROVALS, MemberChange, decode_change, new_key
-from gossipbook.replica.statements import Kind, decode_statements
+from gossipbook.replica.names.statements import Kind, decode_statements
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import PIN_BYTES, Refusal, Reply, Request, Waiting, Welcome
 from gossipbook.transport.tls import TlsEndpoint

@@ -21,11 +21,11 @@ from gossipbook.encoding import encode
 from gossipbook.gossip.events import LAST_RESORT, LATE_FIRST_START, can_recover, is_merely_unlinked
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.directory import find_member
 from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
-from gossipbook.replica.roster import RosterProposal
-from gossipbook.replica.statements import Kind
+from gossipbook.replica.names.directory import find_member
+from gossipbook.replica.names.roster import RosterProposal
+from gossipbook.replica.names.statements import Kind
 from gossipbook.services.json_fields import Fields, pick, stall_fields
 
 SEALED_WITHIN_S = 3.0  # usually a fraction of a second

@@ -21,8 +21,8 @@ from gossipbook.book.rollbacks import EXPLANATIONS
 from gossipbook.genesis import time_at
 from gossipbook.market_data.windows import Candle, Candles
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.history.missed_orders import MissedOrders
 from gossipbook.replica.market import Update
-from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.replica import Replica
 from gossipbook.services.json_fields import Fields, funds_fields, order_fields, trade_fields
 

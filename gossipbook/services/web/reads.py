@@ -3,7 +3,7 @@
 from starlette.exceptions import HTTPException
 
 import gossipbook as gb
-from gossipbook.replica.directory import find_member
+from gossipbook.replica.names.directory import find_member
 from gossipbook.services.json_fields import (
     Fields,
     available_fields,

@@ -29,8 +29,8 @@ from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, pack_references, unpack_references
 from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.missed_orders import MissedOrders
-from gossipbook.replica.roster import Roster
+from gossipbook.replica.history.missed_orders import MissedOrders
+from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, digest_of
 
 MAX_CLOSED: Final = 1_000

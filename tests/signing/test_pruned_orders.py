@@ -12,7 +12,7 @@ import pytest
 import gossipbook as gb
 from gossipbook.book.payload import to_instructions
 from gossipbook.genesis import time_at
-from gossipbook.replica.market_table import MarketTable
+from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.signing.idempotency import OwnCalls
 from gossipbook.sim import Cluster
 

@@ -18,7 +18,7 @@ from gossipbook.log.clock import hlc_at, hlc_second
 from gossipbook.log.entry import NO_ENTRY, Entry
 from gossipbook.log.frontier import Frontier, Head, set_leaf
 from gossipbook.log.merge import merge_key
-from gossipbook.replica.audit import Audit
+from gossipbook.replica.divergence.audit import Audit
 from gossipbook.replica.market import NEVER, MarketReplica, ReplicaSettings
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.waiting_tail import WaitingTail

@@ -11,12 +11,12 @@ from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.genesis.market import REQUIRED_TERMS
 from gossipbook.identity import PeerId
+from gossipbook.replica.approvals.own_listings import merged, position_after
 from gossipbook.replica.listing import Listing, ListMarket, decode_listing, encode_listing
-from gossipbook.replica.market_change import MarketChange, describe_term
-from gossipbook.replica.market_table import MAX_PENDING
-from gossipbook.replica.own_listings import merged, position_after
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.revising import why_unfit
+from gossipbook.replica.revisions.market_change import MarketChange, describe_term
+from gossipbook.replica.revisions.market_table import MAX_PENDING
+from gossipbook.replica.revisions.revising import why_unfit
 
 
 def approval_of(market: Market, replica: Replica) -> bytes:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.replica.directory import Directory, find_member
+from gossipbook.replica.names.directory import Directory, find_member
 
 KEYS = A, B, C, D, E, F = sorted(keypair(number).peer_id for number in range(1, 7))
 

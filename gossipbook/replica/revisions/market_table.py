@@ -25,8 +25,8 @@ from gossipbook.log.entry import KIND_COMMANDS, Entry
 from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.replica.listing import Listing, SignedListing, listings_in
 from gossipbook.replica.membership import Membership, Replace
-from gossipbook.replica.rescale import Units
-from gossipbook.replica.revising import revised, why_unfit
+from gossipbook.replica.revisions.rescale import Units
+from gossipbook.replica.revisions.revising import revised, why_unfit
 
 MAX_PENDING = 64
 """The maximum number of pending approvals per witness. Beyond it, the oldest is dropped."""

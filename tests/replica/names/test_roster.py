@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 import gossipbook as gb
 from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
 from gossipbook.replica.membership import MAX_APPROVALS
-from gossipbook.replica.roster import MAX_STATEMENTS, NO_CLAIM, Roster, statements_needed
-from gossipbook.replica.statements import (
+from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, Roster, statements_needed
+from gossipbook.replica.names.statements import (
     SEALED_VERSION,
     STATEMENTS_PER_ENTRY,
     Claim,

@@ -12,8 +12,8 @@ from gossipbook.book.payload import Placement
 from gossipbook.encoding import encode
 from gossipbook.gossip.interface import Submit
 from gossipbook.replica.checkpointer import MAX_HISTORY_INTERVALS
-from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.membership import approvals_in
+from gossipbook.replica.revisions.market_table import MAX_PENDING
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal, check_replay
 

@@ -6,7 +6,7 @@ from vectors.wire_page import BLOCKS
 
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import MAX_INTEGER, encode
-from gossipbook.replica.statements import (
+from gossipbook.replica.names.statements import (
     REPEAT_REQUEST,
     STATEMENTS_PER_ENTRY,
     Claim,

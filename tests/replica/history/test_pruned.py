@@ -7,7 +7,7 @@ from support.repetition import repeated
 from support.scenario import trade
 
 import gossipbook as gb
-from gossipbook.replica import pruned
+from gossipbook.replica.history import pruned
 
 GENESIS = gb.Genesis("past", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.replica import pruned
+from gossipbook.replica.history import pruned
 from gossipbook.sim import Cluster, peer_key
 
 WITNESS, MEMBER = 0, 1

@@ -13,7 +13,7 @@ from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.replica.listing import Listing, listings_in
-from gossipbook.replica.rescale import units_between
+from gossipbook.replica.revisions.rescale import units_between
 
 MAX_APPROVALS = 16
 """The maximum number of markets that one witness may approve between two checkpoints."""

@@ -26,9 +26,9 @@ from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.replica.listing import SignedListing, decode_listing, listings_in
-from gossipbook.replica.market_change import MarketChange, describe_term
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.rescale import Units
+from gossipbook.replica.revisions.market_change import MarketChange, describe_term
+from gossipbook.replica.revisions.rescale import Units
 
 MAX_TERMS_NAMED = 6
 """The most terms that a reason names: all fields of a market, which come first, and some funds."""

@@ -12,7 +12,7 @@ from gossipbook.genesis import Market
 from gossipbook.identity import PeerId, short
 from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.replica.membership import Replace
-from gossipbook.replica.rescale import Units, converted
+from gossipbook.replica.revisions.rescale import Units, converted
 
 
 def revised(

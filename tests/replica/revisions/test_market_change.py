@@ -8,7 +8,7 @@ from reference.merging import merge, terms_of
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.replica.market_change import MarketChange
+from gossipbook.replica.revisions.market_change import MarketChange
 
 KEYS = [None, keypair(1).peer_id, keypair(2).peer_id]
 VALUES = {

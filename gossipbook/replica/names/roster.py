@@ -15,9 +15,9 @@ from typing import Final, NamedTuple, TypeAlias
 from gossipbook.genesis.member_names import composed
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import KIND_APPROVAL, Entry
-from gossipbook.replica.directory import Directory
 from gossipbook.replica.membership import MAX_APPROVALS, Membership, Remove, Replace
-from gossipbook.replica.statements import (
+from gossipbook.replica.names.directory import Directory
+from gossipbook.replica.names.statements import (
     SEALED_VERSION,
     Claim,
     Kind,

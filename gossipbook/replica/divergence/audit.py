@@ -12,7 +12,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.merkle import MerkleTree
 from gossipbook.replica.market import MarketReplica
-from gossipbook.replica.market_table import KeyedCommands
+from gossipbook.replica.revisions.market_table import KeyedCommands
 
 MARKET_COST_US = 100
 COMMAND_COST_US = 4

@@ -1,0 +1,7 @@
+"""What a replica keeps of the history that it prunes or skips.
+
+Modules, in reading order::
+
+    trade totals and own orders  pruned.py, missed_orders.py
+    the ledger                   ledger_state.py, unwritten_blocks.py
+"""

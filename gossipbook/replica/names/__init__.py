@@ -1,0 +1,7 @@
+"""Members' names and key successions, as the witnesses share them.
+
+Modules, in reading order::
+
+    what the witnesses have stated  roster.py, statements.py
+    looking up a member             directory.py
+"""
