@@ -13,6 +13,6 @@ Modules, in reading order::
     history and its queries   outcomes.py, reports.py, accounts.py, trade_columns.py
     what a rollback changes   tentative.py, rollbacks.py
     Merkle roots              digest.py, scrubber.py
-    checkpoints               snapshot.py, handover.py
+    checkpoints               snapshot.py, carry_over.py
     replay in bounded memory  streaming.py
 """

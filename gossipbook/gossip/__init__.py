@@ -6,7 +6,7 @@ Nothing here does I/O. Each component handles inputs and appends outputs to a sh
 Modules, in reading order::
 
     inputs and outputs    interface.py, events.py, outbox.py
-    push                  relay.py, mesh.py
+    push                  push.py, mesh.py
     pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py
     detecting faults      forks.py, divergence.py, claims.py, duplicate_key.py
     the overlay           peering.py, dialling.py, link.py, capabilities.py, clock_sync.py

@@ -41,7 +41,7 @@ from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.relay import Relay
+from gossipbook.gossip.push import PushGossip
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import ALL_PARTS, PARTS, Head, pack_heads
 from gossipbook.randomness import SeededRandom, jittered
@@ -138,7 +138,7 @@ class AntiEntropy:
         peering: Peering,
         fetching: Fetching,
         forks: Forks,
-        relay: Relay,
+        push: PushGossip,
         divergences: Divergences,
         view: Callable[[], int],
         checkpoint_number: Callable[[], int],
@@ -152,7 +152,7 @@ class AntiEntropy:
         self._peering = peering
         self._fetching = fetching
         self._forks = forks
-        self._relay = relay
+        self._push = push
         self._divergences = divergences
         self._view = view
         self._checkpoint_number = checkpoint_number
@@ -247,7 +247,7 @@ class AntiEntropy:
         """Replace our record of the peer's log lengths, and announce the entries that it lacks."""
         self._fetching.clear_held(link, message.parts)
         for head in message.heads:
-            self._relay.on_head(link, head, from_frontier=True)
+            self._push.on_head(link, head, from_frontier=True)
         self._announce_missing(link, message)
         if not message.has_more:
             link.has_sent_frontier = True

@@ -15,10 +15,8 @@ from typing import Literal
 
 import trio
 
-from gossipbook.continuation.migration import listed_network, replica_of
 from gossipbook.errors import (
     NotAMember,
-    StoreError,
     UsageError,
 )
 from gossipbook.genesis import Genesis
@@ -27,15 +25,15 @@ from gossipbook.gossip.scopes import Scopes
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.log.verification import Verifier
 from gossipbook.peer.driver import Driver
+from gossipbook.peer.legacy_stores import ends_at_legacy_listing, follow_legacy_listing
 from gossipbook.peer.peer import Peer, parse_addresses
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
-from gossipbook.replica.listing import listings_in
 from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.stored import StoredState
-from gossipbook.storage.interface import LedgerStore, OpenStore, Store
+from gossipbook.storage.interface import LedgerStore, Store
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.transport.interface import Endpoint, Transport, TunnelEndpoint
@@ -134,9 +132,9 @@ async def open_peer(
             keypair.peer_id, genesis, opened.stored, backend
         ):
             alone = False
-        if _ends_at_legacy_listing(genesis, opened.stored, keypair.peer_id):
+        if ends_at_legacy_listing(genesis, opened.stored, keypair.peer_id):
             genesis, checkpoint = (
-                await _follow_legacy_listing(genesis, opened, keypair.peer_id),
+                await follow_legacy_listing(genesis, opened, keypair.peer_id),
                 None,
             )
         endpoint = None
@@ -252,28 +250,3 @@ def _check_types(genesis: object, keypair: object) -> None:
             f"open_peer(genesis, {type(keypair).__name__}): the second argument is a Keypair, "
             "such as Keypair.generate()"
         )
-
-
-# ---------------------------------------------------------------- listings of release 0.3
-
-
-def _ends_at_legacy_listing(genesis: Genesis, stored: StoredState, owner: PeerId) -> bool:
-    has_approvals = any(listing.is_legacy for _, listing in listings_in(stored.entries))
-    return has_approvals and bool(replica_of(genesis, stored, owner).sealed.listed)
-
-
-async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: PeerId) -> Genesis:
-    """Migrate a store to the successor of its network. Witnesses that run release 0.3 list a market
-    by ending the current network and starting a successor.
-    """
-    genesis, write, _ = listed_network(
-        replica_of(genesis, opened.stored, owner), opened.stored.peers
-    )
-    if not hasattr(opened, "go_on"):
-        raise StoreError(
-            f"witnesses that run 0.3 have listed a market, so {genesis.name!r} continues as "
-            f"network {genesis.network_id.hex()[:16]}. This store cannot follow that change; open "
-            "a peer with that network's file and a new store"
-        )
-    await opened.go_on(genesis, write)
-    return genesis

@@ -26,8 +26,8 @@ from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.checkpoints import StateVotes
+from gossipbook.sync.legacy_totals import GetSums, GetSumVotes, SumsPart, SumVotes
 from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers
-from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVotes
 
 KINDS: tuple[Any, ...] = (
     News,

@@ -2,8 +2,9 @@
 
 Modules, in reading order::
 
-    certification and pruning  checkpoints.py, trade_totals.py
+    certification and pruning  checkpoints.py
     installing a checkpoint    state_sync.py, chunk_download.py, retention.py
     catching up                progress.py
     replicating the ledger     local_blocks.py, block_exchange.py, backfill.py
+    stores of older releases   legacy_totals.py
 """

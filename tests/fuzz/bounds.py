@@ -95,13 +95,13 @@ def check_verifying(protocol: GossipProtocol) -> None:
     limit = config.verifying_bytes_limit + config.max_frame_bytes
     pending: dict[LinkId, int] = {}
     ids = set()
-    for batch in protocol._relay._checking.values():
+    for batch in protocol._push._checking.values():
         pending[batch.link] = pending.get(batch.link, 0) + batch.size_bytes
         ids.update([entry.id for entry in batch.entries])
     for link in protocol._peering.links.values():
         assert protocol.verifying_bytes(link.id) == pending.get(link.id, 0), "bytes are miscounted"
         at_most("bytes of a link being verified", protocol.verifying_bytes(link.id), limit)
-    assert protocol._relay._checking_ids.keys() <= ids, "a stale id is marked as verifying"
+    assert protocol._push._checking_ids.keys() <= ids, "a stale id is marked as verifying"
 
 
 def check_fetches(protocol: GossipProtocol) -> None:

@@ -32,7 +32,7 @@ from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import Verified
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.relay import Relay, _Checking
+from gossipbook.gossip.push import PushGossip, _Checking
 from gossipbook.gossip.requests import Requests
 from gossipbook.identity import PeerId
 from gossipbook.ledger import rows, tree
@@ -79,7 +79,9 @@ def _send_before_persisting(original: Any, self: Signer) -> None:
             self._outbox.send(link.id, News((encode_run([self.own.in_flight.entry]),)))
 
 
-def _skip_verification(_: Any, self: Relay, link: Any, entries: Any, spans: Any, **__: Any) -> None:
+def _skip_verification(
+    _: Any, self: PushGossip, link: Any, entries: Any, spans: Any, **__: Any
+) -> None:
     self._checking[0] = _Checking(link.id, False, 0, tuple(entries), spans)
     self.on_verified(Verified(0, entries))
 
@@ -135,7 +137,10 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         wrapped(Signer, "_next_batch", _send_before_persisting),
         "before it is persisted",
     ),
-    "signatures are not checked": (wrapped(Relay, "_check", _skip_verification), "never verified"),
+    "signatures are not checked": (
+        wrapped(PushGossip, "_check", _skip_verification),
+        "never verified",
+    ),
     "void entries count as held back": (wrapped(AuthorLog, "_cut", _keep_sizes), "miscounted"),
     "a valid request is refused": (
         replaced(Fetching, "on_get_entries", _raise(ProtocolViolation)),

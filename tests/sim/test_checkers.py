@@ -143,7 +143,7 @@ def test_check_bounds_detects_exceeded_limits(cluster: gb.sim.Cluster) -> None:
     assert_fails(check_bounds, cluster, "peer 1: fetches of .*: 5, where at most 4 are allowed")
     del protocol._fetching._requests.in_flight[author]
     link = protocol.links[0]
-    protocol._relay.verifying_bytes[link] = 1 << 30
+    protocol._push.verifying_bytes[link] = 1 << 30
     assert_fails(check_bounds, cluster, "bytes being verified")
 
 

@@ -57,7 +57,7 @@ class RollingUpgrade(Cluster):
             self._count_recoveries(peer)
 
     def _count_recoveries(self, peer: SimulatedPeer) -> None:
-        replica, sums = peer.replica, peer.running.trade_totals
+        replica, sums = peer.replica, peer.running.totals_download
         install_checkpoint, obtain, lacked = replica.install_checkpoint, sums.obtain, set()
 
         def counted_install(checkpoint: Any, **kwargs: Any) -> Any:

@@ -55,7 +55,7 @@ from gossipbook.replica.membership import Admit, encode_change
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.trade_sums import TradeSums, digest_of
 from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVotes
+from gossipbook.sync.legacy_totals import GetSums, GetSumVotes, SumsPart, SumVotes
 
 ALICE, BOB = TestAuthor(1), TestAuthor(2)
 BOB.write(sell(6_400_001, 200), hlc=at(1_000))

@@ -121,7 +121,7 @@ class _Download:
     parts: dict[int, bytes] = field(default_factory=dict)
 
 
-class TradeTotals:
+class TotalsDownload:
     """Fetches and serves trade totals by their digest."""
 
     def __init__(

@@ -69,7 +69,7 @@ class _Checking(NamedTuple):
     spans: tuple[Span, ...]
 
 
-class Relay:
+class PushGossip:
     """Verifies received entries, and forwards the new ones to other peers in periodic gossip
     rounds.
     """

@@ -84,7 +84,7 @@ class CarriedOrders:
         return 0 if position is None else self[position].placement.expires_ms
 
 
-class Handover(NamedTuple):
+class CarryOver(NamedTuple):
     """The initial state of a matching engine. ``states`` maps keys to the orders of ``book``, and
     ``expiries`` lists (expiry, key) for the orders that expire.
     """
@@ -100,7 +100,7 @@ class Handover(NamedTuple):
     @staticmethod
     def of(
         book: OrderBook, totals: Totals, next_ticket: int, ahead: "EncodedLevels | None" = None
-    ) -> "Handover":
+    ) -> "CarryOver":
         """Build the next engine's initial state from a live book, without modifying the book.
         Raises an exception if the book is corrupt.
         """
@@ -114,18 +114,18 @@ class Handover(NamedTuple):
             _encode_levels(half, half.ranks, ahead.levels if ahead else {}, encoded)
             sides.append(bytes(encoded.records))
         carried = CarriedOrders(keys, *sides, has_expiries=bool(expiries))
-        return Handover(totals, next_ticket, book, states, expiries, carried)
+        return CarryOver(totals, next_ticket, book, states, expiries, carried)
 
     @staticmethod
-    def decode(data: bytes) -> "Handover":
+    def decode(data: bytes) -> "CarryOver":
         """Build the initial state from a market's section of a checkpoint. Raises EncodingError."""
         book = OrderBook()
         if not data:
-            return Handover.of(book, NO_TOTALS, 0)
+            return CarryOver.of(book, NO_TOTALS, 0)
         market = decode_market(data)
         book.load(market.dump, market.times)
-        handover = Handover.of(book, market.totals, market.next_ticket)
-        return handover._replace(holdings=market.holdings)
+        carry_over = CarryOver.of(book, market.totals, market.next_ticket)
+        return carry_over._replace(holdings=market.holdings)
 
     def encode(self) -> bytes:
         """Return the market's section of a checkpoint."""

@@ -19,7 +19,7 @@ from gossipbook.consensus.activation import Activation
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
 from gossipbook.peer.peer import _final_part as final_part
 from gossipbook.replica.trade_sums import TradeSums
-from gossipbook.sync import trade_totals
+from gossipbook.sync import legacy_totals
 
 GENESIS = gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
 SECOND = timedelta(seconds=1)
@@ -129,7 +129,7 @@ def recorded_rows(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> di
 def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
     monkeypatch: pytest.MonkeyPatch, activate
 ) -> None:
-    monkeypatch.setattr(trade_totals, "PART_BYTES", 100)
+    monkeypatch.setattr(legacy_totals, "PART_BYTES", 100)
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=6)
     cluster.run_for(0.5)
     trade(cluster, 120, at=[0, 1, 2, 3])
