@@ -16,7 +16,7 @@ from gossipbook.book.outcomes import History
 from gossipbook.book.payload import Placement
 from gossipbook.identity import PeerId
 
-Sums: TypeAlias = tuple[int, int, int, int]
+AuthorTotals: TypeAlias = tuple[int, int, int, int]
 """Lots bought, lots sold, cash spent and cash received. Cash is in ticks x lots."""
 
 _Fill = tuple[int, PeerId, int]
@@ -38,8 +38,8 @@ class Accounts:
         self._still_open: dict[PeerId, tuple[list[Key], int]] = {}  # with the orders seen
         self._final_records: dict[Key, list[int]] = {}
         self._final_records_covered: dict[PeerId, int] = {}
-        self._sums = _RunningSums(history)
-        self._final_sums = _RunningSums(history)
+        self._totals = _RunningTotals(history)
+        self._final_totals = _RunningTotals(history)
 
     def fills(self, author: PeerId, start: int, end: int, last: int | None = None) -> "array[int]":
         """Return the author's fills from the commands at positions `range(start, end)`. If `last`
@@ -96,14 +96,14 @@ class Accounts:
             self._final_records_covered[author] = end
         return self._final_records.get(key, ())
 
-    def sums_of(self, author: PeerId, *, final: bool) -> Sums:
+    def totals_of(self, author: PeerId, *, final: bool) -> AuthorTotals:
         """Return the author's (lots bought, lots sold, cash spent, cash received). With ``final``,
         count only final trades.
         """
         bought, sold, spent, received = self._current(final=final).get(author, (0, 0, 0, 0))
         return bought, sold, spent, received
 
-    def final_sums(self) -> dict[PeerId, Sums]:
+    def final_totals(self) -> dict[PeerId, AuthorTotals]:
         """Return (lots bought, lots sold, cash spent, cash received) by author, counting only final
         trades. Authors without a final trade are omitted.
         """
@@ -113,22 +113,22 @@ class Accounts:
             if bought or sold
         }
 
-    def update_final_sums(self) -> None:
-        """Add newly final trades to the running totals, so that a later `final_sums` is cheap."""
+    def update_final_totals(self) -> None:
+        """Add newly final trades to the running totals, so that a later `final_totals` is cheap."""
         self._current(final=True)
 
     def _current(self, *, final: bool) -> dict[PeerId, list[int]]:
         history = self._history
         if final:
-            return self._final_sums.at(min(history.final, len(history)))
-        return self._sums.at(len(history))
+            return self._final_totals.at(min(history.final, len(history)))
+        return self._totals.at(len(history))
 
     def roll_back(self, position: int) -> None:
         """Remove the commands at ``position`` and later from the indexes. Call this before the
         history is truncated.
         """
-        self._sums.roll_back(position)
-        self._final_sums.roll_back(position)
+        self._totals.roll_back(position)
+        self._final_totals.roll_back(position)
         if position < self._history.final:  # only to check or repair an engine
             self._final_records, self._final_records_covered, self._still_open = {}, {}, {}
         for author, covered in self._orders_covered.items():
@@ -141,7 +141,7 @@ class Accounts:
             self._covered = position
 
 
-class _RunningSums:
+class _RunningTotals:
     """The lots and cash that each author has traded in a prefix of the command history. The sums
     are updated incrementally.
     """

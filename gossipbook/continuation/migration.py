@@ -165,7 +165,7 @@ def _recompute_initial_state(
     assert end is not None, "the network is not a continuation"
     for seal in stored.seals:
         is_next = seal.id == end.final_id and seal.parent == sealed.id
-        if is_next and replica.holds(seal) and not replica.checkpointer.lacks_sums_for(seal):
+        if is_next and replica.holds(seal) and not replica.checkpointer.lacks_totals_for(seal):
             commit_seal(replica, seal)  # final, although its certificate never arrived
     if end.networks[0] != replica.genesis.network_id or sealed.id != end.final_id:
         return None

@@ -34,7 +34,7 @@ from gossipbook.replica.membership import Membership
 from gossipbook.replica.revisions.rescale import Units, units_between
 from gossipbook.replica.revisions.revising import revised
 from gossipbook.replica.seal_builder import MIN_AGE_MS, SealBuilder
-from gossipbook.replica.trade_sums import TradeSums, first_digest
+from gossipbook.replica.trade_sums import TradeTotals, first_digest
 
 if TYPE_CHECKING:
     from gossipbook.replica.replica import Replica
@@ -69,7 +69,7 @@ def end_by_last_words(
         _require_enough(sealed.membership, words, accept_loss=accept_loss)
     if latest is not None and latest.number == sealed.number and latest.value != NO_SEAL:
         seal = next((seal for seal in stored.seals if seal.id == latest.value), None)
-        if seal is None or not replica.holds(seal) or replica.checkpointer.lacks_sums_for(seal):
+        if seal is None or not replica.holds(seal) or replica.checkpointer.lacks_totals_for(seal):
             # A witness that voted "final" may lack the seal's entries. But the witnesses that
             # accepted the seal have them, and at least one of those is among the last words.
             up_to_date = [word.witness for word in words if word.number == latest.number]
@@ -189,15 +189,15 @@ def continued(
         else revised(last.market_parts[place], old.markets[place], market, sealed_ms=state.time_ms)
         for market, place in zip(terms.markets, places, strict=True)
     ]
-    pruned_history, sums = replica.pruned_history, replica.pruned_history.sums_at(last.number)
-    assert sums is not None, "a retained checkpoint has no trade totals"
+    pruned_history, totals = replica.pruned_history, replica.pruned_history.totals_at(last.number)
+    assert totals is not None, "a retained checkpoint has no trade totals"
     if commits_to_totals and not pruned_history.is_certified:
-        sums = TradeSums.beginning(old, last.number, state.time_ms)
-    sums = sums.in_units(places, units)
+        totals = TradeTotals.beginning(old, last.number, state.time_ms)
+    totals = totals.in_units(places, units)
     if last.extension is not None:
-        parts.append(_moved_extension(last.extension, terms, places, sums).encode())
+        parts.append(_moved_extension(last.extension, terms, places, totals).encode())
     checkpoint = Checkpoint(last.number, terms.witnesses, (first.encode(), *parts))
-    named = (sums.since, first_digest(sums.encode())) if commits_to_totals else (0, b"")
+    named = (totals.since, first_digest(totals.encode())) if commits_to_totals else (0, b"")
     before = old.continues.networks if old.continues else ()
     ids, contents = (old.network_id, *before), checkpoint.vouched.contents_hash
     genesis = terms.changed(
@@ -206,14 +206,17 @@ def continued(
     )
     pruned_history.late = late_entries(replica, genesis)
     moved = pruned_history.moved(
-        genesis, sums, at=last.number, is_certified=commits_to_totals or pruned_history.is_certified
+        genesis,
+        totals,
+        at=last.number,
+        is_certified=commits_to_totals or pruned_history.is_certified,
     )
-    beside = moved.beside(last.number, has_sums=last.extension is not None)
+    beside = moved.beside(last.number, has_totals=last.extension is not None)
     return genesis, replace(checkpoint, beside=beside)
 
 
 def _moved_extension(
-    extension: Extension, terms: Genesis, places: Sequence[int | None], sums: TradeSums
+    extension: Extension, terms: Genesis, places: Sequence[int | None], totals: TradeTotals
 ) -> Extension:
     """Return the checkpoint extension for a continuation, with the ledger and the pending listings
     carried over. It has no market revisions, since the new genesis includes them.
@@ -224,7 +227,7 @@ def _moved_extension(
         if approval.witness in terms.witnesses and approval.market not in terms.markets
     ]
     ledgers = [MarketLedger() if place is None else extension.ledgers[place] for place in places]
-    return Extension((), tuple(approvals), sums.encode(), extension.origin, tuple(ledgers))
+    return Extension((), tuple(approvals), totals.encode(), extension.origin, tuple(ledgers))
 
 
 def late_entries(replica: Replica, genesis: Genesis) -> list[CarriedEntry]:

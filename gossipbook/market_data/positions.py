@@ -53,11 +53,11 @@ class Position(NamedTuple):
         return add(self.cash, multiply(self.quantity, price))
 
 
-def position_of(market: Market, sums: tuple[int, int, int, int]) -> Position:
-    """Convert integer trade totals to a position. ``sums`` is (bought, sold, spent, received): the
-    first two in lots, the last two in ticks times lots.
+def position_of(market: Market, totals: tuple[int, int, int, int]) -> Position:
+    """Convert integer trade totals to a position. ``totals`` is (bought, sold, spent, received):
+    the first two in lots, the last two in ticks times lots.
     """
-    bought, sold, spent, received = map(Decimal, sums)
+    bought, sold, spent, received = map(Decimal, totals)
     lot_size = market.lot_size
     amount = multiply(market.tick_size, lot_size)  # one lot at a price of one tick
     return Position(
@@ -100,8 +100,8 @@ class Positions(Aggregate[dict[PeerId, Position]]):
 
     def add_forgotten(self, forgotten: Forgotten) -> None:
         self._is_whole = forgotten.is_whole
-        for author, sums in forgotten.sums.items():
-            self._change(author, position_of(forgotten.market, sums), add)
+        for author, totals in forgotten.sums.items():
+            self._change(author, position_of(forgotten.market, totals), add)
 
     def add(self, event: Event) -> None:
         self._count(event, add)

@@ -37,7 +37,7 @@ from gossipbook.replica.queries import Queries
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.trade_sums import (
     NOTHING,
-    TradeSums,
+    TradeTotals,
     digest_of,
 )
 
@@ -75,7 +75,7 @@ class EndedHistory(NamedTuple):
 
     markets: Sequence[MarketReplica]
     logs: Mapping[PeerId, AuthorLog]
-    sums: TradeSums | None
+    totals: TradeTotals | None
     """The trade totals at the end of the history; None unless they were certified."""
 
 
@@ -175,10 +175,10 @@ class Checkpointer:
         )
         ledgers, blocks = ledger.appended(segments, sealed_ms=self._sealed.time_ms)
         self._unwritten.add(number, blocks)
-        sums = self._pruned_history.sums_at(number)
-        assert sums is not None
+        totals = self._pruned_history.totals_at(number)
+        assert totals is not None
         revisions, approvals = self._table.genesis.later_revisions, tuple(self._table.approvals)
-        return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers)
+        return Extension(revisions, approvals, totals.encode(), ledger.origin, ledgers)
 
     def _begin_interval(self) -> None:
         """Start counting the commands until the next checkpoint."""
@@ -247,9 +247,9 @@ class Checkpointer:
 
     def to_store(self, checkpoint: Checkpoint) -> Checkpoint:
         """Return a retained checkpoint with this peer's local metadata attached."""
-        has_sums = checkpoint.extension is not None
+        has_totals = checkpoint.extension is not None
         return checkpoint.with_metadata(
-            self._pruned_history.beside(checkpoint.number, has_sums=has_sums)
+            self._pruned_history.beside(checkpoint.number, has_totals=has_totals)
         )
 
     def metadata_for_continuation(self, genesis: Genesis, late: Sequence[CarriedEntry]) -> bytes:
@@ -262,7 +262,7 @@ class Checkpointer:
         self._pruned_history.end(
             self._sealed.number + 1, engines, self._table.genesis.markets, keeps_tentative=True
         )
-        nothing = TradeSums.beginning(genesis, 0, 0)
+        nothing = TradeTotals.beginning(genesis, 0, 0)
         return self._pruned_history.moved(genesis, nothing, at=0, is_certified=False).beside(0)
 
     # ---------------------------------------------------------------- installing
@@ -303,26 +303,33 @@ class Checkpointer:
         for market in self._markets:
             self.carried(market.index)  # rebuilds an engine that is too corrupt to read
         engines = [market.engine for market in self._markets]
-        had_sums = self._pruned_history.is_certified
+        had_totals = self._pruned_history.is_certified
         self._anchor_ledger()
         known = self._pruned_history.end(
             checkpoint.number, engines, checkpoint.network(self._table.genesis).markets
         )
-        return EndedHistory(self._markets, self._logs, known if had_sums else None)
+        return EndedHistory(self._markets, self._logs, known if had_totals else None)
 
     def record_missed_orders(self, ended: EndedHistory) -> None:
         """Record which of this peer's orders closed between the ``ended`` history and the
         checkpoint that the replica has just skipped to.
         """
         checkpoint, owner = self._checkpoints[0], self._pruned_history.owner
-        sums, known = self._pruned_history.sums_at(checkpoint.number), ended.sums
-        if owner is None or owner not in ended.logs or sums is None or checkpoint.extension is None:
+        totals, known = self._pruned_history.totals_at(checkpoint.number), ended.totals
+        if (
+            owner is None
+            or owner not in ended.logs
+            or totals is None
+            or checkpoint.extension is None
+        ):
             return
         log, length = ended.logs[owner], self._logs[owner].length if owner in self._logs else 0
         if log.length < length:
             return  # own entries that the store has lost may have replaced any order
         growth = (
-            sums.growth_since(known) if known is not None and sums.since == known.since else None
+            totals.growth_since(known)
+            if known is not None and totals.since == known.since
+            else None
         )
         until_ms = max(self._sealed.time_ms, checkpoint.latest_entry_ms)
         has_unknown_cancels = int(self._is_closed(owner))
@@ -372,34 +379,34 @@ class Checkpointer:
             for market in self._markets[: len(first.market_parts)]
         ]
 
-    def lacks_sums_for(self, seal: Seal) -> bool:
+    def lacks_totals_for(self, seal: Seal) -> bool:
         """Return whether the replica must fetch trade totals before it can commit this seal. Only
         the upgrade seal commits to trade totals.
         """
-        return isinstance(seal, UpgradeSeal) and self.sums_named_by(seal) is None
+        return isinstance(seal, UpgradeSeal) and self.totals_named_by(seal) is None
 
-    def sums_named_by(self, seal: UpgradeSeal) -> TradeSums | None:
+    def totals_named_by(self, seal: UpgradeSeal) -> TradeTotals | None:
         """Return the trade totals that an upgrade seal commits to, as of the latest checkpoint;
         None if they cannot be derived locally. The seal's totals may start counting at a later
         checkpoint than the local ones.
         """
         number = self._checkpoints[-1].number
-        sums = self._pruned_history.sums_at(number)
-        assert sums is not None, "a retained checkpoint has no trade totals"
+        totals = self._pruned_history.totals_at(number)
+        assert totals is not None, "a retained checkpoint has no trade totals"
         for checkpoint in self._checkpoints:
-            if checkpoint.number == seal.sums_since != sums.since:
+            if checkpoint.number == seal.totals_since != totals.since:
                 time_ms, earlier = (
                     checkpoint.state(self._table.genesis).time_ms,
-                    self._pruned_history.sums_at(checkpoint.number),
+                    self._pruned_history.totals_at(checkpoint.number),
                 )
                 assert earlier is not None
-                nothing = TradeSums.beginning(self._table.genesis, checkpoint.number, time_ms)
-                sums = nothing.plus(sums.growth_since(earlier))
-        if sums.since != seal.sums_since or not sums.is_encodable:
+                nothing = TradeTotals.beginning(self._table.genesis, checkpoint.number, time_ms)
+                totals = nothing.plus(totals.growth_since(earlier))
+        if totals.since != seal.totals_since or not totals.is_encodable:
             return None
         return (
-            sums
-            if digest_of(self._table.genesis, number, sums.encode()) == seal.sums_digest
+            totals
+            if digest_of(self._table.genesis, number, totals.encode()) == seal.totals_digest
             else None
         )
 

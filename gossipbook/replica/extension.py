@@ -38,8 +38,8 @@ class Extension(NamedTuple):
     revisions: tuple[Market, ...]
     """The market revisions made since the genesis."""
     approvals: tuple[Approval, ...]
-    sums: bytes
-    """Encoded ``TradeSums``."""
+    totals: bytes
+    """Encoded ``TradeTotals``."""
     origin: Origin
     ledgers: tuple[MarketLedger, ...]
 
@@ -54,7 +54,7 @@ class Extension(NamedTuple):
         ledgers: list[Encodable] = [
             [first, position, pack_references(roots)] for first, position, roots in self.ledgers
         ]
-        rest = [encode(approvals), encode(self.sums), encode([*self.origin]), encode(ledgers)]
+        rest = [encode(approvals), encode(self.totals), encode([*self.origin]), encode(ledgers)]
         start = [MARKER, array_head(2 + len(rest)), encode(LEVEL), array_head(len(revisions))]
         return b"".join([*start, *revisions, *rest])
 
@@ -63,7 +63,14 @@ class Extension(NamedTuple):
         """Decode a checkpoint's extension. Raises EncodingError."""
         fields: Any = decode(data[1:], max_size=len(data)) if data.startswith(MARKER) else None
         match fields:
-            case [level, [*revisions], [*approvals], bytes(sums), [int(), int()] as at, [*ledgers]]:
+            case [
+                level,
+                [*revisions],
+                [*approvals],
+                bytes(totals),
+                [int(), int()] as at,
+                [*ledgers],
+            ]:
                 if level != LEVEL or max(at) > MAX_START_MS:
                     raise EncodingError(
                         f"invalid checkpoint extension: unknown protocol level {level}, "
@@ -72,13 +79,13 @@ class Extension(NamedTuple):
                 return Extension(
                     decode_revisions(revisions),
                     tuple(map(_read_approval, approvals)),
-                    sums,
+                    totals,
                     Origin(*at),
                     tuple(map(_read_ledger, ledgers)),
                 )
         raise EncodingError(
             "invalid checkpoint extension: "
-            "expected [level, revisions, approvals, sums, origin, ledgers]"
+            "expected [level, revisions, approvals, totals, origin, ledgers]"
         )
 
 

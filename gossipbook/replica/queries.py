@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from gossipbook.book.accounts import Sums
+from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.book.order_book import Book
@@ -21,7 +21,7 @@ from gossipbook.replica.history.ledger_state import LedgerState
 from gossipbook.replica.history.pruned import PrunedHistory, newest
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
 from gossipbook.replica.revisions.market_table import MarketTable, Revision
-from gossipbook.replica.trade_sums import Forgotten, SumsByAuthor, add_sums
+from gossipbook.replica.trade_sums import Forgotten, TotalsByAuthor, add_totals
 
 
 class Queries:
@@ -103,23 +103,23 @@ class Queries:
         market, start = self.market(symbol), self.history_start
         if market.index >= len(start.market_parts) or start.number == 0:
             return market.history()
-        sums = self._pruned_history.sums_at(start.number)
-        assert sums is not None, "a retained checkpoint has no trade totals"
+        totals = self._pruned_history.totals_at(start.number)
+        assert totals is not None, "a retained checkpoint has no trade totals"
         trades = range(start.totals[market.index].trades)
-        forgotten = self.pruned_trades(market.index, start.number, sums.markets, trades)
+        forgotten = self.pruned_trades(market.index, start.number, totals.markets, trades)
         return replace(market.history(), forgotten=forgotten)
 
     def pruned_trades(
-        self, index: int, number: int, sums: Sequence[SumsByAuthor], trades: range = range(0)
+        self, index: int, number: int, totals: Sequence[TotalsByAuthor], trades: range = range(0)
     ) -> Forgotten:
-        """Return the summary of the pruned trades of market ``index``. ``sums`` are the totals of
+        """Return the summary of the pruned trades of market ``index``. ``totals`` are the totals of
         all markets, in the units of checkpoint ``number``."""
         market, latest_ms = (
             self._pruned_history.markets_at(number)[index],
             self.history_start.latest_entry_ms,
         )
         return Forgotten(
-            market, time_at(latest_ms), sums[index], self._pruned_history.is_certified, trades
+            market, time_at(latest_ms), totals[index], self._pruned_history.is_certified, trades
         )
 
     # ---------------------------------------------------------------- orders
@@ -159,20 +159,20 @@ class Queries:
 
     # ---------------------------------------------------------------- positions
 
-    def traded(self, market: MarketReplica, author: PeerId, *, final: bool) -> Sums:
+    def traded(self, market: MarketReplica, author: PeerId, *, final: bool) -> AuthorTotals:
         """Return an author's trade totals in a market since ``counted_since``. Raises
         PositionUnknown."""
-        self._require_sums()
+        self._require_totals()
         before = self._pruned_history.traded(market.index, author)
-        return add_sums(before, market.sums_of(author, final=final))
+        return add_totals(before, market.totals_of(author, final=final))
 
     @property
     def counted_since(self) -> datetime:
         """The time from which trade totals are counted. Raises PositionUnknown."""
-        self._require_sums()
+        self._require_totals()
         return time_at(self._pruned_history.since_ms)
 
-    def _require_sums(self) -> None:
+    def _require_totals(self) -> None:
         if not self._pruned_history.is_certified:
             raise PositionUnknown(
                 "positions are unknown: this peer started from a checkpoint and lacks the earlier "

@@ -14,7 +14,7 @@ from itertools import zip_longest
 from struct import Struct
 from typing import Any, Final, TypeAlias
 
-from gossipbook.book.accounts import Sums
+from gossipbook.book.accounts import AuthorTotals
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Genesis, Market
@@ -25,11 +25,11 @@ from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 __all__ = ["Forgotten"]
 
-SumsByAuthor: TypeAlias = Mapping[PeerId, Sums]
+TotalsByAuthor: TypeAlias = Mapping[PeerId, AuthorTotals]
 
-NOTHING: Final[Sums] = (0, 0, 0, 0)
+NOTHING: Final[AuthorTotals] = (0, 0, 0, 0)
 
-NO_SUMS: Final[SumsByAuthor] = {}
+NO_AUTHORS: Final[TotalsByAuthor] = {}
 
 _SIZES = (16, 16, 32, 32)  # the same widths as a market's totals
 ROW_BYTES: Final = 32 + sum(_SIZES)
@@ -53,13 +53,13 @@ class Forgotten:
 
     market: Market
     latest: datetime
-    sums: SumsByAuthor
+    sums: TotalsByAuthor
     is_whole: bool
     trades: range = range(0)
 
 
 @dataclass(frozen=True, slots=True)
-class TradeSums:
+class TradeTotals:
     """The trade totals of all authors at a checkpoint, by market.
 
     They cover the trades after checkpoint ``since``, whose time is ``since_ms``. ``since`` is 0,
@@ -68,27 +68,27 @@ class TradeSums:
 
     since: int
     since_ms: int
-    markets: tuple[SumsByAuthor, ...]
+    markets: tuple[TotalsByAuthor, ...]
 
     @staticmethod
-    def beginning(genesis: Genesis, number: int, time_ms: int) -> "TradeSums":
+    def beginning(genesis: Genesis, number: int, time_ms: int) -> "TradeTotals":
         """Return empty totals that count from checkpoint ``number``."""
         began_ms = time_ms if number else genesis.start_ms
-        return TradeSums(number, began_ms, ({},) * len(genesis.markets))
+        return TradeTotals(number, began_ms, ({},) * len(genesis.markets))
 
-    def not_begun(self) -> "TradeSums":
+    def not_begun(self) -> "TradeTotals":
         """Return empty trade totals with the same starting checkpoint as this object."""
         return replace(self, markets=({},) * len(self.markets))
 
     def in_units(
         self, places: Iterable[int | None], factors: Sequence[tuple[int, int]]
-    ) -> "TradeSums":
+    ) -> "TradeTotals":
         """Convert the totals to another market table. ``places`` has the old index of each new
         market, or None; ``factors`` has the (tick, lot) conversion factors of each old market.
         """
-        tables: list[SumsByAuthor] = []
+        tables: list[TotalsByAuthor] = []
         for place in places:
-            table: SumsByAuthor = {} if place is None else self.markets[place]
+            table: TotalsByAuthor = {} if place is None else self.markets[place]
             ticks, lots = (1, 1) if place is None else factors[place]
             value = lots * ticks
             tables.append(
@@ -99,7 +99,7 @@ class TradeSums:
             )
         return replace(self, markets=tuple(tables))
 
-    def revised(self, old: Sequence[Market], new: Sequence[Market]) -> "TradeSums":
+    def revised(self, old: Sequence[Market], new: Sequence[Market]) -> "TradeTotals":
         """Convert the totals from the markets ``old`` to ``new``, which may have more markets and
         finer units.
         """
@@ -108,25 +108,25 @@ class TradeSums:
         places = [place if place < len(old) else None for place in range(len(new))]
         return self.in_units(places, [*map(Units.between, old, new)])
 
-    def plus(self, later: Sequence[SumsByAuthor]) -> "TradeSums":
+    def plus(self, later: Sequence[TotalsByAuthor]) -> "TradeTotals":
         """Return the totals with later trades added."""
-        markets = zip_longest(self.markets, later, fillvalue=NO_SUMS)
+        markets = zip_longest(self.markets, later, fillvalue=NO_AUTHORS)
         return replace(self, markets=tuple(_added(table, more, 1) for table, more in markets))
 
-    def growth_since(self, earlier: "TradeSums") -> tuple[SumsByAuthor, ...]:
+    def growth_since(self, earlier: "TradeTotals") -> tuple[TotalsByAuthor, ...]:
         """Return these totals minus ``earlier``. Amounts are negative if ``earlier`` is newer."""
-        markets = zip_longest(self.markets, earlier.markets, fillvalue=NO_SUMS)
+        markets = zip_longest(self.markets, earlier.markets, fillvalue=NO_AUTHORS)
         return tuple(_added(table, less, -1) for table, less in markets)
 
-    def adds_up_to(self, totals: Iterable[tuple[int, int]]) -> bool:
+    def adds_up_to(self, volumes: Iterable[tuple[int, int]]) -> bool:
         """Return whether the authors' trade totals match the volume of each market. Both the sum of
-        all buys and the sum of all sells must equal that volume. ``totals`` has each market's
+        all buys and the sum of all sells must equal that volume. ``volumes`` has each market's
         volume, as (lots, price x lots).
         """
         return all(
             [sum(column) for column in zip(NOTHING, *table.values(), strict=True)]
             == [lots, lots, notional, notional]
-            for table, (lots, notional) in zip(self.markets, totals, strict=True)
+            for table, (lots, notional) in zip(self.markets, volumes, strict=True)
         )
 
     @property
@@ -134,19 +134,19 @@ class TradeSums:
         """Whether all trade totals are non-negative. The totals count from checkpoint ``since``, so
         they can be negative at an earlier checkpoint.
         """
-        return all(min(sums) >= 0 for table in self.markets for sums in table.values())
+        return all(min(totals) >= 0 for table in self.markets for totals in table.values())
 
     def encode(self) -> bytes:
         """Return the canonical encoding of the totals."""
         return encode([self.since, self.since_ms, *map(_packed, self.markets)])
 
     @staticmethod
-    def decode(data: bytes, genesis: Genesis) -> "TradeSums":
+    def decode(data: bytes, genesis: Genesis) -> "TradeTotals":
         """Decode trade totals. Raises EncodingError."""
         fields: Any = decode(data, max_size=len(data))
         match fields:
             case [int(since), int(since_ms), *tables] if len(tables) == len(genesis.markets):
-                return TradeSums(since, since_ms, tuple(map(_unpacked, tables)))
+                return TradeTotals(since, since_ms, tuple(map(_unpacked, tables)))
         raise EncodingError("invalid trade totals: expected [since, time, one table per market]")
 
 
@@ -167,32 +167,32 @@ def most_bytes(genesis: Genesis, author_count: int) -> int:
     return 32 + len(genesis.markets) * (16 + ROW_BYTES * author_count)
 
 
-def add_sums(sums: Sums, more: Sums, sign: int = 1) -> Sums:
-    """Return ``sums`` plus ``more``, or minus ``more`` with ``sign=-1``."""
-    (bought, sold, spent, received), (b, s, p, r) = sums, more
+def add_totals(totals: AuthorTotals, more: AuthorTotals, sign: int = 1) -> AuthorTotals:
+    """Return ``totals`` plus ``more``, or minus ``more`` with ``sign=-1``."""
+    (bought, sold, spent, received), (b, s, p, r) = totals, more
     return bought + sign * b, sold + sign * s, spent + sign * p, received + sign * r
 
 
-def _added(table: SumsByAuthor, more: SumsByAuthor, sign: int) -> dict[PeerId, Sums]:
+def _added(table: TotalsByAuthor, more: TotalsByAuthor, sign: int) -> dict[PeerId, AuthorTotals]:
     added = dict(table)
-    for author, sums in more.items():
-        added[author] = add_sums(added.get(author, NOTHING), sums, sign)
+    for author, totals in more.items():
+        added[author] = add_totals(added.get(author, NOTHING), totals, sign)
         if added[author] == NOTHING:
             del added[author]
     return added
 
 
-def _packed(table: SumsByAuthor) -> bytes:
+def _packed(table: TotalsByAuthor) -> bytes:
     return b"".join(
-        author + b"".join([n.to_bytes(size, "big") for n, size in zip(sums, _SIZES, strict=True)])
-        for author, sums in sorted(table.items())
+        author + b"".join([n.to_bytes(size, "big") for n, size in zip(totals, _SIZES, strict=True)])
+        for author, totals in sorted(table.items())
     )
 
 
-def _unpacked(packed: Any) -> dict[PeerId, Sums]:
+def _unpacked(packed: Any) -> dict[PeerId, AuthorTotals]:
     if type(packed) is not bytes or len(packed) % ROW_BYTES:
         raise EncodingError(f"invalid trade totals: expected {ROW_BYTES} bytes per author")
-    table: dict[PeerId, Sums] = {}
+    table: dict[PeerId, AuthorTotals] = {}
     for author, *values in _ROW.iter_unpack(packed):
         bought, sold, spent, received = (int.from_bytes(value, "big") for value in values)
         table[PeerId(author)] = bought, sold, spent, received

@@ -312,8 +312,13 @@ def _check_ledger_against_peer(peer: SimulatedPeer, symbol: str, ledger: LedgerP
     _assert_same(where + "the ledger's end and the final trade count", ledger.next, count)
     final = peer.trades(symbol, final=True)
     _assert_same_suffix(where + "the ledger and the final trades", ledger, final, is_whole=False)
-    sums = replica.pruned_history.sums_at(replica.checkpoints[-1].number)
-    if len(ledger) < count or not replica.pruned_history.is_certified or sums is None or sums.since:
+    recorded = replica.pruned_history.totals_at(replica.checkpoints[-1].number)
+    if (
+        len(ledger) < count
+        or not replica.pruned_history.is_certified
+        or recorded is None
+        or recorded.since
+    ):
         return  # the ledger and the positions cover different ranges of trades
     totals = {author: [Fraction(0)] * 4 for author in replica.logs}
     for trade in ledger:

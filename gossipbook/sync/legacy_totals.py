@@ -23,7 +23,7 @@ from gossipbook.log.seal import UpgradeSeal
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.trade_sums import TradeSums, digest_of, most_bytes
+from gossipbook.replica.trade_sums import TradeTotals, digest_of, most_bytes
 from gossipbook.sync.checkpoints import Checkpoints
 
 POLL_US = 250_000
@@ -140,7 +140,7 @@ class TotalsDownload:
         self._checkpoints = checkpoints
         self._download: _Download | None = None
         self._lacking_since_us: int | None = None
-        self._encoded: tuple[TradeSums, int, bytes, bytes] | None = None
+        self._encoded: tuple[TradeTotals, int, bytes, bytes] | None = None
         outbox.add_timer("totals", self._request_parts)
 
     @property
@@ -173,14 +173,14 @@ class TotalsDownload:
         start fetching them.
         """
         history, number = self._replica.pruned_history, self._replica.checkpoints[-1].number
-        wanted = _Wanted(number, seal.sums_since, seal.sums_digest)
+        wanted = _Wanted(number, seal.totals_since, seal.totals_digest)
         if self._download is not None and self._download.wanted == wanted:
             return False
-        if (sums := self._replica.checkpointer.sums_named_by(seal)) is None:
+        if (totals := self._replica.checkpointer.totals_named_by(seal)) is None:
             self._fetch(wanted)
             return False
-        if not history.is_certified or sums != history.sums_at(number):
-            self._adopt(number, sums)
+        if not history.is_certified or totals != history.totals_at(number):
+            self._adopt(number, totals)
         return True
 
     def _initial(self) -> _Wanted | None:
@@ -190,17 +190,17 @@ class TotalsDownload:
             return None
         return _Wanted(end.number, end.sums_since, end.sums_digest)
 
-    def _adopt(self, number: int, sums: TradeSums) -> None:
+    def _adopt(self, number: int, totals: TradeTotals) -> None:
         history = self._replica.pruned_history
-        current = history.sums_at(number)
+        current = history.totals_at(number)
         assert current is not None, "a retained checkpoint has no trade totals"
-        if history.is_certified and current.since == sums.since:
+        if history.is_certified and current.since == totals.since:
             detail = "the local trade totals were wrong, and were replaced by the certified ones"
-            ours, theirs = (self._encode(number, either)[1] for either in (current, sums))
+            ours, theirs = (self._encode(number, either)[1] for either in (current, totals))
             self._outbox.emit(
                 Divergence("healed", None, number, None, None, None, ours, theirs, detail)
             )
-        self._replica.adopt_sums(number, sums)
+        self._replica.adopt_totals(number, totals)
         self._download = None
         watched = self._replica.emits_updates
         for update in self._replica.checkpointer.take_totals_updates(watched=watched):
@@ -260,7 +260,7 @@ class TotalsDownload:
         else:
             self._adopt(checkpoint.number, self._verified(download, checkpoint))
 
-    def _verified(self, download: _Download, checkpoint: Checkpoint) -> TradeSums:
+    def _verified(self, download: _Download, checkpoint: Checkpoint) -> TradeTotals:
         """Return the totals of a complete download. Raises RemoteError if they are false."""
         genesis, (number, since, digest) = self._replica.genesis, download.wanted
         encoded = b"".join([download.parts[place] for place in sorted(download.parts)])
@@ -268,12 +268,12 @@ class TotalsDownload:
             digest_of(genesis, number, encoded) == digest,
             "it sent trade totals that do not match the certified digest",
         )
-        sums = TradeSums.decode(encoded, genesis)
+        totals = TradeTotals.decode(encoded, genesis)
         require(
-            sums.since == since and (since > 0 or sums.adds_up_to(checkpoint.traded)),
+            totals.since == since and (since > 0 or totals.adds_up_to(checkpoint.traded)),
             "it sent trade totals that contradict their checkpoint",
         )
-        return sums
+        return totals
 
     def _retained_checkpoint(self, number: int) -> Checkpoint | None:
         """Return the checkpoint with this number; None if it has been pruned."""
@@ -282,21 +282,21 @@ class TotalsDownload:
     # ---------------------------------------------------------------- serving
 
     def on_get_sums(self, link: Link, request: GetSums) -> None:
-        sums = self._replica.pruned_history.sums_at(request.number)
-        if sums is None or not self._replica.pruned_history.is_certified:
+        totals = self._replica.pruned_history.totals_at(request.number)
+        if totals is None or not self._replica.pruned_history.is_certified:
             return
-        if sums.since > request.number:
+        if totals.since > request.number:
             return  # totals that start later are negative here, and have no encoding
-        encoded, digest = self._encode(request.number, sums)
+        encoded, digest = self._encode(request.number, totals)
         data = encoded[request.place * PART_BYTES : (request.place + 1) * PART_BYTES]
         if digest == request.digest and data and link.serving.take(len(data), self._outbox.now_us):
             count = -(-len(encoded) // PART_BYTES)
             self._outbox.send(link.id, SumsPart(digest, request.place, count, data))
 
-    def _encode(self, number: int, sums: TradeSums) -> tuple[bytes, bytes]:
+    def _encode(self, number: int, totals: TradeTotals) -> tuple[bytes, bytes]:
         """Return the encoded trade totals and their digest. The latest result is cached."""
-        if self._encoded is None or self._encoded[0] is not sums or self._encoded[1] != number:
-            encoded = sums.encode()
+        if self._encoded is None or self._encoded[0] is not totals or self._encoded[1] != number:
+            encoded = totals.encode()
             digest = digest_of(self._replica.genesis, number, encoded)
-            self._encoded = sums, number, encoded, digest
+            self._encoded = totals, number, encoded, digest
         return self._encoded[2:]

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from reference.matching import NaiveMarket, random_commands
 
-from gossipbook.book.accounts import Sums
+from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.events import Event, Fill, Trade
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, IOC
@@ -21,9 +21,9 @@ A, B = b"a" * 32, b"b" * 32
 TEA = Market("TEA", tick_size="0.5", lot_size="0.1")
 
 
-def naive_sums(events: Iterable[list[Event]]) -> dict[bytes, Sums]:
+def naive_totals(events: Iterable[list[Event]]) -> dict[bytes, AuthorTotals]:
     """Sum each trade for both sides, in lots and in ticks x lots."""
-    sums: dict[bytes, Sums] = {}
+    sums: dict[bytes, AuthorTotals] = {}
     for event in (event for batch in events for event in batch):
         for fill in event.fills if isinstance(event, Trade) else ():
             lots = int(fill.quantity / TEA.lot_size)
@@ -62,10 +62,10 @@ def test_totals_and_fills_match_reference_after_rollbacks(seed: int, self_trade:
         engine.final_position = final = random.between(
             min(engine.final_position, engine.position), engine.position
         )
-        now = naive_sums(model.events[: engine.position])
-        final_totals = naive_sums(model.events[:final])
+        now = naive_totals(model.events[: engine.position])
+        final_totals = naive_totals(model.events[:final])
         if random.chance(40_000):
-            assert engine.final_sums() == final_totals
+            assert engine.final_totals() == final_totals
         for author in {key[0] for key, _ in commands}:
             made = fills_of(author, model.events[: engine.position])
             assert engine.fills(author) == made
@@ -82,8 +82,8 @@ def test_totals_and_fills_match_reference_after_rollbacks(seed: int, self_trade:
             closed = [order for order in orders if order and order.state != "open"]
             assert engine.closed_by(author, None) == closed
             assert engine.closed_by(author, last) == closed[max(0, len(closed) - last) :]
-            assert engine.sums_of(author, final=False) == now.get(author, (0, 0, 0, 0))
-            assert engine.sums_of(author, final=True) == final_totals.get(author, (0, 0, 0, 0))
+            assert engine.totals_of(author, final=False) == now.get(author, (0, 0, 0, 0))
+            assert engine.totals_of(author, final=True) == final_totals.get(author, (0, 0, 0, 0))
         engine.rewind(random.between(final, engine.position))
 
 
@@ -91,11 +91,11 @@ def test_self_trade_counts_on_both_sides() -> None:
     engine = MatchingEngine(TEA)
     engine.apply((A, 0, 0), Placement(0, BUY, 10, 3, GTC))
     engine.apply((A, 1, 0), Placement(0, SELL, 0, 2, IOC))
-    assert engine.sums_of(A, final=False) == (2, 2, 20, 20)
-    assert engine.sums_of(A, final=True) == (0, 0, 0, 0)
-    assert engine.final_sums() == {}
+    assert engine.totals_of(A, final=False) == (2, 2, 20, 20)
+    assert engine.totals_of(A, final=True) == (0, 0, 0, 0)
+    assert engine.final_totals() == {}
     engine.final_position = 2
-    assert engine.final_sums() == {A: (2, 2, 20, 20)}
+    assert engine.final_totals() == {A: (2, 2, 20, 20)}
 
 
 @pytest.mark.parametrize("is_queried_before", [True, False])
@@ -105,7 +105,7 @@ def test_rollback_removes_trades_from_author_totals(is_queried_before: bool) -> 
     engine.apply((B, 0, 0), Placement(0, SELL, 0, 2, IOC))
     engine.final_position = 2
     if is_queried_before:
-        assert engine.final_sums() == {A: (2, 0, 20, 0), B: (0, 2, 0, 20)}
+        assert engine.final_totals() == {A: (2, 0, 20, 0), B: (0, 2, 0, 20)}
     engine.rewind(1)
-    assert engine.sums_of(B, final=False) == (0, 0, 0, 0)
-    assert engine.final_sums() == {}
+    assert engine.totals_of(B, final=False) == (0, 0, 0, 0)
+    assert engine.final_totals() == {}

@@ -22,7 +22,7 @@ from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.replica.history.unwritten_blocks import UnwrittenBlocks
 from gossipbook.replica.revisions.market_table import MarketTable
-from gossipbook.replica.trade_sums import TradeSums
+from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sim.adversaries import Adversary
 from gossipbook.sim.checkers import check_all
 from gossipbook.sync.checkpoints import Checkpoints
@@ -86,7 +86,7 @@ MIGHT_PROPOSE, PRUNE, RESOLVE = (
 
 def accept_second_upgrade(consensus: ConsensusEngine, seal: Seal) -> bool:
     if isinstance(seal, UpgradeSeal) and consensus._replica.is_upgraded:
-        return (seal.sums_since, seal.sums_digest) == consensus._activation._totals_digest()
+        return (seal.totals_since, seal.totals_digest) == consensus._activation._totals_digest()
     return MIGHT_PROPOSE(consensus, seal)
 
 
@@ -96,8 +96,8 @@ def skip_unknown_revisions(table: MarketTable, decoded: Any) -> Any:
     )
 
 
-def only_add_markets(sums: TradeSums, old: Any, new: Any) -> TradeSums:
-    return sums.plus([{}] * len(new))
+def only_add_markets(totals: TradeTotals, old: Any, new: Any) -> TradeTotals:
+    return totals.plus([{}] * len(new))
 
 
 def do_nothing(*_: object) -> None:
@@ -120,7 +120,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         lambda part, *_: part,
         0,
     ),
-    "positions are not converted": ("replica.trade_sums.TradeSums.revised", only_add_markets, 0),
+    "positions are not converted": ("replica.trade_sums.TradeTotals.revised", only_add_markets, 0),
     "an unknown revision voids only its command": (
         "replica.revisions.market_table.MarketTable._resolve",
         skip_unknown_revisions,

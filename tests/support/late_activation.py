@@ -57,8 +57,8 @@ class RollingUpgrade(Cluster):
             self._count_recoveries(peer)
 
     def _count_recoveries(self, peer: SimulatedPeer) -> None:
-        replica, sums = peer.replica, peer.running.totals_download
-        install_checkpoint, obtain, lacked = replica.install_checkpoint, sums.obtain, set()
+        replica, totals = peer.replica, peer.running.totals_download
+        install_checkpoint, obtain, lacked = replica.install_checkpoint, totals.obtain, set()
 
         def counted_install(checkpoint: Any, **kwargs: Any) -> Any:
             if checkpoint.number <= replica.sealed.number:
@@ -73,13 +73,13 @@ class RollingUpgrade(Cluster):
             return updates
 
         def counted_obtain(seal: Any) -> bool:
-            has_sums = obtain(seal)
-            if not has_sums and seal.id not in lacked:
+            has_totals = obtain(seal)
+            if not has_totals and seal.id not in lacked:
                 lacked.add(seal.id)
                 self.tally["upgrade seals met without the positions"] += 1
-            return has_sums
+            return has_totals
 
-        replica.install_checkpoint, sums.obtain = counted_install, counted_obtain
+        replica.install_checkpoint, totals.obtain = counted_install, counted_obtain
 
     def _note_lost_positions(self, membership: Any) -> None:
         witnesses = [peer for peer in self.correct_peers if peer.peer_id in membership.witnesses]

@@ -53,7 +53,7 @@ from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.listing import encode_listing
 from gossipbook.replica.membership import Admit, encode_change
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.trade_sums import TradeSums, digest_of
+from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.legacy_totals import GetSums, GetSumVotes, SumsPart, SumVotes
 
@@ -156,7 +156,7 @@ UPGRADED = upgraded()
 UPGRADE_SEAL = UPGRADED.seals[1].seal
 LEDGER_BLOCK = next(iter(UPGRADED.unwritten))
 
-SUMS = TradeSums(
+SUMS = TradeTotals(
     0,
     SEALED.start_ms,
     ({ALICE.author: (500, 0, 3_200_000, 0), BOB.author: (0, 500, 0, 3_200_000)},),

@@ -18,7 +18,7 @@ import gossipbook as gb
 from gossipbook.consensus.activation import Activation
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
 from gossipbook.peer.peer import _final_part as final_part
-from gossipbook.replica.trade_sums import TradeSums
+from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sync import legacy_totals
 
 GENESIS = gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
@@ -48,13 +48,13 @@ def positions(peer: gb.sim.SimulatedPeer) -> list[object]:
 
 def traded(cluster: gb.sim.Cluster, index: int) -> Counter[object]:
     """Return the quantities that each author bought and sold, from all of a peer's updates."""
-    sums: Counter[object] = Counter()
+    totals: Counter[object] = Counter()
     for update in cluster.peers[index].updates:
         for sign, events in ((-1, update.undone), (1, update.events)):
             for event in events:
                 for fill in event.fills if isinstance(event, gb.Trade) else ():
-                    sums[update.market, fill.order_id.author, fill.side] += sign * fill.quantity
-    return sums
+                    totals[update.market, fill.order_id.author, fill.side] += sign * fill.quantity
+    return totals
 
 
 @pytest.mark.long
@@ -144,13 +144,13 @@ def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
 
 
 def test_encoding_of_trade_totals_is_lossless_and_canonical() -> None:
-    sums = TradeSums.decode(SUMS, SEALED)
-    backwards = replace(sums, markets=(dict(reversed(sums.markets[0].items())),))
+    totals = TradeTotals.decode(SUMS, SEALED)
+    backwards = replace(totals, markets=(dict(reversed(totals.markets[0].items())),))
     assert backwards.encode() == SUMS
-    assert sums.adds_up_to([(500, 3_200_000)]) and not sums.adds_up_to([(500, 3_200_001)])
+    assert totals.adds_up_to([(500, 3_200_000)]) and not totals.adds_up_to([(500, 3_200_001)])
 
 
 @pytest.mark.parametrize("malformed", [b"", b"\0", SUMS[:-1], SUMS + b"\0"])
 def test_decode_rejects_malformed_trade_totals(malformed: bytes) -> None:
     with pytest.raises(gb.EncodingError):
-        TradeSums.decode(malformed, SEALED)
+        TradeTotals.decode(malformed, SEALED)

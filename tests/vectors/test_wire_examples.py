@@ -41,7 +41,7 @@ from gossipbook.protocol.messages import KINDS, decode_message, encode_message
 from gossipbook.replica.checkpoint import Checkpoint, Contents
 from gossipbook.replica.listing import SignedListing, decode_listing
 from gossipbook.replica.membership import Admit, decode_change, encode_change
-from gossipbook.replica.trade_sums import TradeSums
+from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.storage.tape import TapeReader, write_tape
 from gossipbook.transport.handshake import Hello, Transcript, decode_hello, decode_proof
 
@@ -243,7 +243,7 @@ def test_continued_genesis_follows_specification() -> None:
     parts = cbor2.dumps(first_part), BLOCKS["market-part"], b""
     contents = blake3(b"\x15gossipbook/1 contents" + contents_of(*parts)).digest()
     traded = (2, 0, 200, 0), (0, 2, 0, 200)
-    sums = TradeSums(0, START_MS, (dict(zip((ALICE, BOB), traded, strict=True)), {})).encode()
+    sums = TradeTotals(0, START_MS, (dict(zip((ALICE, BOB), traded, strict=True)), {})).encode()
     digest = blake3(b"\x1dgossipbook/1 first trade sums" + sums).digest()
     fields = cbor2.loads(BLOCKS["sealed-genesis"])
     fields[3].append(listed)

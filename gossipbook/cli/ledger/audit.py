@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from itertools import pairwise
 
-from gossipbook.book.accounts import Sums
+from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.commands import SIDES
 from gossipbook.cli.common.settlement import describe_beginning
 from gossipbook.errors import EncodingError
@@ -126,13 +126,13 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
     replica = ledger.peer.replica
     checkpoint, markets = replica.checkpoints[-1], []
     ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
-    sums = replica.pruned_history.sums_at(checkpoint.number)
-    assert sums is not None, "a retained checkpoint has no trade totals"
+    totals = replica.pruned_history.totals_at(checkpoint.number)
+    assert totals is not None, "a retained checkpoint has no trade totals"
     for index, market in enumerate(replica.genesis.markets):
         audit = MarketAudit(replica.queries.ledger(market.symbol))
         _walk(audit, ledger)
         if index < len(checkpoint.market_parts):
-            _compare(audit, checkpoint, index, _in_decimals(market, sums.markets[index]))
+            _compare(audit, checkpoint, index, _in_decimals(market, totals.markets[index]))
         else:
             audit.positions_match = True  # listed after the checkpoint, so it has no trades there
         audit.trade_count += sum(span.end - span.first for span, _ in audit.snapshot.segments)
@@ -191,7 +191,7 @@ def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots
         raise EncodingError("the block's trade times or command counts contradict its reference")
     audit.block_count += 1
     audit.trade_count += rows.count
-    for author, amounts in _in_decimals(rows.market, _sums_of(rows)).items():
+    for author, amounts in _in_decimals(rows.market, _totals_of(rows)).items():
         audit.amounts[author] = [*map(add, audit.amounts.get(author, [ZERO] * 4), amounts)]
     return children
 
@@ -222,8 +222,8 @@ def _compare(audit: MarketAudit, checkpoint: Checkpoint, index: int, positions: 
         )
 
 
-def _sums_of(rows: Rows) -> dict[PeerId, Sums]:
-    columns, sums = rows.columns, {author: [0, 0, 0, 0] for author in rows.authors}
+def _totals_of(rows: Rows) -> dict[PeerId, AuthorTotals]:
+    columns, totals = rows.columns, {author: [0, 0, 0, 0] for author in rows.authors}
     for taker, maker, side, price, lots in zip(
         columns.takers,
         columns.makers,
@@ -233,22 +233,20 @@ def _sums_of(rows: Rows) -> dict[PeerId, Sums]:
         strict=True,
     ):
         buyer, seller = (taker, maker) if SIDES[side] == "buy" else (maker, taker)
-        sums[buyer][0] += lots
-        sums[seller][1] += lots
-        sums[buyer][2] += price * lots
-        sums[seller][3] += price * lots
-    return {author: (totals[0], totals[1], totals[2], totals[3]) for author, totals in sums.items()}
+        totals[buyer][0] += lots
+        totals[seller][1] += lots
+        totals[buyer][2] += price * lots
+        totals[seller][3] += price * lots
+    return {author: (row[0], row[1], row[2], row[3]) for author, row in totals.items()}
 
 
-def _in_decimals(market: Market, sums: Mapping[PeerId, Sums]) -> Amounts:
+def _in_decimals(market: Market, totals: Mapping[PeerId, AuthorTotals]) -> Amounts:
     """Convert each author's traded quantities and cash from lots and ticks to decimals.
 
     Decimals stay comparable when a market's tick or lot size changes.
     """
     lot, cash = market.lot_size, multiply(market.tick_size, market.lot_size)
-    return {
-        author: [*map(multiply, totals, (lot, lot, cash, cash))] for author, totals in sums.items()
-    }
+    return {author: [*map(multiply, row, (lot, lot, cash, cash))] for author, row in totals.items()}
 
 
 def _without(span: Span, anchors: Iterable[Reference]) -> list[Span]:

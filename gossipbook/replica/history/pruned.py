@@ -16,7 +16,7 @@ from heapq import merge
 from itertools import islice, repeat
 from typing import Any, Final, NamedTuple, get_args
 
-from gossipbook.book.accounts import Sums
+from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.matching import MatchingEngine
@@ -31,7 +31,7 @@ from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.history.missed_orders import MissedOrders
 from gossipbook.replica.names.roster import Roster
-from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, digest_of
+from gossipbook.replica.trade_sums import NOTHING, TotalsByAuthor, TradeTotals, digest_of
 
 MAX_CLOSED: Final = 1_000
 """How many of a peer's own closed orders survive pruning. They take about 100 kB in the store."""
@@ -55,10 +55,10 @@ _STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
 class _Summary(NamedTuple):
     """The summary of history up to one checkpoint."""
 
-    sums: TradeSums
+    totals: TradeTotals
     closed: tuple[OrderStatus, ...]
     markets: Sequence[Market]
-    """The markets at the checkpoint, which define the units of ``sums``."""
+    """The markets at the checkpoint, which define the units of ``totals``."""
 
 
 class CarriedEntry(NamedTuple):
@@ -96,13 +96,13 @@ class PrunedHistory:
         """
         self.roster = Roster(owner)
         """The roster as of the latest seal. To replay earlier seals into it changes nothing."""
-        self._digest: tuple[TradeSums, bytes] | None = None
-        self._first: TradeSums | None = None
+        self._digest: tuple[TradeTotals, bytes] | None = None
+        self._first: TradeTotals | None = None
         """Trade totals from the store that start at a later checkpoint than the replica has
         reached; otherwise None. The totals are adopted when replay of the stored logs reaches that
         checkpoint.
         """
-        self._correction: Sequence[SumsByAuthor] | None = None
+        self._correction: Sequence[TotalsByAuthor] | None = None
 
     def begin(self, checkpoint: Checkpoint, time_ms: int) -> None:
         """Reset the summary to a checkpoint created at ``time_ms``, and load the checkpoint's local
@@ -112,26 +112,31 @@ class PrunedHistory:
         self._first = None
         self._genesis = genesis = checkpoint.network(self._genesis)
         number, known, before = checkpoint.number, self._read(checkpoint), self._at
-        if known is not None and known.sums.since > number:
-            self._first, self.is_certified = known.sums, False
-            sums = TradeSums.beginning(genesis, number, time_ms)
-            known = known._replace(sums=sums)
+        if known is not None and known.totals.since > number:
+            self._first, self.is_certified = known.totals, False
+            totals = TradeTotals.beginning(genesis, number, time_ms)
+            known = known._replace(totals=totals)
         if known is None and checkpoint.extension is not None:
             closed = before.get(number, before[max(before)]).closed if before else ()
-            sums, self.is_certified = TradeSums.decode(checkpoint.extension.sums, genesis), True
-            known = _Summary(sums, self._still_closed(closed, checkpoint), genesis.markets)
+            totals, self.is_certified = (
+                TradeTotals.decode(checkpoint.extension.totals, genesis),
+                True,
+            )
+            known = _Summary(totals, self._still_closed(closed, checkpoint), genesis.markets)
         if known is None:
-            sums = TradeSums.beginning(genesis, number, time_ms)
+            totals = TradeTotals.beginning(genesis, number, time_ms)
             closed = before[max(before)].closed if before else ()
-            known = _Summary(sums, self._still_closed(closed, checkpoint), genesis.markets)
+            known = _Summary(totals, self._still_closed(closed, checkpoint), genesis.markets)
             counted = before.get(number)  # earlier totals, which may still be valid
-            self.is_certified &= counted is not None and counted.sums.adds_up_to(checkpoint.traded)
+            self.is_certified &= counted is not None and counted.totals.adds_up_to(
+                checkpoint.traded
+            )
             if counted is not None and self.is_certified:
                 known = counted
             self.is_certified |= number == 0 and genesis.continues is None
         self._at = {number: known}
         if number in before:
-            self._correction = known.sums.growth_since(before[number].sums)
+            self._correction = known.totals.growth_since(before[number].totals)
 
     def _still_closed(
         self, closed: tuple[OrderStatus, ...], checkpoint: Checkpoint
@@ -162,7 +167,7 @@ class PrunedHistory:
         markets: Sequence[Market],
         *,
         keeps_tentative: bool = False,
-    ) -> TradeSums:
+    ) -> TradeTotals:
         """Summarize the local history before state sync replaces it with checkpoint ``number``.
         Return the trade totals, in the units of ``markets``.
 
@@ -171,7 +176,7 @@ class PrunedHistory:
         """
         closed = [order for order in self._closed_in(engines) if order.final or keeps_tentative]
         self._at[number] = self._next(engines, closed, markets)
-        return self._at[number].sums
+        return self._at[number].totals
 
     def advance(self, number: int, engines: Sequence[MatchingEngine], genesis: Genesis) -> None:
         """Add the summary for the new checkpoint ``number``, which has the markets of ``genesis``.
@@ -189,9 +194,9 @@ class PrunedHistory:
         markets: Sequence[Market],
     ) -> _Summary:
         latest = self._at[max(self._at)]
-        sums = latest.sums.plus([engine.final_sums() for engine in engines])
-        sums = sums.revised([engine.market for engine in engines], markets)
-        return _Summary(sums, _retained(latest.closed, closed), markets)
+        totals = latest.totals.plus([engine.final_totals() for engine in engines])
+        totals = totals.revised([engine.market for engine in engines], markets)
+        return _Summary(totals, _retained(latest.closed, closed), markets)
 
     def _closed_in(self, engines: Iterable[MatchingEngine]) -> Iterable[OrderStatus]:
         if self.owner is not None:
@@ -215,14 +220,14 @@ class PrunedHistory:
 
     # ---------------------------------------------------------------- totals and closed orders
 
-    def sums_at(self, number: int) -> TradeSums | None:
+    def totals_at(self, number: int) -> TradeTotals | None:
         """Return the trade totals at a checkpoint; None if it is not retained."""
         known = self._at.get(number)
-        return None if known is None else known.sums
+        return None if known is None else known.totals
 
-    def traded(self, market: int, author: PeerId) -> Sums:
+    def traded(self, market: int, author: PeerId) -> AuthorTotals:
         """Return an author's trade totals in a market, up to the latest checkpoint."""
-        tables = self._at[max(self._at)].sums.markets
+        tables = self._at[max(self._at)].totals.markets
         return tables[market].get(author, NOTHING) if market < len(tables) else NOTHING
 
     def markets_at(self, number: int) -> Sequence[Market]:
@@ -233,34 +238,34 @@ class PrunedHistory:
         """Return (start, digest) for the trade totals at the retained checkpoint ``number``. The
         start is the number of the checkpoint from which the totals count trades.
         """
-        sums = self._at[number].sums
-        if self._digest is None or self._digest[0] is not sums:
-            self._digest = sums, digest_of(self._genesis, number, sums.encode())
-        return sums.since, self._digest[1]
+        totals = self._at[number].totals
+        if self._digest is None or self._digest[0] is not totals:
+            self._digest = totals, digest_of(self._genesis, number, totals.encode())
+        return totals.since, self._digest[1]
 
     @property
     def since_ms(self) -> int:
         """The time from which the trade totals are counted, in Unix milliseconds."""
-        return self._at[max(self._at)].sums.since_ms
+        return self._at[max(self._at)].totals.since_ms
 
     def closed(self, before: int) -> tuple[OrderStatus, ...]:
         """Return this peer's newest closed orders as of checkpoint ``before``, oldest first."""
         return self._at[before].closed
 
-    def adopt(self, number: int, certified: TradeSums) -> None:
+    def adopt(self, number: int, certified: TradeTotals) -> None:
         """Adopt the certified trade totals for checkpoint ``number``, and shift the totals at the
         other retained checkpoints by the same amounts.
         """
-        ours = self._at[number].sums
+        ours = self._at[number].totals
         self._correction = certified.growth_since(ours)
         self._at = {
-            at: known._replace(sums=certified.plus(known.sums.growth_since(ours)))
+            at: known._replace(totals=certified.plus(known.totals.growth_since(ours)))
             for at, known in self._at.items()
         }
         self.is_certified = True
         self._first = None
 
-    def take_correction(self) -> Sequence[SumsByAuthor] | None:
+    def take_correction(self) -> Sequence[TotalsByAuthor] | None:
         """Return and clear the latest correction to the trade totals, or None. Corrections come
         from adopting certified totals, or from installing a checkpoint.
         """
@@ -301,14 +306,14 @@ class PrunedHistory:
     # ---------------------------------------------------------------- continuation
 
     def moved(
-        self, genesis: Genesis, sums: TradeSums, *, at: int, is_certified: bool
+        self, genesis: Genesis, totals: TradeTotals, *, at: int, is_certified: bool
     ) -> PrunedHistory:
         """Return the summary of pruned history for the continuation ``genesis``, which starts at
-        checkpoint ``at``. The summary has the trade totals ``sums``, and this peer's closed orders
-        from the current network.
+        checkpoint ``at``. The summary has the trade totals ``totals``, and this peer's closed
+        orders from the current network.
         """
         history = PrunedHistory(genesis, self.owner)
-        history._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
+        history._at[at] = _Summary(totals, self._at[max(self._at)].closed, genesis.markets)
         history.is_certified = is_certified
         history.late, history.missed, history.anchors = self.late, self.missed, self.anchors
         history.roster = self.roster
@@ -324,16 +329,16 @@ class PrunedHistory:
 
     # ---------------------------------------------------------------- persistence
 
-    def beside(self, number: int, *, has_sums: bool = False) -> bytes:
-        """Encode the local metadata for checkpoint ``number``. With ``has_sums``, omit the trade
+    def beside(self, number: int, *, has_totals: bool = False) -> bytes:
+        """Encode the local metadata for checkpoint ``number``. With ``has_totals``, omit the trade
         totals, which the checkpoint itself contains.
         """
-        sums, closed, _ = self._at[number]
+        totals, closed, _ = self._at[number]
         is_certified = self.is_certified or self._first is not None
-        if self._first is not None or sums.since > number:
-            sums = (self._first or sums).not_begun()
+        if self._first is not None or totals.since > number:
+            totals = (self._first or totals).not_begun()
         late: list[Encodable] = [list(entry) for entry in self.late]
-        encoded = b"" if has_sums else sums.encode()
+        encoded = b"" if has_totals else totals.encode()
         return encode(
             [int(is_certified), encoded, *map(self._packed, closed), *late, *self._packed_gaps()]
         )
@@ -367,11 +372,11 @@ class PrunedHistory:
         try:
             fields: Any = decode(data, max_size=len(data)) if data else None
             match fields:
-                case [int(is_certified), bytes(sums), *items]:
+                case [int(is_certified), bytes(totals), *items]:
                     own = [item for item in items if type(item) is not bytes]
                     if checkpoint.extension is not None:
-                        sums, is_certified = checkpoint.extension.sums, True
-                    known = TradeSums.decode(sums, self._genesis)
+                        totals, is_certified = checkpoint.extension.totals, True
+                    known = TradeTotals.decode(totals, self._genesis)
                     closed = [fields for fields in own if len(fields) > len(CarriedEntry._fields)]
                     orders = tuple(map(self._unpacked, closed)) if self.owner else ()
                     self.late = [CarriedEntry(*fields) for fields in own[len(closed) :]]

@@ -179,11 +179,11 @@ def test_audit_detects_block_reference_with_wrong_metadata(
 def test_mismatch_between_trades_and_positions_is_detected(store: Path) -> None:
     with open_ledger(store) as ledger:
         history = ledger.peer.replica.pruned_history
-        sums = history.sums_at(ledger.peer.replica.checkpoints[-1].number)
+        sums = history.totals_at(ledger.peer.replica.checkpoints[-1].number)
         assert sums is not None
         tea, *others = sums.markets
         swapped = dict(zip(tea, reversed([*tea.values()]), strict=True))
-        history.sums_at = lambda number: replace(sums, markets=(swapped, *others))  # type: ignore[method-assign]
+        history.totals_at = lambda number: replace(sums, markets=(swapped, *others))  # type: ignore[method-assign]
         (problem,) = audit_ledger(ledger).problems
     assert problem.startswith("the ledger of TEA does not add up to the positions in checkpoint")
 
