@@ -158,7 +158,7 @@ class _RunningTotals:
         The cost is proportional to the distance from the previous call's ``end``.
         """
         history, sign = self._history, 1 if end > self._end else -1
-        low, high = [max(at, history.carried) for at in sorted((self._end, end))]
+        low, high = [max(at, history.initial_count) for at in sorted((self._end, end))]
         keys, codes, sizes, by_author = history.keys, history.codes, history.lots, self._by_author
         bounds = [*history.starts[low:high], history.first_record(high)]
         # Every checkpoint sums all its trades here, and `_fills` would take twice as long.

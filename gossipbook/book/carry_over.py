@@ -22,8 +22,8 @@ from gossipbook.book.order_types import RESTING_TYPES
 from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.book.snapshot import (
+    EMPTY_SNAPSHOT,
     LOW_BITS,
-    NOTHING_CARRIED,
     ORDER_RECORD,
     decode_market,
     encode_sides,
@@ -43,7 +43,7 @@ smaller levels is not worth the overhead.
 _TYPE_NUMBERS: Final = {order_type: number for number, order_type in enumerate(RESTING_TYPES)}
 
 
-class CarriedOrder(NamedTuple):
+class InitialOrder(NamedTuple):
     """A resting order as recorded in a checkpoint."""
 
     placement: Placement
@@ -52,7 +52,7 @@ class CarriedOrder(NamedTuple):
 
 
 @final
-class CarriedOrders:
+class InitialOrders:
     """The sequence of orders that were resting at a checkpoint: bids, then asks, in queue order. An
     order is decoded only when it is read.
     """
@@ -62,14 +62,14 @@ class CarriedOrders:
         self.sides: Final = bids, asks
         self.has_expiries: Final = has_expiries
 
-    def __getitem__(self, position: int) -> CarriedOrder:
+    def __getitem__(self, position: int) -> InitialOrder:
         side, offset = BUY, position * ORDER_RECORD.size
         if offset >= len(self.sides[BUY]):
             side, offset = SELL, offset - len(self.sides[BUY])
         order, signed_ms = unpack_order(ORDER_RECORD.unpack_from(self.sides[side], offset))
         _, price, quantity, remaining, _, order_type, expires_ms = order
         placement = Placement(0, side, price, quantity, order_type, expires_ms)
-        return CarriedOrder(placement, remaining, signed_ms)
+        return InitialOrder(placement, remaining, signed_ms)
 
     @cached_property
     def positions(self) -> dict[Key, int]:
@@ -94,8 +94,8 @@ class CarryOver(NamedTuple):
     book: OrderBook
     states: States
     expiries: list[tuple[int, Key]]
-    carried: CarriedOrders
-    holdings: Holdings = NOTHING_CARRIED.holdings
+    orders: InitialOrders
+    holdings: Holdings = EMPTY_SNAPSHOT.holdings
 
     @staticmethod
     def of(
@@ -113,8 +113,8 @@ class CarryOver(NamedTuple):
             encoded = _Encoded(bytearray(), states, keys, expiries)
             _encode_levels(half, half.ranks, ahead.levels if ahead else {}, encoded)
             sides.append(bytes(encoded.records))
-        carried = CarriedOrders(keys, *sides, has_expiries=bool(expiries))
-        return CarryOver(totals, next_ticket, book, states, expiries, carried)
+        orders = InitialOrders(keys, *sides, has_expiries=bool(expiries))
+        return CarryOver(totals, next_ticket, book, states, expiries, orders)
 
     @staticmethod
     def decode(data: bytes) -> "CarryOver":
@@ -129,7 +129,7 @@ class CarryOver(NamedTuple):
 
     def encode(self) -> bytes:
         """Return the market's section of a checkpoint."""
-        return encode_sides(self.totals, self.next_ticket, *self.carried.sides, self.holdings)
+        return encode_sides(self.totals, self.next_ticket, *self.orders.sides, self.holdings)
 
 
 @final

@@ -26,7 +26,7 @@ ORDER_RECORD = Struct(">32sQHQQQQQBQQ")
 LOW_BITS = (1 << 64) - 1
 
 
-class CarriedMarket(NamedTuple):
+class MarketSnapshot(NamedTuple):
     """A decoded market snapshot: cumulative totals and resting orders. ``times`` has the signing
     time of each order in ``dump``, in milliseconds since 1970.
     """
@@ -45,7 +45,7 @@ class CarriedMarket(NamedTuple):
         return encode_sides(self.totals, self.next_ticket, bids, asks, self.holdings)
 
 
-NOTHING_CARRIED = CarriedMarket(NO_TOTALS, 0, ((), ()), ((), ()), {})
+EMPTY_SNAPSHOT = MarketSnapshot(NO_TOTALS, 0, ((), ()), ((), ()), {})
 
 
 def encode_sides(
@@ -56,9 +56,9 @@ def encode_sides(
     return encode([encode_totals(totals), next_ticket, bids, asks, *packed])
 
 
-def decode_market(data: bytes) -> CarriedMarket:
+def decode_market(data: bytes) -> MarketSnapshot:
     """Decode a market snapshot. Raises EncodingError."""
-    fields, holdings = decode(data, max_size=len(data)), NOTHING_CARRIED.holdings
+    fields, holdings = decode(data, max_size=len(data)), EMPTY_SNAPSHOT.holdings
     match fields:
         case [*first, bytes(packed)] if len(first) == 4:
             fields, holdings = first, unpack_holdings(packed)
@@ -79,7 +79,7 @@ def decode_market(data: bytes) -> CarriedMarket:
         for half in halves
     ]
     dump, times = (bid_orders, ask_orders), (bid_times, ask_times)
-    return CarriedMarket(decode_totals(totals), next_ticket, dump, times, holdings)
+    return MarketSnapshot(decode_totals(totals), next_ticket, dump, times, holdings)
 
 
 def _pack(order: DumpedOrder, time_ms: int) -> bytes:

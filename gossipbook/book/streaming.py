@@ -82,9 +82,9 @@ class StreamingMarket:
         self._closed_orders.clear()
         self._outcomes.clear()
 
-    def carried(self) -> bytes:
+    def snapshot(self) -> bytes:
         """Return the market's snapshot, as stored in a checkpoint."""
-        return self._engine.carried()
+        return self._engine.snapshot()
 
     def revise(self, market: Market, begin: bytes) -> None:
         """Switch to a revised market definition, and restart from the snapshot `begin`.

@@ -17,7 +17,7 @@ from gossipbook.continuation.state import (
     continued,
     current_terms,
     end_by_last_words,
-    late_entries,
+    entries_to_reissue,
     seal_applied_entries,
 )
 from gossipbook.errors import StoreError, UsageError
@@ -133,8 +133,8 @@ def follow(
         return NextNetwork(
             following, _first_write(replica, state, stored.peers), (*ended.unwritten,)
         )
-    late = late_entries(replica, following)
-    beside = replica.checkpointer.metadata_for_continuation(following, late)
+    reissued = entries_to_reissue(replica, following)
+    beside = replica.checkpointer.metadata_for_continuation(following, reissued)
     write = _first_write(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
     return NextNetwork(following, write, (*replica.unwritten,))
 

@@ -26,9 +26,9 @@ from gossipbook.identity import PeerId, short
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.log.seal import NO_SEAL, Seal, SealId
-from gossipbook.replica.checkpoint import CarriedState, Checkpoint
+from gossipbook.replica.checkpoint import Checkpoint, NetworkSnapshot
 from gossipbook.replica.extension import Extension, MarketLedger
-from gossipbook.replica.history.pruned import CarriedEntry
+from gossipbook.replica.history.pruned import ReissuedEntry
 from gossipbook.replica.listing import decode_listing, encode_listing
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.revisions.rescale import Units, units_between
@@ -174,7 +174,7 @@ def continued(
     approvals = [
         approval for approval in state.membership.approvals if approval[0] in terms.witnesses
     ]
-    first = CarriedState(
+    first = NetworkSnapshot(
         seal_id=state.seal_id,
         time_ms=state.time_ms,
         before=last.vouched.root(old.network_id),
@@ -204,7 +204,7 @@ def continued(
         start=max(old.start, terms.start),
         continues=Continued(ids, last.number, *end, contents, *named),
     )
-    pruned_history.late = late_entries(replica, genesis)
+    pruned_history.to_reissue = entries_to_reissue(replica, genesis)
     moved = pruned_history.moved(
         genesis,
         totals,
@@ -230,7 +230,7 @@ def _moved_extension(
     return Extension((), tuple(approvals), totals.encode(), extension.origin, tuple(ledgers))
 
 
-def late_entries(replica: Replica, genesis: Genesis) -> list[CarriedEntry]:
+def entries_to_reissue(replica: Replica, genesis: Genesis) -> list[ReissuedEntry]:
     """Return this peer's unsealed entries, converted for signing in the continuation ``genesis``.
     The result includes entries from an earlier network that the peer has not yet signed again.
     """
@@ -240,24 +240,24 @@ def late_entries(replica: Replica, genesis: Genesis) -> list[CarriedEntry]:
         return []
     length = 0 if log is None else log.length
     unsealed = [] if log is None else log.between(log.sealed_length, length)
-    late = [CarriedEntry(entry.seq, entry.kind, entry.payload) for entry in unsealed]
-    late += [waiting for waiting in pruned_history.late if waiting.seq >= length]
-    return [_moved(entry, replica.genesis, genesis) for entry in late]
+    reissued = [ReissuedEntry(entry.seq, entry.kind, entry.payload) for entry in unsealed]
+    reissued += [waiting for waiting in pruned_history.to_reissue if waiting.seq >= length]
+    return [_moved(entry, replica.genesis, genesis) for entry in reissued]
 
 
-def _moved(late: CarriedEntry, old: Genesis, new: Genesis) -> CarriedEntry:
-    if late.kind != KIND_COMMANDS:
+def _moved(reissued: ReissuedEntry, old: Genesis, new: Genesis) -> ReissuedEntry:
+    if reissued.kind != KIND_COMMANDS:
         with suppress(EncodingError):  # otherwise it is not a market approval
-            listing = decode_listing(late.payload)
+            listing = decode_listing(reissued.payload)
             if not listing.is_legacy:
-                return late._replace(payload=encode_listing(listing.market, new))
-        return late
+                return reissued._replace(payload=encode_listing(listing.market, new))
+        return reissued
     try:
-        commands, client_ids = decode_calls(late.payload, len(old.revisions))
+        commands, client_ids = decode_calls(reissued.payload, len(old.revisions))
     except EncodingError:  # an unknown market must not map to another one in the continuation
-        return late._replace(payload=encode([]))
+        return reissued._replace(payload=encode([]))
     moved = moved_commands(commands, old, new)
-    return late._replace(payload=encode_payload(moved, client_ids or None))
+    return reissued._replace(payload=encode_payload(moved, client_ids or None))
 
 
 def moved_commands(

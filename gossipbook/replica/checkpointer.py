@@ -25,12 +25,12 @@ from gossipbook.ledger.tree import Segment
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal
 from gossipbook.replica.calls import SealedCalls
-from gossipbook.replica.checkpoint import CarriedLog, Checkpoint
+from gossipbook.replica.checkpoint import Checkpoint, LogSnapshot
 from gossipbook.replica.engine_guard import EngineGuard
 from gossipbook.replica.extension import Extension
 from gossipbook.replica.history.ledger_state import LedgerState
 from gossipbook.replica.history.missed_orders import Gap, MissedOrders, terms_in_gap
-from gossipbook.replica.history.pruned import CarriedEntry, PrunedHistory
+from gossipbook.replica.history.pruned import PrunedHistory, ReissuedEntry
 from gossipbook.replica.history.unwritten_blocks import UnwrittenBlocks
 from gossipbook.replica.market import MarketReplica, Update
 from gossipbook.replica.queries import Queries
@@ -154,14 +154,14 @@ class Checkpointer:
     def _encoded_state(self) -> bytes:
         """Return the new checkpoint's first part: the logs, members, calls and fork proofs."""
         logs = [
-            CarriedLog(author, log.begin_at(log.sealed_length), log.is_closed)
+            LogSnapshot(author, log.begin_at(log.sealed_length), log.is_closed)
             for author, log in sorted(self._logs.items())
             if log.sealed_length or log.is_closed
         ]
         proofs = [log.proof for _, log in sorted(self._logs.items()) if log.is_closed and log.proof]
         before = self._checkpoints[-1].vouched.root(self._table.genesis.network_id)
         if self._calls:
-            resting = set[Key]().union(*[market.engine.carried_keys() for market in self._markets])
+            resting = set[Key]().union(*[market.engine.initial_keys() for market in self._markets])
             self._calls.prune(resting=resting, is_closed=self._is_closed)
         return self._sealed.state(before, logs, self._calls, proofs).encode()
 
@@ -198,10 +198,10 @@ class Checkpointer:
                 break
             budget -= self._guard.run(market, partial(market.encode_ahead, budget))
 
-    def carried(self, index: int) -> bytes:
+    def snapshot(self, index: int) -> bytes:
         """Return a market's encoded state as of the latest seal. No entries may be pending."""
         market = self._markets[index]
-        return self._guard.run(market, lambda: market.as_sealed(MatchingEngine.carried))
+        return self._guard.run(market, lambda: market.as_sealed(MatchingEngine.snapshot))
 
     # ---------------------------------------------------------------- pruning and storing
 
@@ -252,11 +252,13 @@ class Checkpointer:
             self._pruned_history.beside(checkpoint.number, has_totals=has_totals)
         )
 
-    def metadata_for_continuation(self, genesis: Genesis, late: Sequence[CarriedEntry]) -> bytes:
+    def metadata_for_continuation(
+        self, genesis: Genesis, reissued: Sequence[ReissuedEntry]
+    ) -> bytes:
         """Return this peer's local checkpoint metadata for the continuation ``genesis``. The peer
         stores this metadata until it has fetched the continuation's initial state.
         """
-        self._pruned_history.late = late
+        self._pruned_history.to_reissue = reissued
         self._anchor_ledger()
         engines = [market.engine for market in self._markets]
         self._pruned_history.end(
@@ -301,7 +303,7 @@ class Checkpointer:
     def end_history(self, checkpoint: Checkpoint) -> EndedHistory:
         """Summarize the retained history, before the replica skips ahead to ``checkpoint``."""
         for market in self._markets:
-            self.carried(market.index)  # rebuilds an engine that is too corrupt to read
+            self.snapshot(market.index)  # rebuilds an engine that is too corrupt to read
         engines = [market.engine for market in self._markets]
         had_totals = self._pruned_history.is_certified
         self._anchor_ledger()

@@ -184,8 +184,8 @@ def _resting_orders(
         market = network.revision_of(listed.symbol)
         if not encoded:
             continue
-        carried = decode_market(encoded)
-        for side, (orders, times) in enumerate(zip(carried.dump, carried.times, strict=True)):
+        snapshot = decode_market(encoded)
+        for side, (orders, times) in enumerate(zip(snapshot.dump, snapshot.times, strict=True)):
             for order, signed_ms in zip(orders, times, strict=True):
                 (owner, seq, index), price, quantity, _, _, order_type, expires_ms = order
                 if owner == author:

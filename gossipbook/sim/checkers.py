@@ -390,11 +390,11 @@ def _after_checkpoint(
     """Apply a checkpoint's market revisions, and return new matching engines that hold only the
     resting orders, converted to the new tick and lot sizes.
     """
-    table.revise(quorum, lambda index: engines[index].carried())
+    table.revise(quorum, lambda index: engines[index].snapshot())
     table.on_checkpoint()
     markets = table.genesis.markets
     revised = [
-        MatchingEngine(market, begin=table.carry_over(old.carried(), old.market))
+        MatchingEngine(market, begin=table.carry_over(old.snapshot(), old.market))
         for old, market in zip(engines, markets, strict=False)
     ]
     return [*revised, *map(MatchingEngine, markets[len(engines) :])]

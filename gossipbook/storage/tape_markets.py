@@ -68,7 +68,7 @@ class TapeMarkets:
         self._length, self._approvals = 0, []
         self._open_listed()
         if may_revise or needs_checkpoint:
-            is_revised = table.revise(quorum, lambda index: self.markets[index].carried())
+            is_revised = table.revise(quorum, lambda index: self.markets[index].snapshot())
             if is_revised or needs_checkpoint:
                 self._checkpoint()
 
@@ -96,7 +96,7 @@ class TapeMarkets:
         for market, latest in zip(self.markets, self._table.genesis.markets, strict=True):
             market.prune()
             if self._table.changes(market.market):
-                market.revise(latest, self._table.carry_over(market.carried(), market.market))
+                market.revise(latest, self._table.carry_over(market.snapshot(), market.market))
         self._table.on_checkpoint()
         self._interval = self._new_interval()
 

@@ -150,7 +150,7 @@ def test_overdrawn_author_can_reduce_an_order() -> None:
     """
     desk = Desk()
     desk.buy(A, 4, at=20)
-    desk.engine = MatchingEngine(Market("X", funds=Funds(cash=10)), begin=desk.engine.carried())
+    desk.engine = MatchingEngine(Market("X", funds=Funds(cash=10)), begin=desk.engine.snapshot())
     assert desk.change(A, 0, reduce_by=1) is None
     assert desk.left(A) == [Funds(0, -50)]
 

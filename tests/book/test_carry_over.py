@@ -11,7 +11,7 @@ from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement
-from gossipbook.book.snapshot import CarriedMarket, decode_market
+from gossipbook.book.snapshot import MarketSnapshot, decode_market
 from gossipbook.genesis import SELF_TRADE_POLICIES, Market, time_at
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
@@ -25,7 +25,7 @@ def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[objec
     """Return an engine's observable state, except for its digest."""
     engine.check()
     return [
-        engine.carried(),
+        engine.snapshot(),
         engine.position,
         engine.totals,
         engine.is_timed,
@@ -74,12 +74,12 @@ def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
         if random.below(40) == 0:
             reused.scrub(3)
         if random.below(80) == 0:
-            old, expected = reused, rebuilt.carried()
-            carried, reused = old.hand_over()
+            old, expected = reused, rebuilt.snapshot()
+            snapshot, reused = old.hand_over()
             old.retire()
             model.prune()
-            assert carried == expected
-            rebuilt = MatchingEngine(market, begin=carried)
+            assert snapshot == expected
+            rebuilt = MatchingEngine(market, begin=snapshot)
             assert observed(reused, keys, now_ms) == observed(rebuilt, keys, now_ms)
         reused.apply(key, command, now_ms)
         rebuilt.apply(key, command, now_ms)
@@ -105,10 +105,10 @@ def test_live_book_and_its_dump_have_the_same_encoding() -> None:
     engine.apply((B, 1, 0), Placement(0, BUY, 90, 1, GTC), 3_000)
     engine._states[A, 2, 0].quantity += 1 << 70  # type: ignore[union-attr]
     times = (3_000,), (1_002, 1_004, 1_001, 1_003, 1_005)
-    expected = CarriedMarket(engine.totals, 7, engine._book.dump(), times, {}).encode()
-    carried, successor = engine.hand_over()
-    assert carried == expected
-    assert decode_market(carried).times == times
+    expected = MarketSnapshot(engine.totals, 7, engine._book.dump(), times, {}).encode()
+    snapshot, successor = engine.hand_over()
+    assert snapshot == expected
+    assert decode_market(snapshot).times == times
     status = successor.order((A, 4, 0))
     assert status is not None and (status.time, status.expires) == (time_at(1_004), time_at(9_000))
 
@@ -121,8 +121,8 @@ def test_digest_after_a_handover_hashes_only_what_changed(
     engine = with_asks(1_000, levels=levels)
     engine.digest()
     engine.apply((A, 1_000, 0), Cancellation(0, 7, 0), 3_000)
-    carried, successor = engine.hand_over()
-    rebuilt = MatchingEngine(MARKET, begin=carried)
+    snapshot, successor = engine.hand_over()
+    rebuilt = MatchingEngine(MARKET, begin=snapshot)
     for each in (successor, rebuilt):
         each.apply((B, 0, 0), Placement(0, SELL, 100, 1, GTC), 3_000)
     expected, tags, hash_bytes = rebuilt.digest().root, [], digest.hash_bytes
@@ -160,20 +160,20 @@ def test_command_or_rollback_invalidates_cached_level_encoding(change: str, slic
         engine.apply((A, 61, 0), Cancellation(0, 1, 0), 2_000)
     if slices == 2:
         engine.encode_ahead(100)
-    expected = engine.carried()
-    carried, successor = engine.hand_over()
-    assert carried == expected
+    expected = engine.snapshot()
+    snapshot, successor = engine.hand_over()
+    assert snapshot == expected
     successor.check()
-    assert successor.carried_keys() == MatchingEngine(MARKET, begin=carried).carried_keys()
+    assert successor.initial_keys() == MatchingEngine(MARKET, begin=snapshot).initial_keys()
 
 
 def test_corruption_after_encoding_appears_only_in_next_checkpoint() -> None:
     engine = with_asks(40)
-    expected = engine.carried()
+    expected = engine.snapshot()
     engine.encode_ahead(40)
     ENCODED["ticket"](engine)
-    carried, successor = engine.hand_over()
-    assert carried == expected
+    snapshot, successor = engine.hand_over()
+    assert snapshot == expected
     successor.encode_ahead(40)
     assert successor.hand_over()[0] != expected
 
@@ -203,9 +203,9 @@ def test_handover_replaces_corrupt_lookup_tables(name: str) -> None:
     REPLACED[name](engine)
     with pytest.raises(AssertionError):
         engine.check()
-    carried, successor = engine.hand_over()
+    snapshot, successor = engine.hand_over()
     successor.check()
-    assert carried == with_asks().carried()
+    assert snapshot == with_asks().snapshot()
 
 
 @pytest.mark.parametrize("is_handed_over", [False, True])

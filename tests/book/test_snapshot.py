@@ -10,7 +10,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, POST_ONLY
 from gossipbook.book.outcomes import Totals
 from gossipbook.book.payload import Cancellation, Placement
-from gossipbook.book.snapshot import CarriedMarket, decode_market
+from gossipbook.book.snapshot import MarketSnapshot, decode_market
 from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import SELF_TRADE_POLICIES, Market
@@ -40,7 +40,7 @@ def test_engine_restored_from_snapshot_matches_reference_model(
         random_commands(SeededRandom(seed), 120, ending_from_ms=SIGNED_MS)
     ):
         if place in places:
-            engine = MatchingEngine(market(policy), begin=engine.carried())
+            engine = MatchingEngine(market(policy), begin=engine.snapshot())
             model.prune()
         expected = model.apply(key, command, SIGNED_MS + place)
         engine.apply(key, command, SIGNED_MS + place)
@@ -66,10 +66,10 @@ def test_snapshot_bytes_are_independent_of_rollbacks_and_restores() -> None:
     for key, command in random_commands(SeededRandom(4), 20):
         rewound.apply((B, *key[1:]), command, 0)
     rewound.rewind(150)
-    rewound = MatchingEngine(market(), begin=rewound.carried())
+    rewound = MatchingEngine(market(), begin=rewound.snapshot())
     for place, (key, command) in enumerate(commands[150:], 150):
         rewound.apply(key, command, place)
-    assert rewound.carried() == straight.carried()
+    assert rewound.snapshot() == straight.snapshot()
 
 
 def test_snapshot_contains_only_resting_orders_and_totals() -> None:
@@ -81,15 +81,15 @@ def test_snapshot_contains_only_resting_orders_and_totals() -> None:
     engine.apply((A, 2, 0), Cancellation(0, 1, 1), 5_000)
     asks = ((A, 0, 0), 100, 5, 3, 0, GTC, 0), ((A, 1, 0), 101, 4, 4, 1, POST_ONLY, 9_000)
     totals = Totals(commands=5, trades=1, rejections=0, lots=2, notional=200, cancelled=1)
-    data = engine.carried()
-    assert decode_market(data) == CarriedMarket(totals, 3, ((), asks), ((), (1_000, 2_000)), {})
+    data = engine.snapshot()
+    assert decode_market(data) == MarketSnapshot(totals, 3, ((), asks), ((), (1_000, 2_000)), {})
 
 
 def test_snapshot_supports_filled_quantity_above_64_bits() -> None:
     """Repeated replacements let the filled quantity grow without limit."""
     order = (A, 7, 1), 100, (1 << 70) + 3, 3, 9, GTC, 0
     dump, totals = ((order,), ()), Totals(1, 2, 3, 1 << 100, 1 << 200, 1 << 100)
-    market = CarriedMarket(totals, 10, dump, ((50,), ()), {})
+    market = MarketSnapshot(totals, 10, dump, ((50,), ()), {})
     assert decode_market(market.encode()) == market
 
 
@@ -116,6 +116,6 @@ def test_bit_flips_in_snapshot_raise_only_encoding_error() -> None:
     engine = MatchingEngine(market())
     for key, command in random_commands(SeededRandom(1), 12, resting=True):
         engine.apply(key, command)
-    data = engine.carried()
+    data = engine.snapshot()
     assert engine.resting_count > 3
     assert count_refused(decode_market, data, EncodingError)

@@ -123,11 +123,11 @@ class Comparison:
     def checkpoint(self) -> None:
         self.compare_all()
         if self.random.below(2):
-            expected = self.engine.carried()
-            carried, self.engine = self.engine.hand_over()
-            assert carried == expected == self.engine.carried()
+            expected = self.engine.snapshot()
+            snapshot, self.engine = self.engine.hand_over()
+            assert snapshot == expected == self.engine.snapshot()
         else:
-            self.engine = MatchingEngine(self.engine.market, begin=self.engine.carried())
+            self.engine = MatchingEngine(self.engine.market, begin=self.engine.snapshot())
         self.model.prune()
         self.sealed_ms = self.now_ms
         self.compare_all()
@@ -153,7 +153,7 @@ class Comparison:
         old, new, model = self.engine.market, self.other_terms(), self.model
         ended_ms = self.now_ms - BACKDATING_MS
         try:
-            begin = revised(self.engine.carried(), old, new, sealed_ms=self.now_ms)
+            begin = revised(self.engine.snapshot(), old, new, sealed_ms=self.now_ms)
         except UsageError:
             assert model.would_overdraw(new, ended_ms)
             self.seen["refused revision"] += 1
@@ -175,7 +175,7 @@ class Comparison:
             self.apply(key, cancellation, self.now_ms)
         replaced = [Replace(old, new)]
         begin = revised(
-            self.engine.carried(), market, market, sealed_ms=self.now_ms, replaced=replaced
+            self.engine.snapshot(), market, market, sealed_ms=self.now_ms, replaced=replaced
         )
         self.engine, self.sealed_ms = MatchingEngine(market, begin=begin), self.now_ms
         self.model.inherit(old, new)

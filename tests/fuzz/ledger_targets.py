@@ -46,7 +46,7 @@ def _traded() -> bytes:
     engine = MatchingEngine(FUNDED)
     engine.apply((OWNER, 0, 0), Placement(0, SELL, 100, 5, GTC), 1_000)
     engine.apply((WITNESSES[1].author, 0, 0), Placement(0, BUY, 100, 2, GTC), 1_000)
-    return engine.carried()
+    return engine.snapshot()
 
 
 TRADED = _traded()
@@ -150,7 +150,7 @@ def holdings(data: bytes) -> None:
     except EncodingError:
         return
     engine = MatchingEngine(FUNDED, begin=part)
-    assert found.encode() == part == engine.carried(), "accepted a non-canonical encoding"
+    assert found.encode() == part == engine.snapshot(), "accepted a non-canonical encoding"
     assert all(engine.available(author) is not None for author in found.holdings)
 
 

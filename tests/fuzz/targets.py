@@ -205,7 +205,7 @@ def listing(data: bytes) -> None:
         begin = b""  # not a valid revision, so try it as a new symbol
     engine = MatchingEngine(market, begin=begin)
     engine.apply((ledger_targets.OWNER, 1, 0), Placement(0, 0, 1, 1, 0), 9_000)
-    assert engine.events(engine.position - 1) and engine.carried()
+    assert engine.events(engine.position - 1) and engine.snapshot()
     assert min(engine.available(ledger_targets.OWNER) or [0]) >= 0, "a listing overdraws a member"
 
 

@@ -128,7 +128,7 @@ def test_events_carried_by_a_checkpoint_print_pickle_and_aggregate(
     engine = MatchingEngine(market)
     for index, command in enumerate(commands):
         engine.apply((author, index // 4, index % 4), command, 40_000)
-    later, depth = MatchingEngine(market, begin=engine.carried()), Depth()
+    later, depth = MatchingEngine(market, begin=engine.snapshot()), Depth()
     for position in range(later.position):
         for event in later.events(position):
             assert pickle.loads(pickle.dumps(event)) == event and str(event)

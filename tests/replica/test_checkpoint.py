@@ -22,10 +22,10 @@ from gossipbook.replica.calls import Call
 from gossipbook.replica.checkpoint import (
     CHUNK_BYTES,
     MAX_CHUNKS,
-    CarriedLog,
-    CarriedState,
     Checkpoint,
     Contents,
+    LogSnapshot,
+    NetworkSnapshot,
     Vouched,
     chunk_hash,
     parse_checkpoint,
@@ -50,19 +50,21 @@ def forked(author: TestAuthor) -> ForkProof:
 
 PROOF = forked(BOB)
 LOGS = (
-    CarriedLog(ALICE.author, LogBegin(7, PROOF.first.header.id(GENESIS.network_id), at(5)), False),
-    CarriedLog(BOB.author, LogBegin(0, NO_ENTRY, -1), True),
+    LogSnapshot(ALICE.author, LogBegin(7, PROOF.first.header.id(GENESIS.network_id), at(5)), False),
+    LogSnapshot(BOB.author, LogBegin(0, NO_ENTRY, -1), True),
 )
 
 
 CALLS = (Call(ALICE.author, 7, 2, 0, 1), Call(ALICE.author, 1 << 62, 3, 255, 256))
 
 
-def state_of(members: tuple[PeerId, ...] | None, approvals: int) -> CarriedState:
+def state_of(members: tuple[PeerId, ...] | None, approvals: int) -> NetworkSnapshot:
     change = encode_change(Remove(BOB.author), GENESIS)
     waiting = tuple((key, change) for key in KEYS[:approvals])
     membership = Membership(GENESIS.witnesses, members, False, waiting)
-    return CarriedState(SealId(b"s" * 32), START_MS, b"b" * 32, membership, LOGS, CALLS, (PROOF,))
+    return NetworkSnapshot(
+        SealId(b"s" * 32), START_MS, b"b" * 32, membership, LOGS, CALLS, (PROOF,)
+    )
 
 
 STATE_PART = state_of(GENESIS.members, 2).encode()
@@ -78,14 +80,14 @@ def test_checkpoint_state_round_trips_through_its_encoding(
     members: tuple[PeerId, ...] | None, approvals: int
 ) -> None:
     state = state_of(members, approvals)
-    assert CarriedState.decode(state.encode(), GENESIS) == state
+    assert NetworkSnapshot.decode(state.encode(), GENESIS) == state
 
 
 def test_genesis_checkpoint_is_empty() -> None:
     checkpoint = Checkpoint.of(GENESIS)
     checkpoint.check(GENESIS)
     state = checkpoint.state(GENESIS)
-    assert state == CarriedState(NO_SEAL, 0, bytes(32), Membership.of(GENESIS), (), (), ())
+    assert state == NetworkSnapshot(NO_SEAL, 0, bytes(32), Membership.of(GENESIS), (), (), ())
     assert (checkpoint.number, checkpoint.begins) == (0, {})
 
 
@@ -124,7 +126,7 @@ def test_root_hash_depends_on_number_witnesses_contents_and_network() -> None:
 # ------------------------------------------------------------------ untrusted input
 
 READERS: dict[str, tuple[Callable[[bytes], Any], bytes]] = {
-    "state": (lambda data: CarriedState.decode(data, GENESIS), STATE_PART),
+    "state": (lambda data: NetworkSnapshot.decode(data, GENESIS), STATE_PART),
     "checkpoint": (lambda data: Checkpoint.decode(data).check(GENESIS), CHECKPOINT.encode()),
     "contents": (Contents.decode, CHECKPOINT.contents.encode()),
     "vouched": (Vouched.decode, CHECKPOINT.vouched.encode()),

@@ -104,6 +104,6 @@ def test_witness_with_corrupt_state_stores_only_certified_checkpoints(
     at_others = [event for index in (1, 2, 3) for event in events_of(cluster, index, gb.Divergence)]
     assert {event.status for event in at_others} <= {"claimed"}
     ours, theirs = (peer.replica.market("ONE").engine for peer in cluster.peers[:2])
-    assert ours.carried() == theirs.carried()
+    assert ours.snapshot() == theirs.snapshot()
     assert ours.digest().root == theirs.digest().root
     ours.check()

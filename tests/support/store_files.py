@@ -22,7 +22,7 @@ from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import Entry, encode_run, signed_header
 from gossipbook.log.fork import ForkProof, prove_fork
 from gossipbook.log.seal import FINAL, NO_SEAL, STATE, Seal, SealedLog, SealId, Vote, pack_votes
-from gossipbook.replica.checkpoint import CarriedLog, CarriedState, Checkpoint, Vouched
+from gossipbook.replica.checkpoint import Checkpoint, LogSnapshot, NetworkSnapshot, Vouched
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.sqlite.database import LogFile
@@ -202,11 +202,11 @@ CERTIFICATES = [certificate_by(1), certificate_by(2, TestAuthor(1), TestAuthor(2
 def checkpoint_after(number: int, *logs: Sequence[Entry]) -> Checkpoint:
     """Return a checkpoint at seal ``number``, in which these logs are sealed in full."""
     carried = [
-        CarriedLog(log[0].author, LogBegin(len(log), log[-1].id, log[-1].hlc), is_closed=False)
+        LogSnapshot(log[0].author, LogBegin(len(log), log[-1].id, log[-1].hlc), is_closed=False)
         for log in logs
     ]
     members = Membership.of(GENESIS)
-    state = CarriedState(NO_SEAL, number, bytes(32), members, tuple(carried), (), ())
+    state = NetworkSnapshot(NO_SEAL, number, bytes(32), members, tuple(carried), (), ())
     return Checkpoint(number, (), (state.encode(), b"", b""))
 
 

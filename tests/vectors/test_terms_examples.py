@@ -45,10 +45,10 @@ def test_holdings_match_vector_after_trade_and_key_replacement() -> None:
     assert BLOCKS["holdings"] == b"".join(sorted(rows))
     engine = MatchingEngine(MARKET)
     engine.apply((ALICE, 0, 0), Placement(0, SELL, 100, 2, GTC), OPENS_MS)
-    assert len(cbor2.loads(engine.carried())) == 4
+    assert len(cbor2.loads(engine.snapshot())) == 4
     engine.apply((BOB, 0, 0), Placement(0, BUY, 100, 2, GTC), OPENS_MS)
     replaced = [Replace(ALICE, NEW_KEY)]
-    part = revised(engine.carried(), MARKET, MARKET, sealed_ms=OPENS_MS, replaced=replaced)
+    part = revised(engine.snapshot(), MARKET, MARKET, sealed_ms=OPENS_MS, replaced=replaced)
     assert cbor2.loads(part)[1:] == [1, b"", b"", BLOCKS["holdings"]]
     assert decode_market(part).encode() == part
     assert MatchingEngine(MARKET, begin=part).available(NEW_KEY) == Funds(quantity=3, cash=100)

@@ -136,7 +136,7 @@ def _why_unfit(market: Market, replica: Replica) -> str | None:
         return None
     listed = replica.market(market.symbol)
     return why_unfit(
-        replica.checkpointer.carried(listed.index),
+        replica.checkpointer.snapshot(listed.index),
         listed.revision.market,
         market,
         sealed_ms=replica.sealed.time_ms,

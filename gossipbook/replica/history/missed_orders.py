@@ -357,8 +357,8 @@ def _digits(numbers: Iterable[int]) -> bytes:
 
 
 def _resting(market: MarketReplica, owner: PeerId, units: Units) -> Iterator[_Order]:
-    carried = decode_market(market.as_sealed(MatchingEngine.carried))
-    for side, (orders, times) in enumerate(zip(carried.dump, carried.times, strict=True)):
+    snapshot = decode_market(market.as_sealed(MatchingEngine.snapshot))
+    for side, (orders, times) in enumerate(zip(snapshot.dump, snapshot.times, strict=True)):
         for order, time_ms in zip(orders, times, strict=True):
             (author, seq, index), price, quantity, remaining, _, order_type, expires_ms = order
             if author == owner:

@@ -61,7 +61,7 @@ class _Summary(NamedTuple):
     """The markets at the checkpoint, which define the units of ``totals``."""
 
 
-class CarriedEntry(NamedTuple):
+class ReissuedEntry(NamedTuple):
     """An entry of this peer that was still unsealed when the previous network ended. It is signed
     again in the continuation with the same seq, so that its orders keep their ids.
     """
@@ -82,7 +82,7 @@ class PrunedHistory:
         """Whether the trade totals match those of other peers. If not, only the change in the
         totals between two checkpoints is valid.
         """
-        self.late: Sequence[CarriedEntry] = ()
+        self.to_reissue: Sequence[ReissuedEntry] = ()
         """This peer's entries that must be signed again in a continuation of the network, in log
         order.
         """
@@ -315,17 +315,25 @@ class PrunedHistory:
         history = PrunedHistory(genesis, self.owner)
         history._at[at] = _Summary(totals, self._at[max(self._at)].closed, genesis.markets)
         history.is_certified = is_certified
-        history.late, history.missed, history.anchors = self.late, self.missed, self.anchors
+        history.to_reissue, history.missed, history.anchors = (
+            self.to_reissue,
+            self.missed,
+            self.anchors,
+        )
         history.roster = self.roster
         return history
 
-    def next_late(self, own_length: int) -> CarriedEntry | None:
+    def next_to_reissue(self, own_length: int) -> ReissuedEntry | None:
         """Return this peer's next entry to sign again in a continuation of the network, or None.
         ``own_length`` is the current length of the peer's own log.
         """
-        if self.late:
-            self.late = [late for late in self.late if late.seq >= own_length]
-        return self.late[0] if self.late and self.late[0].seq == own_length else None
+        if self.to_reissue:
+            self.to_reissue = [
+                reissued for reissued in self.to_reissue if reissued.seq >= own_length
+            ]
+        return (
+            self.to_reissue[0] if self.to_reissue and self.to_reissue[0].seq == own_length else None
+        )
 
     # ---------------------------------------------------------------- persistence
 
@@ -337,10 +345,16 @@ class PrunedHistory:
         is_certified = self.is_certified or self._first is not None
         if self._first is not None or totals.since > number:
             totals = (self._first or totals).not_begun()
-        late: list[Encodable] = [list(entry) for entry in self.late]
+        reissued: list[Encodable] = [list(entry) for entry in self.to_reissue]
         encoded = b"" if has_totals else totals.encode()
         return encode(
-            [int(is_certified), encoded, *map(self._packed, closed), *late, *self._packed_gaps()]
+            [
+                int(is_certified),
+                encoded,
+                *map(self._packed, closed),
+                *reissued,
+                *self._packed_gaps(),
+            ]
         )
 
     def _packed_gaps(self) -> list[bytes]:
@@ -377,9 +391,9 @@ class PrunedHistory:
                     if checkpoint.extension is not None:
                         totals, is_certified = checkpoint.extension.totals, True
                     known = TradeTotals.decode(totals, self._genesis)
-                    closed = [fields for fields in own if len(fields) > len(CarriedEntry._fields)]
+                    closed = [fields for fields in own if len(fields) > len(ReissuedEntry._fields)]
                     orders = tuple(map(self._unpacked, closed)) if self.owner else ()
-                    self.late = [CarriedEntry(*fields) for fields in own[len(closed) :]]
+                    self.to_reissue = [ReissuedEntry(*fields) for fields in own[len(closed) :]]
                     self.is_certified = bool(is_certified)
                     for gaps in items[len(own) :]:
                         self._read_gaps(gaps)

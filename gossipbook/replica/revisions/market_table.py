@@ -196,10 +196,10 @@ class MarketTable:
     def _transfers_funds(self) -> bool:
         return bool(self._replaced) and any(market.funds for market in self.genesis.markets)
 
-    def revise(self, quorum: int, carried: Callable[[int], bytes]) -> bool:
+    def revise(self, quorum: int, snapshot_of: Callable[[int], bytes]) -> bool:
         """Apply the approved revisions that are compatible with the resting orders and holdings,
-        and return whether a checkpoint must follow. ``carried(index)`` encodes a market as of the
-        latest seal.
+        and return whether a checkpoint must follow. ``snapshot_of(index)`` encodes a market as of
+        the latest seal.
         """
         before = self.genesis
         for market in self._candidates():
@@ -208,7 +208,7 @@ class MarketTable:
             if before.lists(market.symbol):
                 index = before.market_index(market.symbol)
                 if why_unfit(
-                    carried(index), before.markets[index], market, sealed_ms=self._sealed_ms
+                    snapshot_of(index), before.markets[index], market, sealed_ms=self._sealed_ms
                 ):
                     continue
             self._append(market)
@@ -221,12 +221,12 @@ class MarketTable:
         """
         return market != self.genesis.market(market.symbol) or bool(market.funds and self._replaced)
 
-    def carry_over(self, carried: bytes, market: Market) -> bytes:
+    def carry_over(self, snapshot: bytes, market: Market) -> bytes:
         """Convert a market's encoded state from the revision ``market`` to the latest revision. The
         result goes into the checkpoint after the latest seal.
         """
         latest = self.genesis.market(market.symbol)
-        return revised(carried, market, latest, sealed_ms=self._sealed_ms, replaced=self._replaced)
+        return revised(snapshot, market, latest, sealed_ms=self._sealed_ms, replaced=self._replaced)
 
     def on_checkpoint(self) -> None:
         """Drop all pending approvals before activation, when checkpoints cannot store them."""

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from gossipbook.book.commands import CommandId
 from gossipbook.book.order_book import DumpedOrder
-from gossipbook.book.snapshot import CarriedMarket
+from gossipbook.book.snapshot import MarketSnapshot
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
@@ -55,7 +55,7 @@ def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
     return tuple(Units.between(market, markets[market.symbol]) for market in old.markets)
 
 
-def converted(state: CarriedMarket, units: Units, market: Market) -> CarriedMarket:
+def converted(state: MarketSnapshot, units: Units, market: Market) -> MarketSnapshot:
     """Return a market's state in finer units. Raises UsageError on overflow."""
     ticks, lots = units
     if ticks == lots == 1:

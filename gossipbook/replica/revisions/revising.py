@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from gossipbook.book.holdings import cost, endowment_of, inherited
 from gossipbook.book.order_book import DumpedOrder
 from gossipbook.book.payload import BUY, SELL
-from gossipbook.book.snapshot import NOTHING_CARRIED, CarriedMarket, decode_market
+from gossipbook.book.snapshot import EMPTY_SNAPSHOT, MarketSnapshot, decode_market
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId, short
@@ -16,7 +16,7 @@ from gossipbook.replica.revisions.rescale import Units, converted
 
 
 def revised(
-    carried: bytes, old: Market, new: Market, *, sealed_ms: int, replaced: Iterable[Replace] = ()
+    snapshot: bytes, old: Market, new: Market, *, sealed_ms: int, replaced: Iterable[Replace] = ()
 ) -> bytes:
     """Convert a market's encoded state from the revision ``old`` to ``new``, and pass the funds of
     ``replaced`` keys to their successors.
@@ -25,9 +25,9 @@ def revised(
     incompatible with ``new``.
     """
     replaced = [*replaced] if new.funds else []
-    if (old == new or not carried) and not replaced:
-        return carried
-    state = decode_market(carried) if carried else NOTHING_CARRIED
+    if (old == new or not snapshot) and not replaced:
+        return snapshot
+    state = decode_market(snapshot) if snapshot else EMPTY_SNAPSHOT
     state = converted(state, Units.between(old, new), new)
     if new.closes_ms and new.closes_ms != old.closes_ms:
         state = _cap_expiries(state, max(new.closes_ms, sealed_ms))
@@ -42,16 +42,16 @@ def revised(
     return state.encode()
 
 
-def why_unfit(carried: bytes, old: Market, new: Market, *, sealed_ms: int) -> str | None:
+def why_unfit(snapshot: bytes, old: Market, new: Market, *, sealed_ms: int) -> str | None:
     """Return why a market's orders or balances prevent the revision ``new``, or None."""
     try:
-        revised(carried, old, new, sealed_ms=sealed_ms)
+        revised(snapshot, old, new, sealed_ms=sealed_ms)
     except UsageError as error:
         return str(error)
     return None
 
 
-def _cap_expiries(state: CarriedMarket, end_ms: int) -> CarriedMarket:
+def _cap_expiries(state: MarketSnapshot, end_ms: int) -> MarketSnapshot:
     """Make every resting order expire by ``end_ms``. That time must not precede the latest seal,
     since expiries that are final must not change.
     """
@@ -64,7 +64,7 @@ def _cap_expiries(state: CarriedMarket, end_ms: int) -> CarriedMarket:
     return state._replace(dump=(bids, asks))
 
 
-def _require_covered(state: CarriedMarket, market: Market, *, ended_ms: int) -> None:
+def _require_covered(state: MarketSnapshot, market: Market, *, ended_ms: int) -> None:
     """Raise UsageError if an author's trades and open orders exceed its funds in ``market``."""
     needed = Counter[tuple[PeerId, int]]()
     for author, side, amount in _commitments(state, ended_ms):
@@ -79,7 +79,7 @@ def _require_covered(state: CarriedMarket, market: Market, *, ended_ms: int) -> 
             )
 
 
-def _commitments(state: CarriedMarket, ended_ms: int) -> Iterator[tuple[PeerId, int, int]]:
+def _commitments(state: MarketSnapshot, ended_ms: int) -> Iterator[tuple[PeerId, int, int]]:
     """Yield (author, side, amount) for each use of funds. Past trades use the net cash spent and
     the net lots sold. Each unexpired order uses the amount that it reserves.
     """
