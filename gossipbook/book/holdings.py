@@ -63,14 +63,16 @@ def inherited(
     receives the old key's balance in addition. A key is in use if the market lists it, it has
     traded, or it is in ``resting``.
     """
-    estate, endowments = holdings.get(old, Holding(old)), market.endowments
-    if estate.source is None:
+    inherited, endowments = holdings.get(old, Holding(old)), market.endowments
+    if inherited.source is None:
         return holdings
     if new in holdings or new in endowments or new in resting:
         own, (cash, lots) = holdings.get(new, Holding(new)), endowment_of(old, market, holdings)
-        heir = Holding(own.source, own.cash + cash + estate.cash, own.lots + lots + estate.lots)
+        heir = Holding(
+            own.source, own.cash + cash + inherited.cash, own.lots + lots + inherited.lots
+        )
     else:
-        heir = estate._replace(source=old if old in endowments else estate.source)
+        heir = inherited._replace(source=old if old in endowments else inherited.source)
     changed = {**holdings, old: Holding(None), new: heir}
     return {
         author: holding for author, holding in sorted(changed.items()) if holding != Holding(author)

@@ -134,8 +134,8 @@ def follow(
             following, _first_write(replica, state, stored.peers), (*ended.unwritten,)
         )
     reissued = entries_to_reissue(replica, following)
-    beside = replica.checkpointer.metadata_for_continuation(following, reissued)
-    write = _first_write(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
+    metadata = replica.checkpointer.metadata_for_continuation(following, reissued)
+    write = _first_write(replica, replace(Checkpoint.of(following), beside=metadata), stored.peers)
     return NextNetwork(following, write, (*replica.unwritten,))
 
 

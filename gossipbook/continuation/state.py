@@ -211,8 +211,8 @@ def continued(
         at=last.number,
         is_certified=commits_to_totals or pruned_history.is_certified,
     )
-    beside = moved.beside(last.number, has_totals=last.extension is not None)
-    return genesis, replace(checkpoint, beside=beside)
+    metadata = moved.metadata(last.number, has_totals=last.extension is not None)
+    return genesis, replace(checkpoint, beside=metadata)
 
 
 def _moved_extension(

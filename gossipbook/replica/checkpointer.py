@@ -249,7 +249,7 @@ class Checkpointer:
         """Return a retained checkpoint with this peer's local metadata attached."""
         has_totals = checkpoint.extension is not None
         return checkpoint.with_metadata(
-            self._pruned_history.beside(checkpoint.number, has_totals=has_totals)
+            self._pruned_history.metadata(checkpoint.number, has_totals=has_totals)
         )
 
     def metadata_for_continuation(
@@ -265,7 +265,7 @@ class Checkpointer:
             self._sealed.number + 1, engines, self._table.genesis.markets, keeps_tentative=True
         )
         nothing = TradeTotals.beginning(genesis, 0, 0)
-        return self._pruned_history.moved(genesis, nothing, at=0, is_certified=False).beside(0)
+        return self._pruned_history.moved(genesis, nothing, at=0, is_certified=False).metadata(0)
 
     # ---------------------------------------------------------------- installing
 

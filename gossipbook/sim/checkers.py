@@ -360,7 +360,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
         membership, removed, replaced = membership.after(
             approvals,
             is_closed=(ended | forked).__contains__,
-            has_estate=partial(_has_estate, engines),
+            has_estate=partial(_has_endowment, engines),
         )
         closed = (forked | set(removed)) - ended
         ended |= closed
@@ -380,7 +380,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
     return {engine.market.symbol: engine for engine in engines}
 
 
-def _has_estate(engines: list[MatchingEngine], author: PeerId) -> bool:
+def _has_endowment(engines: list[MatchingEngine], author: PeerId) -> bool:
     return any(engine.has_own_endowment(author) for engine in engines)
 
 

@@ -155,7 +155,7 @@ class TapeReader:
         """
         self.is_sealed = True
         """Whether a seal covers the entry that was just read. Once False, it stays so."""
-        self.has_estate: Callable[[PeerId], bool] = lambda _: False
+        self.has_endowment: Callable[[PeerId], bool] = lambda _: False
         """A callback that returns whether a member's key has funds that a replacement key would
         inherit. The code that replays the entries sets this callback. The result does not affect
         who may write or vote.
@@ -224,7 +224,7 @@ class TapeReader:
         self._closed.update(closed)
         approvals = approvals_in(sorted(approved, key=merge_key))
         self._membership, removed, replaced = before.after(
-            approvals, is_closed=self._closed.__contains__, has_estate=self.has_estate
+            approvals, is_closed=self._closed.__contains__, has_estate=self.has_endowment
         )
         closed += [author for author in removed if author not in self._closed]
         self._closed.update(removed)

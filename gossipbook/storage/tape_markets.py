@@ -42,7 +42,9 @@ class TapeMarkets:
         self._interval = self._new_interval()
         self._length = 0  # the weight of the next seal's entries in the checkpoint interval
         self._approvals: list[Entry] = []
-        tape.has_estate = lambda key: any(market.has_own_endowment(key) for market in self.markets)
+        tape.has_endowment = lambda key: any(
+            market.has_own_endowment(key) for market in self.markets
+        )
 
     def apply(self, entry: Entry) -> None:
         """Apply the entry that was just read from the tape to the order books."""

@@ -80,7 +80,7 @@ class Checkpoints:
         self._write_queue = write_queue
         self._peering = peering
         self._keypair = keypair
-        self.vouched: dict[int, Vouched] = {}
+        self.certificates: dict[int, Vouched] = {}
         """The certified checkpoints, by number. A checkpoint's votes are kept only if state sync
         needs those votes.
         """
@@ -106,7 +106,7 @@ class Checkpoints:
     def restore(self, stored: StoredState) -> None:
         genesis = self._replica.genesis
         known = [Checkpoint.of(genesis).vouched, Vouched.first(genesis), *stored.vouched]
-        self.vouched = {vouched.number: vouched for vouched in known}
+        self.certificates = {certificate.number: certificate for certificate in known}
 
     def compare_trusted(self, number: int, root: bytes) -> bool:
         """Raise UsageError if the stored history contradicts a checkpoint that the user trusts.
@@ -115,7 +115,7 @@ class Checkpoints:
         is not among the certified ones, as after a state sync.
         """
         retained = {kept.number: kept.vouched for kept in self._replica.checkpoints}
-        ours = self.vouched.get(number) or retained.get(number)
+        ours = self.certificates.get(number) or retained.get(number)
         if ours is not None:
             own_root = ours.root(self._replica.genesis.network_id)
             if own_root == root:
@@ -137,20 +137,20 @@ class Checkpoints:
         """The number of the checkpoint up to which all our checkpoints are certified."""
         latest = 0
         for checkpoint in self._replica.checkpoints:
-            if checkpoint.number not in self.vouched:
+            if checkpoint.number not in self.certificates:
                 break
             latest = checkpoint.number
         return latest
 
     def signers_of(self, number: int) -> tuple[PeerId, ...]:
         """Return the witnesses that finalized the seal of a certified checkpoint."""
-        before = max((known for known in self.vouched if known < number), default=number)
-        return self.vouched[before].witnesses
+        before = max((known for known in self.certificates if known < number), default=number)
+        return self.certificates[before].witnesses
 
     @property
     def unsigned_count(self) -> int:
         """The number of local checkpoints that are not certified yet."""
-        return sum(c.number not in self.vouched for c in self._replica.checkpoints)
+        return sum(c.number not in self.certificates for c in self._replica.checkpoints)
 
     def after_step(self) -> None:
         """Sign new checkpoints, or check them against known certificates. Runs after each step."""
@@ -159,7 +159,7 @@ class Checkpoints:
             return
         self._seen = newest
         for checkpoint in list(self._replica.checkpoints):
-            known = self.vouched.get(checkpoint.number)
+            known = self.certificates.get(checkpoint.number)
             if known is None:
                 self._sign(checkpoint)
             elif known._replace(votes=()) != checkpoint.vouched:
@@ -170,7 +170,7 @@ class Checkpoints:
         self._peering.retain_witnesses(
             signer
             for checkpoint in self._replica.checkpoints
-            if checkpoint.number not in self.vouched
+            if checkpoint.number not in self.certificates
             for signer in checkpoint.signers
         )
 
@@ -197,7 +197,7 @@ class Checkpoints:
         checkpoints = {
             checkpoint.number: checkpoint
             for checkpoint in self._replica.checkpoints
-            if checkpoint.number not in self.vouched
+            if checkpoint.number not in self.certificates
         }
         wanted = [
             vote
@@ -240,24 +240,24 @@ class Checkpoints:
             elif signed:
                 self._on_mismatch(checkpoint, signed[0])
 
-    def _certify(self, vouched: Vouched) -> None:
+    def _certify(self, certificate: Vouched) -> None:
         """Record a checkpoint's certificate, prune history, and forward the certificate's votes.
         The certificate also covers earlier checkpoints, because each Merkle root depends on the
         previous one.
         """
-        certified = [vouched]
+        certified = [certificate]
         checkpoints = self._replica.checkpoints
         certified += [
             earlier.vouched
             for earlier in checkpoints
-            if earlier.number < vouched.number
-            and earlier.number not in self.vouched
+            if earlier.number < certificate.number
+            and earlier.number not in self.certificates
             and earlier.witnesses == earlier.signers
         ]
         self.add_certified(certified)
         self.prune()
         for link in list(self._peering.links.values()):
-            if self.latest_of[link] < vouched.number:
+            if self.latest_of[link] < certificate.number:
                 self._send_votes(link)
         if self.unsigned_count == 0:
             self._peering.retain_witnesses(())
@@ -269,7 +269,7 @@ class Checkpoints:
         """
         replica = self._replica
         first, *later = replica.checkpoints
-        certified = takewhile(lambda checkpoint: checkpoint.number in self.vouched, later)
+        certified = takewhile(lambda checkpoint: checkpoint.number in self.certificates, later)
         begin = replica.checkpointer.history_begin([first, *certified])
         by_number = {checkpoint.number: checkpoint for checkpoint in replica.checkpoints}
         needed = self.pins.oldest_needed(list(by_number), self._outbox.now_us)
@@ -300,17 +300,17 @@ class Checkpoints:
         """Record and persist certified checkpoints. Votes are kept only where state sync needs
         them: for the latest checkpoint, and for each checkpoint at which the witnesses changed.
         """
-        for vouched in certified:
-            self._votes.pop(vouched.number, None)
-            self.vouched[vouched.number] = vouched
-        numbers = sorted(self.vouched)
-        self.vouched = {number: self.vouched[number] for number in numbers}
+        for certificate in certified:
+            self._votes.pop(certificate.number, None)
+            self.certificates[certificate.number] = certificate
+        numbers = sorted(self.certificates)
+        self.certificates = {number: self.certificates[number] for number in numbers}
         dropped: list[Vouched] = []
         for before, number in pairwise(numbers[:-1]):
-            vouched = self.vouched[number]
-            if vouched.votes and vouched.witnesses == self.vouched[before].witnesses:
-                self.vouched[number] = vouched._replace(votes=())
-                dropped.append(self.vouched[number])
+            certificate = self.certificates[number]
+            if certificate.votes and certificate.witnesses == self.certificates[before].witnesses:
+                self.certificates[number] = certificate._replace(votes=())
+                dropped.append(self.certificates[number])
         self._write_queue.add_write(Write(vouched=[*certified, *dropped]))
 
     # ---------------------------------------------------------------- sending votes
@@ -324,9 +324,9 @@ class Checkpoints:
         """Send the checkpoint votes that the peer may lack."""
         known = [
             vote
-            for number, vouched in self.vouched.items()
+            for number, certificate in self.certificates.items()
             if self.latest_of[link] < number <= link.seal_number
-            for vote in vouched.votes
+            for vote in certificate.votes
         ]
         known += [vote for votes in self._votes.values() for vote in votes.values()]
         if known:

@@ -45,14 +45,14 @@ class ChunkDownload:
 
     def __init__(
         self,
-        vouched: Vouched,
+        certificate: Vouched,
         contents: Contents,
         now_us: int,
         *,
         requests_per_s: int,
         before: "ChunkDownload | None" = None,
     ) -> None:
-        self.vouched = vouched
+        self.certificate = certificate
         self.progress_us = now_us
         """When the latest new chunk arrived, or the download began."""
         self._contents = contents
@@ -78,18 +78,20 @@ class ChunkDownload:
     def progress(self) -> SyncProgress:
         chunks, contents = self._chunks, self._contents
         received_bytes = sum(len(chunks.get(h, b"")) for h in contents.hashes)
-        return SyncProgress(self.vouched.number, received_bytes, sum(contents.sizes))
+        return SyncProgress(self.certificate.number, received_bytes, sum(contents.sizes))
 
     def checkpoint(self) -> Checkpoint:
         """Return the complete checkpoint."""
         parts = self._contents.joined([self._chunks[h] for h in self._contents.hashes])
-        return Checkpoint(self.vouched.number, self.vouched.witnesses, parts)
+        return Checkpoint(self.certificate.number, self.certificate.witnesses, parts)
 
     def add(self, link: Link, index: int, data: bytes, now_us: int) -> None:
         """Verify and store a chunk. Raises ProtocolViolation if its index or hash is wrong."""
         hashes, source = self._contents.hashes, self._sources[link]
         if index >= len(hashes) or chunk_hash(data) != hashes[index]:
-            raise ProtocolViolation(f"it sent an invalid chunk of checkpoint {self.vouched.number}")
+            raise ProtocolViolation(
+                f"it sent an invalid chunk of checkpoint {self.certificate.number}"
+            )
         if index in source.pending:
             self._failures.pop(link.peer_id, None)
         if request := source.pending.pop(index, None) or source.overdue.pop(index, None):

@@ -286,7 +286,7 @@ def drop_missed_orders(patch):
 
 
 def drop_recovered_orders_at_restart(patch):
-    statuses, beside = MissedOrders.statuses, PrunedHistory.beside
+    statuses, metadata = MissedOrders.statuses, PrunedHistory.metadata
     recovered = set()
 
     def recording(self):
@@ -297,10 +297,10 @@ def drop_recovered_orders_at_restart(patch):
         stored, known = copy(self), self._at[number]
         closed = tuple(order for order in known.closed if order not in recovered)
         stored.missed, stored._at = [], {number: known._replace(closed=closed)}
-        return beside(stored, number, **options)
+        return metadata(stored, number, **options)
 
     patch(MissedOrders, "statuses", recording)
-    patch(PrunedHistory, "beside", sabotaged)
+    patch(PrunedHistory, "metadata", sabotaged)
 
 
 def ignore_missed_fills(patch):

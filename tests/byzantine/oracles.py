@@ -72,14 +72,14 @@ class Safety:
     def _check_certificates(self, peer):
         """Check that each certificate that a peer holds would convince another peer."""
         genesis, known = peer.network, peer.running.checkpoints
-        for number, vouched in known.vouched.items():
-            if vouched.votes and vouched not in self._verified:
+        for number, certificate in known.certificates.items():
+            if certificate.votes and certificate not in self._verified:
                 # A certificate can arrive before that of an earlier change of witnesses.
                 local = {kept.number: kept.signers for kept in peer.replica.checkpoints}
                 signers = local.get(number) or known.signers_of(number)
-                is_valid = vouched.is_certified(genesis, signers)
+                is_valid = certificate.is_certified(genesis, signers)
                 require(is_valid, "certificate", f"of checkpoint {number} at peer {peer.index}")
-                self._verified.add(vouched)
+                self._verified.add(certificate)
 
 
 def check_stores(cluster):

@@ -114,7 +114,7 @@ def checkpoint(data: bytes) -> None:
     _use(found)
 
 
-def beside(data: bytes) -> None:
+def metadata(data: bytes) -> None:
     """Check that arbitrary local metadata of a checkpoint is usable or ignored, and never fatal."""
     assert _use(replace(EXTENDED, beside=data)), "local metadata makes a checkpoint invalid"
 

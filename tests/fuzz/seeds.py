@@ -343,7 +343,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "block": _blocks,
     "extension": _extensions,
     "checkpoint": _checkpoints,
-    "beside": _local_metadata,
+    "metadata": _local_metadata,
     "holdings": _holdings,
     "missed": _missed,
     "revisions": lambda: REVISIONS,

@@ -500,7 +500,7 @@ TARGETS: dict[str, Target] = {
     "block": Target(ledger_targets.block, 1_024, 20),
     "extension": Target(ledger_targets.extension, 1_024, 20),
     "checkpoint": Target(ledger_targets.checkpoint, 2_048, 20),
-    "beside": Target(ledger_targets.beside, 1_024, 20),
+    "metadata": Target(ledger_targets.metadata, 1_024, 20),
     "holdings": Target(ledger_targets.holdings, 512, 10),
     "missed": Target(ledger_targets.missed, 512, 20),
     "revisions": Target(ledger_targets.revisions, 256, 10),

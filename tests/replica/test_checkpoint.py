@@ -191,13 +191,15 @@ def test_checkpoint_with_the_wrong_number_of_markets_is_refused() -> None:
 
 def signed(number: int, *witnesses: TestAuthor, by: Sequence[TestAuthor] = ()) -> Vouched:
     """Return a certificate, signed by ``by``, for a checkpoint that lists these witnesses."""
-    vouched = Vouched(number, tuple(author.author for author in witnesses), bytes([number]) * 32)
-    root = SealId(vouched.root(GENESIS.network_id))
+    certificate = Vouched(
+        number, tuple(author.author for author in witnesses), bytes([number]) * 32
+    )
+    root = SealId(certificate.root(GENESIS.network_id))
     votes = [
         Vote(number, 0, STATE, root, author.author).signed_by(author.keypair, GENESIS.network_id)
         for author in by
     ]
-    return vouched._replace(votes=tuple(votes))
+    return certificate._replace(votes=tuple(votes))
 
 
 FIRST = [ALICE, BOB, CAROL]
@@ -242,10 +244,10 @@ def test_chain_of_trust_restarts_at_a_trusted_checkpoint() -> None:
 
 
 def test_checkpoint_name_round_trips() -> None:
-    vouched = CHECKPOINT.vouched
-    name = vouched.name(GENESIS.network_id)
+    certificate = CHECKPOINT.vouched
+    name = certificate.name(GENESIS.network_id)
     assert name.startswith("9:")
-    assert parse_checkpoint(f" {name}\n") == (9, vouched.root(GENESIS.network_id))
+    assert parse_checkpoint(f" {name}\n") == (9, certificate.root(GENESIS.network_id))
 
 
 @pytest.mark.parametrize(

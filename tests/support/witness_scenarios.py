@@ -337,7 +337,7 @@ class ChangingScenario(WitnessScenario):
             "a peer lacks the certified trade totals of its pruned history",
         )
         self._check_against_reference(members)
-        self.tally["checkpoints"] += len(members[0].running.checkpoints.vouched) - 1
+        self.tally["checkpoints"] += len(members[0].running.checkpoints.certificates) - 1
         self.tally["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in members)
         self.tally["lies"] += sum(getattr(peer.cheat, "lies", 0) for peer in self.cluster.peers)
 

@@ -141,7 +141,7 @@ def test_newcomer_accepts_a_checkpoint_certificate_whose_votes_differ_in_their_v
         club.run_for(1)
     club.crash(3)
     checkpoints = club.peers[0].running.checkpoints
-    votes = checkpoints.vouched[checkpoints.number].votes
+    votes = checkpoints.certificates[checkpoints.number].votes
     assert {(vote.kind, vote.view) for vote in votes} == {(STATE, 0), (STATE, 1)}
     club.restart(NEWCOMER, store="lost")
     assert club.seconds_until(lambda: has_caught_up(club), at_most=5)
@@ -160,7 +160,7 @@ def test_peer_that_joined_by_a_trusted_checkpoint_serves_no_chain_with_a_gap(mon
         club.peers[0].place([gb.MarketOrder("TEA", "buy", quantity=1)] * 16)
         club.run_for(0.3)
         if number == 1:
-            root = checkpoints.vouched[checkpoints.number].root(club.genesis.network_id)
+            root = checkpoints.certificates[checkpoints.number].root(club.genesis.network_id)
             trusting = partial(GossipProtocol, trusted=(checkpoints.number, root))
     with monkeypatch.context() as patch:
         patch.setattr("gossipbook.sim.cluster.GossipProtocol", trusting)

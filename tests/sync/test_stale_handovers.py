@@ -21,17 +21,17 @@ def test_older_checkpoint_is_ignored_and_forged_one_closes_the_link(is_forged: b
     witness.place(FILLER)
     cluster.run_for(1)
     older = witness.replica.checkpoints[-1]
-    vouched = witness.running.checkpoints.vouched[older.number]
+    certificate = witness.running.checkpoints.certificates[older.number]
     for _ in range(3):
         witness.place(FILLER)
     cluster.run_for(1)
     witness.outgoing = lambda data: SentMessage(0, 0, 0, (), data).kind != "Chunk"
     newcomer = cluster.peers[cluster.join()]
     cluster.run_for(1)
-    assert max(newcomer.running.checkpoints.vouched) > older.number > newcomer.finality.seal
+    assert max(newcomer.running.checkpoints.certificates) > older.number > newcomer.finality.seal
 
     ((link, _),) = cluster.links_of(0)
     contents = older.contents.encode() + b"\0" * is_forged
-    cluster.send_raw(0, link, encode_message(Handovers(contents, (vouched,))))
+    cluster.send_raw(0, link, encode_message(Handovers(contents, (certificate,))))
     cluster.run_for(0.1)
     assert newcomer.peers() == ([] if is_forged else [witness.peer_id])

@@ -187,7 +187,7 @@ def test_forged_votes_on_a_trusted_checkpoint_are_not_kept() -> None:
     forged = LATEST._replace(votes=tuple(v._replace(signature=bytes(64)) for v in STATE_VOTES))
     trusting = Newcomer(trusted=TRUSTED)
     trusting.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (forged,)), *CHUNKS)
-    assert trusting.protocol.checkpoints.vouched[1] == CHECKPOINT.vouched
+    assert trusting.protocol.checkpoints.certificates[1] == CHECKPOINT.vouched
 
 
 def test_unsolicited_state_sync_replies_are_ignored() -> None:

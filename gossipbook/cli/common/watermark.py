@@ -26,7 +26,7 @@ WRITE_NS = 5_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Watermark:
-    """The content of the file. The default, as for a missing file, vouches for nothing."""
+    """The content of the file. The default, as for a missing file, confirms nothing."""
 
     key_times: str | None = None
     """The times of the key file; None until this folder's store is known to be complete."""
@@ -78,7 +78,7 @@ def mark_stopped(folder: MemberFolder) -> None:
 
 @asynccontextmanager
 async def keep_watermark(peer: gb.Peer, folder: MemberFolder) -> AsyncIterator[None]:
-    """Keep the watermark up to date while the peer runs. It vouches for the store once the peer can
+    """Keep the watermark up to date while the peer runs. It confirms the store once the peer can
     sign and vote: from the start, or after its recovery.
     """
     was_linked = False

@@ -100,7 +100,7 @@ class Inviter:
         if old == peer.peer_id:
             raise gb.UsageError(f"{who} is this peer, whose key is not lost; name another member")
         change = gb.Replace(old, gb.Keypair.generate().peer_id)
-        if peer.membership.is_made(change, peer.replica.is_closed, peer.replica.has_estate):
+        if peer.membership.is_made(change, peer.replica.is_closed, peer.replica.has_endowment):
             raise gb.UsageError(
                 f"the key of {who} is not a member's, so it cannot be replaced; "
                 "the guest needs another invitation"

@@ -48,7 +48,7 @@ async def approve_replacement(peer: gb.Peer, change: gb.Replace, *, force: bool)
         raise gb.UsageError(
             f"{Names(peer).peer(new)} has this key already: it has replaced {earlier[0].hex()}"
         )
-    is_statement = peer.membership.is_made(change, replica.is_closed, replica.has_estate)
+    is_statement = peer.membership.is_made(change, replica.is_closed, replica.has_endowment)
     lines, fields = await approve(peer, change, force=force)
     if is_statement:
         return Answer([*lines, Line(NO_FUNDS_PASS, "loud")], {**fields, "passes_funds": False})

@@ -337,7 +337,7 @@ class PrunedHistory:
 
     # ---------------------------------------------------------------- persistence
 
-    def beside(self, number: int, *, has_totals: bool = False) -> bytes:
+    def metadata(self, number: int, *, has_totals: bool = False) -> bytes:
         """Encode the local metadata for checkpoint ``number``. With ``has_totals``, omit the trade
         totals, which the checkpoint itself contains.
         """

@@ -32,7 +32,7 @@ from gossipbook.storage.sqlite.files import (
 from gossipbook.storage.sqlite.reader import Reader
 from gossipbook.storage.sqlite.salvage import Row, salvage_entries, salvage_rows
 from gossipbook.storage.sqlite.schema import (
-    ASIDE,
+    FORK_BRANCH,
     SEAL,
     AuthorRow,
     entry_checksum,
@@ -154,7 +154,7 @@ def survey(connection: sqlite3.Connection, checkpoint: Checkpoint) -> Survey:
     for row in salvage_rows(connection, "sealing"):
         if not is_valid(*row):
             corrupt_count += 1
-        elif row[1] != ASIDE and row[2] <= checkpoint.number:
+        elif row[1] != FORK_BRANCH and row[2] <= checkpoint.number:
             oldest = row[2] if oldest is None else min(oldest, row[2])
     ends = _archived_seqs(_valid_authors(connection), checkpoint)
     entry_count = sum(_is_archived(row, ends) for row in salvage_entries(connection, {}))

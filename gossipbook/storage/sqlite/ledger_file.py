@@ -42,10 +42,10 @@ from gossipbook.storage.sqlite.files import (
     ignoring_damage,
     integrity_problem,
     is_damage,
+    quarantine,
     remove,
     rename,
     require_own_log,
-    set_aside,
 )
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
 from gossipbook.storage.sqlite.snapshot import temporary_copy
@@ -261,7 +261,7 @@ class LedgerFile:
             needed_bytes = (1 if self._copy else 2) * self.path.stat().st_size
             if shutil.disk_usage(self.path.parent).free < needed_bytes:
                 raise OSError(errno.ENOSPC, f"its repair needs {needed_bytes:,} free bytes")
-            self._copy = self._copy or set_aside(self.path)
+            self._copy = self._copy or quarantine(self.path)
             self._replace(salvage_blocks(self.path))
         except (sqlite3.Error, OSError):
             if problem not in self.damage:

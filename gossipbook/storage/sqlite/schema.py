@@ -72,9 +72,9 @@ CREATE TABLE beginning (
     one INTEGER PRIMARY KEY CHECK (one = 1), checkpoint BLOB NOT NULL, checksum BLOB NOT NULL);
 """
 
-ASIDE, SEAL, VOTE = range(3)
-"""The kinds of rows in the table ``sealing``. ``ASIDE`` marks an entry of a forked log that a seal
-covers, but that is not on the stored branch of that log.
+FORK_BRANCH, SEAL, VOTE = range(3)
+"""The kinds of rows in the table ``sealing``. ``FORK_BRANCH`` marks an entry of a forked log that a
+seal covers, but that is not on the stored branch of that log.
 """
 
 SEALED_BEFORE = f"""
@@ -88,7 +88,7 @@ END
 
 It checks the number both in its column and in the encoded data. A vote begins with its number in 8
 bytes, a seal with a one-byte CBOR array header and its number; both sort bytewise like integers.
-``ASIDE`` rows have no number in their data, and never match.
+``FORK_BRANCH`` rows have no number in their data, and never match.
 """
 
 
@@ -138,7 +138,7 @@ def sealing_rows(write: Write) -> list[tuple[bytes, int, int, bytes]]:
     latest = max((seal.number for seal in write.seals), default=0)
     votes = [(vote.number, pack_votes([vote])) for vote in write.votes]
     return [
-        *[(entry.id, ASIDE, latest, encode_run([entry])) for entry in write.asides],
+        *[(entry.id, FORK_BRANCH, latest, encode_run([entry])) for entry in write.asides],
         *[(seal.id, SEAL, seal.number, seal.encode()) for seal in write.seals],
         *[(hash_bytes(_VOTE_ROW, data), VOTE, number, data) for number, data in votes],
     ]

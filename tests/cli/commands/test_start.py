@@ -71,7 +71,7 @@ def test_after_a_crash_the_store_must_have_reached_the_watermark(ann):
         assert doubt_of(ann) == doubt
 
 
-def test_restored_watermark_vouches_for_nothing_but_keeps_its_bounds(ann):
+def test_restored_watermark_confirms_nothing_but_keeps_its_bounds(ann):
     replace(Watermark.read(ann), seal_number=7).write(ann)
     fields = json.loads(ann.watermark.read_text())
     ann.watermark.write_text(json.dumps(fields | {"written_ns": fields["written_ns"] - 10**10}))
@@ -79,7 +79,7 @@ def test_restored_watermark_vouches_for_nothing_but_keeps_its_bounds(ann):
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"written_ns": 0, "log_length": "x"}', "\xff"])
-def test_corrupt_watermark_vouches_for_nothing(ann, content):
+def test_corrupt_watermark_confirms_nothing(ann, content):
     ann.watermark.write_text(content, "latin-1")
     assert doubt_of(ann) == COPIED
 
