@@ -39,7 +39,6 @@ PAGES_ABOUT_OLD_RELEASES = [
     "docs/operations/upgrades.md",
     "docs/reference/wire.md",
     "CHANGELOG.md",
-    "CONTRIBUTING.md",  # names the releases that the upgrade tests run
 ]
 ALL_PAGES = [*(f"docs/{page}" for page in PAGES), *PAGES_OUTSIDE_DOCS]
 

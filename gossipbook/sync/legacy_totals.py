@@ -169,8 +169,8 @@ class TotalsDownload:
             self._fetch(initial)
 
     def obtain(self, seal: UpgradeSeal) -> bool:
-        """Return whether we have the trade totals that this final upgrade seal commits to. If not,
-        start fetching them.
+        """Return whether we have the trade totals that this upgrade seal commits to. If not, start
+        fetching them. The seal must be final, or accepted by f + 1 witnesses.
         """
         history, number = self._replica.pruned_history, self._replica.checkpoints[-1].number
         wanted = _Wanted(number, seal.totals_since, seal.totals_digest)
@@ -181,7 +181,12 @@ class TotalsDownload:
             return False
         if not history.is_certified or totals != history.totals_at(number):
             self._adopt(number, totals)
+        self.cancel()
         return True
+
+    def cancel(self) -> None:
+        """Stop any download, so that it cannot replace the totals that we have."""
+        self._download = None
 
     def _initial(self) -> _Wanted | None:
         """Return the totals that the genesis commits to, unless their checkpoint is pruned."""

@@ -129,7 +129,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "a block's hash is not checked": ("sync.block_exchange.block_id", lambda _: ANY, 8),
     "the upgrade seal's digest is not checked": (
         "consensus.activation.Activation.accepts",
-        lambda activation, _, accepted_by: activation.is_ready,
+        lambda activation, *_: activation.is_ready,
         13,
     ),
     "a second upgrade seal is accepted": (
