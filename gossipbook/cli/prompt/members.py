@@ -193,7 +193,7 @@ def describe_request(peer: PeerView, request: gb.ApprovalRequested) -> list[tupl
 def _rights(membership: gb.Membership) -> dict[str, frozenset[gb.PeerId]]:
     """Return the keys of the members and of the witnesses, keyed by a description of the role."""
     writers, witnesses = membership.members or (), membership.witnesses
-    return {"may trade": frozenset(writers), "decides what is final": frozenset(witnesses)}
+    return {"may trade": frozenset(writers), "votes on what is final": frozenset(witnesses)}
 
 
 def pending(peer: PeerView) -> list[tuple[Change, tuple[gb.PeerId, ...], int]]:

@@ -57,7 +57,7 @@ async def test_key_is_admitted_after_quorum_of_approvals() -> None:
         assert listed.fields["changes"][0]["missing"] == 1
         assert await carol.output("admit ca93ac17") == ["approved, and done"]
         await dave.do("wait equal")
-        assert "this peer may trade and decides what is final from now on" in dave.notice_texts(
+        assert "this peer may trade and votes on what is final from now on" in dave.notice_texts(
             "members"
         )
         assert (await dave.do("buy 1 50")).fields["order"]["state"] == "open"
@@ -129,7 +129,7 @@ async def test_only_witnesses_may_approve_membership_changes() -> None:
         await trio.sleep(1)
         assert bob.notice_texts("members") == [
             "ca93ac17 may trade from now on",
-            "this peer decides what is final from now on",
+            "this peer votes on what is final from now on",
         ]
 
 
