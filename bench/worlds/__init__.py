@@ -8,16 +8,7 @@ series and distributions. ``bench/README.md`` defines the measures.
 
 from typing import Any
 
-from bench.worlds._compat import alias_moved_modules
-
-alias_moved_modules()  # before any harness imports gossipbook
-
 Measures = dict[str, Any]
-
-GTC, IOC = 0, 1
-"""The payload codes of good-till-cancelled and immediate-or-cancel orders. They are not imported,
-because older versions of gossipbook define them in other modules.
-"""
 
 
 class MissingFeature(Exception):

@@ -17,7 +17,6 @@ from math import ceil, inf
 from typing import Any
 
 import gossipbook as gb
-from bench.worlds import MissingFeature
 from gossipbook.randomness import SeededRandom
 
 
@@ -28,10 +27,7 @@ def split(
     rest, size = sorted(set(range(len(cluster.peers))) - set(drawn)), len(drawn) // (parts - 1)
     groups = [set(drawn[at : at + size]) for at in range(0, len(drawn), size)]
     groups += [set(rest)] if parts > 2 or bridge else []  # a two-way partition needs only one group
-    try:
-        cluster.partition(*(group | set(rest[:bridge]) for group in groups), one_way=one_way)
-    except TypeError:
-        raise MissingFeature("partitions into several groups") from None
+    cluster.partition(*(group | set(rest[:bridge]) for group in groups), one_way=one_way)
 
 
 def heal(cluster: Any, random: SeededRandom) -> None:
@@ -78,8 +74,6 @@ def slow(
     cluster: Any, random: SeededRandom, *, ms: float, count: int = 1, share: float = 0.0
 ) -> None:
     """Add ``ms`` of latency to all links of some peers."""
-    if not hasattr(cluster, "on_message"):  # added in the same commit as per-pair links
-        raise MissingFeature("links that differ by pair")
     slowed, usual = set(_sample_live_peers(cluster, random, count, share)), cluster.link
     slower = replace(usual, latency=tuple(delay_s + ms / 1_000 for delay_s in usual.latency))
     cluster.set_link(lambda sender, receiver: slower if {sender, receiver} & slowed else usual)

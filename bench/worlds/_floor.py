@@ -10,8 +10,8 @@ from collections.abc import Callable
 from time import process_time
 from timeit import repeat
 
-from bench.worlds import GTC
 from bench.worlds._platform import ABSENT, FINE_TICK_S, tick_s
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, encode_payload
 from gossipbook.identity import Keypair, verify
 from gossipbook.merkle import hash_bytes

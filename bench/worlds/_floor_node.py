@@ -32,10 +32,10 @@ from typing import NamedTuple
 
 import cbor2
 
-from bench.worlds import GTC
 from bench.worlds._loads import MARKET, PREPARED_ORDERS
 from bench.worlds._requests import Answer, keypair_of, random_terms
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import MAX_COMMANDS, Placement
 from gossipbook.identity import SIGNATURE_SIZE_BYTES, verify
 from gossipbook.merkle import hash_bytes

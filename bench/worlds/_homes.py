@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 import gossipbook as gb
-from bench.worlds import Measures, MissingFeature
+from bench.worlds import Measures
 
 TIMEOUT_S = 900
 
@@ -29,8 +29,6 @@ class Group:
 
 def in_virtual_time(main: Callable[..., Awaitable[Measures]], *arguments: Any) -> Measures:
     """Run a measurement under trio's autojump clock."""
-    if not hasattr(gb.MemoryNetwork, "set_dialable"):
-        raise MissingFeature("support for peers behind NAT")
     return trio.run(main, *arguments, clock=trio.testing.MockClock(autojump_threshold=0))
 
 

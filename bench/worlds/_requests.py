@@ -24,11 +24,8 @@ from typing import Any
 import trio
 
 import gossipbook as gb
-from bench.worlds._compat import alias_renamed_members
 from bench.worlds._platform import peak_memory_bytes
 from gossipbook.randomness import SeededRandom
-
-alias_renamed_members()
 
 Answer = dict[str, Any]
 POLL_S = 0.002

@@ -27,9 +27,10 @@ from hashlib import sha256
 from struct import Struct
 from time import perf_counter
 
-from bench.worlds import GTC, IOC, Measures
+from bench.worlds import Measures
 from gossipbook.book.events import Cancelled, Rejected, Trade
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Market

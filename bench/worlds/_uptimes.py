@@ -21,8 +21,7 @@ class Uptimes:
         self._ended: list[tuple[int, int, int]] = []  # peer, start, stop
         self._record()
         for name in STARTS_AND_STOPS:
-            if hasattr(cluster, name):  # an older package lacks some
-                setattr(cluster, name, self._recorded(getattr(cluster, name)))
+            setattr(cluster, name, self._recorded(getattr(cluster, name)))
 
     def stops_us(self, at_us: int) -> dict[int, float]:
         """Return the peers that were up at ``at_us``, each with the time at which it next stopped.

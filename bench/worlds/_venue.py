@@ -18,9 +18,9 @@ import trio
 from trio.testing import MockClock
 
 import gossipbook as gb
-from bench.worlds import GTC, IOC, MissingFeature
 from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
 from bench.worlds._requests import keypair_of, tune_gc
+from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import Placement
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
@@ -59,8 +59,6 @@ def fill_store(folder: Path, settings: dict[str, Any], seed: int) -> int:
     Trading stops halfway between two checkpoints. A peer therefore replays the same number of
     commands at startup for every ledger size.
     """
-    if not hasattr(gb.Peer, "ledger"):
-        raise MissingFeature("a ledger")
     tune_gc()
     trades = trio.run(_trade, folder, settings, seed, clock=MockClock(autojump_threshold=0))
     with closing(sqlite3.connect(folder / f"{WITNESS}.db")) as store, store:

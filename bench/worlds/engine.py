@@ -54,8 +54,6 @@ def _cost_of_terms(flow: Sequence[Any]) -> Measures:
 
     The three markets match the same commands in interleaved turns, and produce the same trades.
     """
-    if not hasattr(gb, "Funds"):  # an older package
-        return {"funds_times": None, "terms_times": None}
     funded = replace(MARKET, funds={None: gb.Funds(quantity=10**9, cash=10**12)})
     closing = replace(funded, closes=datetime(2100, 1, 1, tzinfo=UTC))
     engines = [MatchingEngine(market) for market in (MARKET, funded, closing)]

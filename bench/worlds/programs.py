@@ -25,8 +25,8 @@ LOTS = 5
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Measure the CPU time per Hypothesis example."""
-    if find_spec("gossipbook.testing") is None or find_spec("hypothesis") is None:
-        raise MissingFeature("gossipbook.testing, or Hypothesis, which it needs")
+    if find_spec("hypothesis") is None:
+        raise MissingFeature("Hypothesis, which gossipbook.testing needs")
     import hypothesis
     from hypothesis.internal.conjecture import providers
 

@@ -18,8 +18,9 @@ from typing import Any
 import trio
 
 import gossipbook as gb
-from bench.worlds import GTC, Measures
+from bench.worlds import Measures
 from bench.worlds._logs import GENESIS, SYMBOL, Log
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import MAX_COMMANDS, Placement
 from gossipbook.log.entry import Entry
 from gossipbook.replica.stored import Write

@@ -30,7 +30,6 @@ import gossipbook as gb
 from bench.worlds import Measures, MissingFeature, tables
 from bench.worlds._events import custom_function, make_action, times_of
 from bench.worlds._logs import EPOCH_MS
-from bench.worlds._older import OlderCluster
 from bench.worlds._platform import resident_bytes
 from bench.worlds._theory import push_rounds
 from bench.worlds._topologies import TOPOLOGIES
@@ -371,20 +370,23 @@ def make_cluster(
         markets = closing(markets, settings["warm_s"] + (batches + 2) * FILL_GAP_S)
     genesis = gb.Genesis("bench convergence", markets, members)
     given = {name[7:]: value for name, value in settings.items() if name.startswith("gossip.")}
-    options: dict[str, Any] = {"peers": settings["peers"], "seed": seed, "link": links(settings)}
-    options["store_delay"] = tuple(delay_ms / 1_000 for delay_ms in settings["disk_ms"])
-    options |= {"witnesses": settings["witnesses"]} if settings["witnesses"] else {}
-    options |= {"keypairs": keypairs} if keypairs else {}
-    options |= {"watched": True} if watched else {}
-    options |= overlay_options(settings, seed)
-    kind: Any = gb.sim.Cluster
-    if tracked and not hasattr(kind, "arrivals"):
-        kind = OlderCluster
-    elif tracked:
-        options["track_arrivals"] = True
+    shortest_ms, longest_ms = settings["disk_ms"]
+    link, overlay = links(settings), overlay_options(settings, seed)
     try:
-        cluster = kind(genesis, config=GossipConfig(**given), **options)
-    except TypeError as error:
+        cluster = gb.sim.Cluster(
+            genesis,
+            peers=settings["peers"],
+            seed=seed,
+            link=link,
+            store_delay=(shortest_ms / 1_000, longest_ms / 1_000),
+            watched=watched,
+            config=GossipConfig(**given),
+            keypairs=keypairs,
+            witnesses=settings["witnesses"],
+            track_arrivals=tracked,
+            **overlay,
+        )
+    except TypeError as error:  # an older package lacks a setting
         raise MissingFeature(str(error)) from None
     cluster.run_for(settings["warm_s"])
     if settings["resting"]:
@@ -423,8 +425,6 @@ def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
     """Return copies of the markets that have ample funds and close at ``after_s`` simulated
     seconds.
     """
-    if not hasattr(gb, "Funds"):
-        raise MissingFeature("funds and trading hours")
     closes = datetime.fromtimestamp(EPOCH_MS / 1_000 + after_s, UTC)
     funds: dict[gb.PeerId | None, gb.Funds] = {None: gb.Funds(quantity=10**6, cash=10**9)}
     return [replace(market, funds=funds, closes=closes) for market in markets]
@@ -462,8 +462,6 @@ def links(settings: dict[str, Any]) -> Any:
     default, regions = make_link(settings["link.latency_ms"]), settings["regions"]
     if regions == 1 and not custom_function("link"):
         return default
-    if not hasattr(gb.sim.Cluster, "on_message"):  # added in the same commit as per-pair links
-        raise MissingFeature("links that differ by pair")
     far = make_link([delay_ms + settings["apart_ms"] for delay_ms in settings["link.latency_ms"]])
     pairs = {frozenset((first, second)): far for first in range(regions) for second in range(first)}
     for rule in tables(settings, "between"):

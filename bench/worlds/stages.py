@@ -14,7 +14,6 @@ from time import process_time
 from typing import Any
 
 from bench.worlds import Measures
-from bench.worlds._compat import alias_renamed_members
 from bench.worlds._logs import GENESIS, sample_log
 from bench.worlds._platform import require_fine_clock
 from gossipbook.identity import PeerId
@@ -22,8 +21,6 @@ from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.log.verification import Verifier
 from gossipbook.replica.replica import Replica
-
-alias_renamed_members()
 
 SETTINGS: dict[str, Any] = {"orders": 65_536, "batch": 16}
 CHUNK_ORDERS = 1_024

@@ -36,7 +36,7 @@ with LocalCluster(n_workers=1, threads_per_worker=2, processes=False, protocol="
     print(cluster.scheduler_address, flush=True)
     sys.stdin.read()
 """
-RELEASE_0_3 = "0339918"
+PREVIOUS_RELEASE = "9066402d"
 HAS_HISTORY = (rows.ROOT / ".git").exists()
 
 
@@ -190,24 +190,24 @@ def test_against_option_runs_another_commit_with_the_current_harnesses(tmp_path:
 
 
 @pytest.mark.long
-def test_comparison_with_an_old_release_prints_ratios(
+def test_comparison_with_the_previous_release_prints_ratios(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     try:
-        archive_code(RELEASE_0_3)
+        archive_code(PREVIOUS_RELEASE)
     except ScenarioError:
         pytest.skip("no git history")
     changes = ["--set", "peers=4", "--set", "members=true", "--seeds", "1"]
-    assert run_scenario(tmp_path, *changes, "--against", RELEASE_0_3) == 0
+    assert run_scenario(tmp_path, *changes, "--against", PREVIOUS_RELEASE) == 0
     ours, theirs = Rows(tmp_path / "mine.jsonl").latest()
-    assert ours["run"] != theirs["run"] and theirs["commit"].startswith(RELEASE_0_3)
+    assert ours["run"] != theirs["run"] and theirs["commit"].startswith(PREVIOUS_RELEASE[:7])
     assert f" x{ours['all_s'] / theirs['all_s']:.2f} " in table(capsys)
 
 
 @pytest.mark.long
-def test_harnesses_can_be_imported_with_an_old_gossipbook_release(tmp_path: Path) -> None:
+def test_harnesses_can_be_imported_with_the_previous_release(tmp_path: Path) -> None:
     try:
-        code = archive_code(RELEASE_0_3)
+        code = archive_code(PREVIOUS_RELEASE)
     except ScenarioError:
         pytest.skip("no git history")
     with ZipFile(io.BytesIO(code.archive)) as archive:

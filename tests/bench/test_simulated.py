@@ -14,7 +14,6 @@ import gossipbook as gb
 from bench import scenario
 from bench.worlds import Measures, simulated
 from bench.worlds._events import churn
-from bench.worlds._older import OlderCluster
 from bench.worlds._watching import time_to_stabilize_s
 from gossipbook.log.seal import Vote
 from gossipbook.protocol import messages
@@ -26,23 +25,17 @@ def measured(seed: int = 1, **changes: Any) -> Measures:
     return simulated.run(scenario.defaults("simulated") | scenario.flat(changes), seed)
 
 
-def quiet_cluster(kind: Any, peers: int, *, latency: tuple[float, float], **options: Any) -> Any:
+def quiet_cluster(peers: int, *, latency: tuple[float, float], **options: Any) -> Any:
     """Return an idle cluster with established links, whose disk writes take 1 ms."""
     genesis = gb.Genesis("test", [gb.Market(simulated.SYMBOL, "0.01", "0.0001")])
     delays = {"link": gb.Link(latency=latency), "store_delay": (0.001, 0.001)}
-    cluster = kind(genesis, peers=peers, seed=5, **delays, **options)
+    cluster = gb.sim.Cluster(genesis, peers=peers, seed=5, **delays, **options)
     cluster.run_for(4.0)
     return cluster
 
 
-KINDS = [(gb.sim.Cluster, {"track_arrivals": True}), (OlderCluster, {})]
-
-
-@pytest.mark.parametrize(("kind", "options"), KINDS, ids=["current", "older"])
-def test_order_in_a_full_mesh_arrives_after_disk_and_link_delays(
-    kind: Any, options: dict[str, Any]
-) -> None:
-    cluster = quiet_cluster(kind, 5, latency=(0.01, 0.01), **options)
+def test_order_in_a_full_mesh_arrives_after_disk_and_link_delays() -> None:
+    cluster = quiet_cluster(5, latency=(0.01, 0.01), track_arrivals=True)
     since_s = cluster.now
     submit = simulated.follow(cluster, 2, simulated.random_order(SeededRandom(1)))
     arrivals = cluster.arrivals(submit.pending.receipts[0])
@@ -55,25 +48,19 @@ def test_order_in_a_full_mesh_arrives_after_disk_and_link_delays(
 
 
 @pytest.mark.long
-def test_backported_arrivals_match_the_current_simulator() -> None:
-    found = []
-    for kind, options in KINDS:
-        cluster = quiet_cluster(kind, 40, latency=(0.005, 0.05), **options)
-        submit = simulated.follow(cluster, 7, simulated.random_order(SeededRandom(1)))
-        arrivals = cluster.arrivals(submit.pending.receipts[0])
-        found.append(
-            [(arrival.peer, arrival.at_s, arrival.sender, arrival.hops) for arrival in arrivals]
-        )
-        distance = {7: 0}
-        queue = deque([7])
-        while queue:  # breadth-first search for each peer's distance in links
-            index = queue.popleft()
-            for _, other in cluster.links_of(index):
-                if other not in distance:
-                    distance[other] = distance[index] + 1
-                    queue.append(other)
-        assert all(arrival.hops >= distance[arrival.peer] for arrival in arrivals)
-    assert found[0] == found[1]
+def test_arrivals_take_at_least_the_hops_of_the_shortest_path() -> None:
+    cluster = quiet_cluster(40, latency=(0.005, 0.05), track_arrivals=True)
+    submit = simulated.follow(cluster, 7, simulated.random_order(SeededRandom(1)))
+    arrivals = cluster.arrivals(submit.pending.receipts[0])
+    distance = {7: 0}
+    queue = deque([7])
+    while queue:  # breadth-first search for each peer's distance in links
+        index = queue.popleft()
+        for _, other in cluster.links_of(index):
+            if other not in distance:
+                distance[other] = distance[index] + 1
+                queue.append(other)
+    assert all(arrival.hops >= distance[arrival.peer] for arrival in arrivals)
 
 
 def test_measures_are_deterministic_for_a_seed() -> None:
@@ -157,7 +144,7 @@ def test_peer_that_is_up_but_cut_off_makes_deliveries_late() -> None:
 
 
 def test_churn_crashes_peers_at_its_rate_and_restarts_each() -> None:
-    cluster = quiet_cluster(gb.sim.Cluster, 4, latency=(0.01, 0.01))
+    cluster = quiet_cluster(4, latency=(0.01, 0.01))
     churn(cluster, SeededRandom(1), share_per_s=1.0, down_s=0.2, seconds=5.0)
     cluster.run_for(6.0)
     assert 15 <= cluster.counters.crashes <= 25  # 4 a second
@@ -171,7 +158,7 @@ def test_books_are_equal_one_link_delay_after_an_order_despite_a_crash() -> None
 
 
 def test_order_is_followed_until_a_corrupt_book_is_repaired() -> None:
-    cluster = quiet_cluster(gb.sim.Cluster, 3, latency=(0.01, 0.01))
+    cluster = quiet_cluster(3, latency=(0.01, 0.01))
     offer = gb.LimitOrder(simulated.SYMBOL, "sell", price=200, quantity=1)
     simulated.follow(cluster, 0, offer)
     cluster.corrupt(1, simulated.SYMBOL)
