@@ -5,7 +5,7 @@ crashes and Byzantine faults, reproducibly from one seed and without sleeping.
 
 Modules, in reading order::
 
-    running peers    cluster.py, simulated_peer.py, scheduler.py, approvals.py
+    running peers    cluster.py, driver.py, simulated_peer.py, scheduler.py, approvals.py
     their network    network.py, connection.py, relays.py, topology.py, push_targets.py
     workloads        order_flow.py, filler.py
     faults           faults.py, adversaries.py, corruption.py

@@ -11,6 +11,7 @@ from support.late_activation import delay_readiness
 import gossipbook as gb
 from gossipbook.gossip.interface import DropLink, LinkDown, Received, Send, Verified
 from gossipbook.merkle import hash_bytes
+from gossipbook.sim.driver import Driver
 from gossipbook.sim.network import address_of
 
 MARKET = "TEA"
@@ -20,8 +21,45 @@ LARGE_FRAME_BYTES = 4_096
 """Signing the entries of a larger frame again for each link would take most of a run's time."""
 
 
+class ByzantineDriver(Driver):
+    """A driver that traces each ban to a frame, and crashes a liar whose protocol raises."""
+
+    def __init__(self, cluster, **options):
+        super().__init__(cluster, **options)
+        self._cause = None  # the frame that an honest peer is processing
+        self._verifying = {}  # the frame that led to each signature check
+
+    def give(self, peer, event):
+        if peer.correct:
+            self._cause = self._cause_of(peer, event)
+            super().give(peer, event)
+            return
+        try:
+            outputs = peer.running.handle(event, peer.now(self.scheduler.now_us))
+        except Exception:  # its own lies have broken an invariant of the liar's state
+            self._cluster.crash(peer.index)
+        else:
+            self.execute(peer, outputs)
+
+    def _cause_of(self, peer, event):
+        if type(event) is Verified:
+            return self._verifying.pop((peer.index, event.token), None)
+        return event.data if type(event) is Received else None
+
+    def _verify(self, peer, verify):
+        self._verifying[peer.index, verify.token] = self._cause
+        super()._verify(peer, verify)
+
+    def _execute_output(self, peer, output):
+        if type(output) is DropLink and output.violation and output.link in peer.connections:
+            self._cluster.on_ban(peer, output, self._cause)
+        super()._execute_output(peer, output)
+
+
 class ByzantineCluster(gb.sim.Cluster):
     """The peers of a case. Those that join later exist from the start, but are down."""
+
+    _driver_class = ByzantineDriver
 
     def __init__(self, case):
         world = self.world = case.world
@@ -38,8 +76,6 @@ class ByzantineCluster(gb.sim.Cluster):
         self.ban_lifted_s = 0
         """When a ban of the liar was last lifted."""
         self.may_activate = not world.activates_late
-        self._cause = None  # the frame that an honest peer is processing
-        self._verifying = {}  # the frame that led to each signature check
         self._absent = {MEMBER, NEWCOMER, LATECOMER, TWIN} - {case.liar}
         self._absent |= {LATE_WITNESS} if world.late_witness else set()
         super().__init__(
@@ -75,7 +111,7 @@ class ByzantineCluster(gb.sim.Cluster):
         for link, other in self.links_of(peer.index):
             self._network.close(peer, link)
             if peer.alive:
-                self._give(peer, LinkDown(link))
+                self._driver.give(peer, LinkDown(link))
             self.call_at(0.01, partial(self._reconnect, other))
 
     def _reconnect(self, index):
@@ -120,39 +156,16 @@ class ByzantineCluster(gb.sim.Cluster):
             else:
                 transmit()
 
-    def _give(self, peer, event):
-        if peer.correct:
-            self._cause = self._cause_of(peer, event)
-            super()._give(peer, event)
-            return
-        try:
-            outputs = peer.running.handle(event, peer.now(self.now_us))
-        except Exception:  # its own lies have broken an invariant of the liar's state
-            self.crash(peer.index)
-        else:
-            self._execute(peer, outputs)
+    # ---------------------------------------------------------------- bans
 
-    def _cause_of(self, peer, event):
-        if type(event) is Verified:
-            return self._verifying.pop((peer.index, event.token), None)
-        return event.data if type(event) is Received else None
-
-    def _verify(self, peer, verify):
-        self._verifying[peer.index, verify.token] = self._cause
-        super()._verify(peer, verify)
-
-    def _execute_output(self, peer, output):
-        if type(output) is DropLink and output.violation and output.link in peer.connections:
-            self._on_ban(peer, output)
-        super()._execute_output(peer, output)
-
-    def _on_ban(self, peer, drop):
+    def on_ban(self, peer, drop, cause):
+        """Judge a ban that the frame ``cause`` led to, and lift it if the case says so."""
         banned = self.peers[peer.connections[drop.link].linked_to(peer.index)]
         if peer.correct and banned.correct:
             raise Violation("ban", f"peer {peer.index} banned peer {banned.index}: {drop.reason}")
         if not peer.correct:  # the liar does not mind being answered in kind
             self._lift_ban(peer, banned)
-        elif self.world.lifts_bans and self.liar.retire_rules(self._cause, peer.index):
+        elif self.world.lifts_bans and self.liar.retire_rules(cause, peer.index):
             self._lift_ban(peer, banned)
             self.ban_lifted_s = self.now
             self.call_at(0.01, partial(self._reconnect, peer.index))

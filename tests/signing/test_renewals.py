@@ -278,7 +278,7 @@ def test_change_that_awaits_renewal_behind_a_busy_store_survives_a_crash():
     ]
     queue = [first, halt, *[b"filler"] * 150, last, *[b"filler"] * 400]
     for token, approval in enumerate(queue, 1_000):
-        cluster._give(witness, Submit(-token, (), approval))
+        cluster._driver.give(witness, Submit(-token, (), approval))
     while witness.replica.head(witness.peer_id).length < len(queue) - 10:
         cluster.step()
     cluster.crash(0)
@@ -312,8 +312,8 @@ def test_renewal_does_not_supersede_a_later_change_that_is_still_queued():
     later = witness._approval(listing(closes=LATER), force=False)
     approve(cluster, [1, 2, 3], funding(0))
     for token in range(1_000, 1_200):  # these keep the store busy until the revision has arrived
-        cluster._give(witness, Submit(-token, (), b"filler"))
-    cluster._give(witness, Submit(-2_000, (), later))
+        cluster._driver.give(witness, Submit(-token, (), b"filler"))
+    cluster._driver.give(witness, Submit(-2_000, (), later))
     cluster.run_for(10)
     assert [market.closes for market, _, _ in witness.listings] == [LATER]
 

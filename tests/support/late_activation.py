@@ -10,6 +10,15 @@ from typing import Any
 from gossipbook.gossip import interface as gossip
 from gossipbook.replica.replica import Replica
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
+from gossipbook.sim.driver import Driver
+
+
+class FailingLedgerDriver(Driver):
+    def _use_ledger(self, peer: SimulatedPeer, request: Any) -> gossip.Input:
+        if isinstance(request, gossip.WriteBlocks) and peer.index in self._cluster.failing_ledgers:
+            self._cluster.tally["failed ledger writes"] += 1
+            return gossip.BlocksWritten(False)
+        return super()._use_ledger(peer, request)
 
 
 def delay_readiness(peer: SimulatedPeer, *, until: Callable[[], bool]) -> None:
@@ -21,6 +30,8 @@ def delay_readiness(peer: SimulatedPeer, *, until: Callable[[], bool]) -> None:
 
 class RollingUpgrade(Cluster):
     """A cluster whose outdated peers are never ready for the upgrade seal."""
+
+    _driver_class = FailingLedgerDriver
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.outdated: set[int] = set()
@@ -85,12 +96,6 @@ class RollingUpgrade(Cluster):
         witnesses = [peer for peer in self.correct_peers if peer.peer_id in membership.witnesses]
         lacking = sum(not peer.replica.pruned_history.is_certified for peer in witnesses)
         self.has_lost_positions |= lacking >= membership.quorum
-
-    def _use_ledger(self, peer: SimulatedPeer, request: Any) -> gossip.Input:
-        if isinstance(request, gossip.WriteBlocks) and peer.index in self.failing_ledgers:
-            self.tally["failed ledger writes"] += 1
-            return gossip.BlocksWritten(False)
-        return super()._use_ledger(peer, request)
 
     def _transmit(self, peer: SimulatedPeer, send: gossip.Send) -> None:
         kind = SentMessage(0, 0, 0, (), send.data).kind

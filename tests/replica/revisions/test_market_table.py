@@ -45,7 +45,7 @@ def approve(cluster, market, witnesses=(0,)):
 
 def sign_raw(cluster, index, commands=(), approval=b""):
     """Sign commands or an approval that the public API would refuse."""
-    cluster._give(cluster.peers[index], Submit(-1, commands, approval))
+    cluster._driver.give(cluster.peers[index], Submit(-1, commands, approval))
 
 
 @pytest.mark.parametrize("market", [SOL, FINER])

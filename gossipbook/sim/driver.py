@@ -1,0 +1,362 @@
+"""The simulator's driver: feeds inputs to the peers' state machines and executes their outputs.
+
+It drives the same ``GossipProtocol`` as ``peer/driver.py`` does, but for all peers of a cluster,
+and in simulated time. ``gossip/interface.py`` specifies a driver's duties.
+
+A step takes the earliest event from the ``Scheduler``, passes the event to its peer as one input,
+and executes the outputs. Frames and dials go to the ``Network``; writes and signature checks
+complete after a delay. Events for an earlier incarnation of a restarted peer are dropped::
+
+    scheduler --event--> protocol.handle(input, now) --outputs--> network, disk --> scheduler
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from gossipbook.book.payload import Instruction
+from gossipbook.errors import GossipbookError
+from gossipbook.genesis import Genesis
+from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import NetworkContinued
+from gossipbook.gossip.interface import LinkId
+from gossipbook.log.verification import Verifier
+from gossipbook.peer_view import Receipt, make_receipts
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.market import Update
+from gossipbook.sim.arrivals import Arrivals
+from gossipbook.sim.counters import ClusterCounters
+from gossipbook.sim.network import Network
+from gossipbook.sim.relays import Relays
+from gossipbook.sim.scheduler import (
+    CALL,
+    CLOSED,
+    CONNECTED,
+    CONNECTED_LATE,
+    DIAL_FAILED,
+    FRAME,
+    LEDGER,
+    SUBMIT,
+    TIMER,
+    VERIFIED,
+    WRITE_DONE,
+    Scheduler,
+)
+from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.transport.link_model import (
+    Links,
+    RandomStreams,
+)
+
+
+@dataclass(slots=True)
+class PendingSubmit:
+    """The outcome of ``submit_nowait``: ``receipts`` is set once the entry is persisted, and
+    ``error`` if the submission is refused.
+    """
+
+    token: int
+    peer: SimulatedPeer
+    instructions: tuple[Instruction, ...]
+    receipts: list[Receipt] | None = None
+    error: GossipbookError | None = None
+
+    @property
+    def done(self) -> bool:
+        return self.receipts is not None or self.error is not None
+
+
+class DrivenCluster(Protocol):
+    """The part of ``Cluster`` that its driver uses."""
+
+    genesis: Genesis
+    config: GossipConfig
+    peers: list[SimulatedPeer]
+    counters: ClusterCounters
+    receipts: list[Receipt]
+
+    @property
+    def now(self) -> float: ...
+
+    def _transmit(self, peer: SimulatedPeer, send: gossip.Send) -> None: ...
+
+
+class Driver:
+    """The event loop of a cluster, with its network and the delays of its disks."""
+
+    def __init__(
+        self,
+        cluster: DrivenCluster,
+        *,
+        links: Links,
+        random: SeededRandom,
+        store_delay_us: tuple[int, int],
+        verify_delay_us: tuple[int, int],
+        track_arrivals: bool,
+    ) -> None:
+        self._cluster = cluster
+        self._chances = RandomStreams(random)
+        """Independent random streams for each link direction, each disk and each peer's signature
+        checks, so that a draw from one stream does not affect the others.
+        """
+        self._store_delay_us = store_delay_us
+        self._verify_delay_us = verify_delay_us
+        self._verifier = Verifier()
+        self._pending: dict[tuple[int, int], PendingSubmit] = {}  # by (peer, token)
+        self._next_submit = 1
+        self._last_sender = 0  # the sender of the most recently delivered frame
+        self.arrivals = Arrivals() if track_arrivals else None
+        self.scheduler = Scheduler()
+        self.network = Network(
+            links=links,
+            peers=cluster.peers,
+            scheduler=self.scheduler,
+            chances=self._chances,
+            counters=cluster.counters,
+            deliver=self.give,
+        )
+        self.relays = Relays(
+            network=self.network,
+            scheduler=self.scheduler,
+            counters=cluster.counters,
+            deliver=self.give,
+        )
+
+    # ================================================================ inputs
+
+    def step(self) -> bool:
+        """Process the earliest event. Return False if there is none."""
+        event = self.scheduler.pop()
+        if event is None:
+            return False
+        _, _, kind, index, incarnation, payload = event
+        self._cluster.counters.steps += 1
+        if kind == CALL:
+            payload()
+        else:
+            peer = self._cluster.peers[index]
+            is_current = peer.incarnation == incarnation and peer.protocol is not None
+            if is_current and kind == FRAME:
+                sender, link, data = payload
+                self._receive(peer, sender, link, data)
+            elif is_current:
+                self._step_peer(peer, kind, payload)
+            elif kind == FRAME:
+                self._cluster.counters.messages_cut += 1
+        return True
+
+    def _receive(self, peer: SimulatedPeer, sender: int, link: LinkId, data: bytes) -> None:
+        if self.network.partition.cuts(sender, peer.index):
+            self._cluster.counters.messages_cut += 1
+            return
+        self.scheduler.record(peer.index, FRAME, len(data), data)
+        if (connection := peer.connections.get(link)) is not None:
+            sender = sender if connection.beyond is None else connection.beyond
+        elif self.relays.carries(peer, link):
+            self.relays.forward(peer, link, data)
+            return
+        self._last_sender = sender
+        if self.arrivals is not None:
+            self.arrivals.on_received(peer, sender, data, self._cluster.now)
+        self.give(peer, gossip.Received(link, data))
+
+    def _step_peer(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
+        if kind == TIMER and self.scheduler.now_us != peer.timer_us:
+            return  # a later SetTimer has replaced this one
+        self.scheduler.record(peer.index, kind)
+        if kind == TIMER:
+            peer.timer_us = -1
+            self.give(peer, gossip.TimerFired())
+        elif kind == WRITE_DONE:
+            # A blocking submit may have completed this write already; the token shows that.
+            if peer.store.pending and peer.store.pending[0].token <= payload:
+                self._complete_write(peer)
+        elif kind == VERIFIED:
+            sender, verified = payload
+            self.give(peer, verified)
+            if self.arrivals is not None:
+                self.arrivals.on_verified(peer, sender, verified.entries, self._cluster.now)
+        elif kind == LEDGER:
+            self.give(peer, self._use_ledger(peer, payload))
+        elif kind == CONNECTED:
+            if not self.network.complete_dial(peer, payload):
+                self.network.fail_dial(peer, payload)
+        elif kind == CONNECTED_LATE and self.scheduler.now_us in peer.slow_dials.get(payload, ()):
+            self.network.complete_dial(peer, payload)
+        elif kind == DIAL_FAILED:
+            self.network.fail_dial(peer, payload)
+        elif kind == CLOSED and peer.connections.pop(payload, None) is not None:
+            self.give(peer, gossip.LinkDown(payload))
+        elif kind == CLOSED and self.relays.carries(peer, payload):
+            self.relays.on_closed(peer, payload)
+
+    def give(self, peer: SimulatedPeer, event: gossip.Input) -> None:
+        """Pass one input to a running peer, and execute the outputs."""
+        self.execute(peer, peer.running.handle(event, peer.now(self.scheduler.now_us)))
+
+    # ================================================================ outputs
+
+    def execute(self, peer: SimulatedPeer, outputs: list[gossip.Output]) -> None:
+        """Execute outputs in order, for as long as the peer is running."""
+        for output in outputs:
+            if peer.protocol is not None:  # avoids the property `alive` on the hot path
+                self._execute_output(peer, output)
+
+    def _execute_output(self, peer: SimulatedPeer, output: gossip.Output) -> None:
+        match output:  # the most frequent first
+            case gossip.Send():
+                self._cluster._transmit(peer, output)
+            case gossip.SetTimer(at_us):
+                peer.timer_us = max(at_us, self.scheduler.now_us)
+                self.scheduler.schedule(peer.timer_us, TIMER, peer)
+            case gossip.Verify():
+                self._verify(peer, output)
+            case gossip.Persist():
+                self._write(peer, output)
+            case gossip.Emit(event):
+                if isinstance(event, Update):
+                    peer.updates.append(event)
+                else:
+                    peer.events.append(event)
+                    if isinstance(event, NetworkContinued):
+                        self._update_genesis(event.genesis)
+            case gossip.Submitted():
+                self._submitted(peer, output)
+            case gossip.Refused(token, error):
+                pending = self._pending.pop((peer.index, token), None)
+                if pending is not None:
+                    pending.error = error
+            case gossip.Dial(address, _):
+                self.network.dial(peer, address, self._cluster.config.dial_timeout_us)
+            case gossip.OpenTunnel():
+                self.relays.open(peer, output)
+            case gossip.DropLink(link, _):
+                self.network.close(peer, link)
+            case gossip.ReadBlock() | gossip.WriteBlocks():
+                delay_us = self._chances.of(peer.index, "ledger").between(*self._store_delay_us)
+                self.scheduler.schedule(self.scheduler.now_us + delay_us, LEDGER, peer, output)
+            case gossip.BlockLoaded():
+                peer.loaded_blocks[output.id] = output
+            case _:
+                raise AssertionError(f"the simulator cannot execute the output {output!r}")
+
+    def _update_genesis(self, genesis: Genesis) -> None:
+        known = self._cluster.genesis
+        if genesis.network_id == known.network_id and len(genesis.revisions) > len(known.revisions):
+            self._cluster.genesis = genesis
+
+    # ================================================================ disks and signatures
+
+    def _write(self, peer: SimulatedPeer, persist: gossip.Persist) -> None:
+        store = peer.store
+        delay_us = self._chances.of(peer.index, "disk").between(*self._store_delay_us)
+        store.last_completion_us = max(store.last_completion_us, self.scheduler.now_us + delay_us)
+        store.pending.append(persist)
+        self.scheduler.schedule(store.last_completion_us, WRITE_DONE, peer, persist.token)
+
+    def _complete_write(self, peer: SimulatedPeer) -> None:
+        store = peer.store
+        if store.failing:
+            token = store.pending[0].token
+            self._cluster.counters.writes_failed += len(store.pending)
+            store.pending.clear()
+            self.give(peer, gossip.PersistFailed(token, "the disk is full"))
+        else:
+            self.give(peer, gossip.Persisted(store.complete_write()))
+
+    def _use_ledger(
+        self, peer: SimulatedPeer, request: gossip.ReadBlock | gossip.WriteBlocks
+    ) -> gossip.Input:
+        if isinstance(request, gossip.WriteBlocks):
+            return gossip.BlocksWritten(peer.store.write_blocks(request))
+        block = peer.store.blocks.get(request.id)
+        return gossip.BlockRead(request.id, None if block is None else block.data)
+
+    def _verify(self, peer: SimulatedPeer, verify: gossip.Verify) -> None:
+        verified = gossip.Verified(verify.token, self._verifier.check(verify.entries))
+        delay_us, longest_us = self._verify_delay_us
+        if delay_us < longest_us:
+            delay_us = self._chances.of(peer.index, "checks").between(delay_us, longest_us)
+        # Scheduled even without a delay, so that the other outputs of this step come first.
+        payload = self._last_sender, verified
+        self.scheduler.schedule(self.scheduler.now_us + delay_us, VERIFIED, peer, payload)
+
+    # ================================================================ submits
+
+    def submit(
+        self,
+        peer: SimulatedPeer,
+        instructions: tuple[Instruction, ...],
+        approval: bytes,
+        call: int,
+        *,
+        is_urgent: bool,
+    ) -> PendingSubmit:
+        """Ask a running peer to sign instructions or an approval, without waiting for the write."""
+        token = self._next_submit
+        self._next_submit += 1
+        pending = PendingSubmit(token, peer, instructions)
+        self._pending[peer.index, token] = pending
+        self.scheduler.record(peer.index, SUBMIT, token)
+        self.give(peer, gossip.Submit(token, instructions, approval, call, is_urgent))
+        return pending
+
+    def complete_submit(self, pending: PendingSubmit) -> list[Receipt]:
+        """Complete a submit's write at once, and return its receipts. If the peer cannot sign now,
+        withdraw the submit and raise the cause.
+        """
+        peer = pending.peer
+        while not pending.done and peer.store.pending:
+            self._complete_write(peer)
+        if not pending.done:
+            self.give(peer, gossip.Withdraw(pending.token))
+            del self._pending[peer.index, pending.token]
+            obstacle = peer.running.submit_obstacle()
+            assert obstacle is not None, "a submit is pending although nothing prevents signing"
+            raise obstacle
+        if pending.error is not None:
+            raise pending.error
+        assert pending.receipts is not None
+        return pending.receipts
+
+    def _submitted(self, peer: SimulatedPeer, submitted: gossip.Submitted) -> None:
+        pending = self._pending.pop((peer.index, submitted.token), None)
+        if pending is None:
+            return
+        pending.receipts = make_receipts(
+            pending.instructions,
+            submitted,
+            genesis=peer.genesis,
+            author=peer.peer_id,
+            seen_by=lambda seq: peer.protocol.seen_by(seq) if peer.protocol else 0,
+        )
+        self._cluster.receipts += pending.receipts
+        if self.arrivals is not None:
+            self.arrivals.on_persisted(peer.index, submitted.entry_id, self._cluster.now)
+
+    # ================================================================ stopping peers
+
+    def leave(self, peer: SimulatedPeer) -> None:
+        """Stop a running peer, after it has notified its links and completed its writes."""
+        self.give(peer, gossip.Leave())
+        while peer.store.pending:
+            self._complete_write(peer)
+        self._stop(peer, orderly=True)
+
+    def crash(self, peer: SimulatedPeer) -> None:
+        """Stop a running peer at once, and discard its pending writes."""
+        self._cluster.counters.crashes += 1
+        self._cluster.counters.unpersisted_entries_lost += peer.store.crash()
+        self._stop(peer, orderly=False)
+
+    def _stop(self, peer: SimulatedPeer, *, orderly: bool) -> None:
+        self.relays.stop(peer, orderly=orderly)
+        self._cluster.counters.commands_undone += peer.replica.undone_count
+        peer.protocol = None
+        peer.incarnation += 1
+        peer.connections.clear()
+        peer.slow_dials.clear()
+        for key in [key for key in self._pending if key[0] == peer.index]:
+            del self._pending[key]
