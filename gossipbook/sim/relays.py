@@ -1,4 +1,4 @@
-"""Simulated NAT traversal: the counterpart of the transport's tunnels and ``peer/junction.py``.
+"""Simulated NAT traversal: the counterpart of the transport's tunnels and ``peer/forwarder.py``.
 
 A tunnel links two witnesses through a relay peer. It consists of two connections (legs), each with
 its own latency, loss and bandwidth. The relay copies frames between the legs, bypassing its own
@@ -9,14 +9,12 @@ protocol. A tunnel is thus affected by every fault of either leg or of the relay
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from functools import partial
 
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.interface import LinkId
-from gossipbook.gossip.tunnels import BURST_US, CALL_AGAIN_US, WAIT_US
-from gossipbook.identity import PeerId
+from gossipbook.gossip.junction import CALL_AGAIN_US, Junction, JunctionLeg
 from gossipbook.sim.connection import Connection
 from gossipbook.sim.counters import ClusterCounters
 from gossipbook.sim.network import Network
@@ -24,46 +22,37 @@ from gossipbook.sim.scheduler import Scheduler
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 
-@dataclass(slots=True)
-class _RateLimit:
-    busy_until_us: int = 0
-
-    def take(self, size_bytes: int, bytes_per_s: int, now_us: int) -> int:
-        """Charge these bytes to the rate limit, and return how many microseconds to delay them. The
-        result is negative while the burst allowance lasts.
-        """
-        start_us = max(self.busy_until_us, now_us)
-        self.busy_until_us = start_us + size_bytes * 1_000_000 // bytes_per_s
-        return start_us - now_us - BURST_US
-
-
-@dataclass(slots=True, eq=False)
-class _Leg:
+class _Leg(JunctionLeg):
     """One witness's half of a tunnel, created by its ``OpenTunnel`` request."""
 
-    peer: SimulatedPeer
-    caller: PeerId  # the peer's id in this incarnation
-    incarnation: int
-    request: gossip.OpenTunnel
-    is_answered: bool = False  # with LinkUp or TunnelFailed
-    last_active_us: int = 0
-    other: _Leg | None = None
-    connection: Connection | None = None  # from the witness to the relay, once established
-    rate: _RateLimit = field(default_factory=_RateLimit)
+    relay: _Relay  # set when the relay accepts the leg
 
-    @property
-    def is_opening(self) -> bool:
+    def __init__(
+        self, peer: SimulatedPeer, request: gossip.OpenTunnel, on_close: Callable[[_Leg], None]
+    ) -> None:
+        super().__init__(caller=peer.peer_id, target=request.witness)
+        self.peer = peer
+        self.incarnation = peer.incarnation
+        self.request = request
+        self.is_answered = False  # with LinkUp or TunnelFailed
+        self.connection: Connection | None = None  # from the witness to the relay, once established
+        self._on_close = on_close
+
+    def is_waiting(self) -> bool:
         return not self.is_answered and self.peer.incarnation == self.incarnation
 
+    def close(self) -> None:
+        self._on_close(self)
 
-@dataclass(slots=True)
-class _Junction:
+
+class _Relay:
     """The tunnel state of one incarnation of a relay."""
 
-    legs: dict[tuple[PeerId, PeerId], _Leg] = field(default_factory=dict)  # by caller and target
-    by_link: dict[LinkId, _Leg] = field(default_factory=dict)  # of established tunnels
-    rate: _RateLimit = field(default_factory=_RateLimit)
-    relayed_bytes: int = 0
+    def __init__(self, peer: SimulatedPeer) -> None:
+        self.peer = peer
+        self.junction = Junction[_Leg](peer.running.tunnels, peer.running.config)
+        self.by_link: dict[LinkId, _Leg] = {}  # of established tunnels
+        self.relayed_bytes = 0
 
 
 class Relays:
@@ -81,174 +70,153 @@ class Relays:
         self._scheduler = scheduler
         self._counters = counters
         self._deliver = deliver
-        self._junctions: dict[int, _Junction] = defaultdict(_Junction)
+        self._relays: dict[int, _Relay] = {}  # by index, for running peers
 
-    def relayed(self, relay: SimulatedPeer) -> tuple[int, int]:
+    def relayed(self, peer: SimulatedPeer) -> tuple[int, int]:
         """Return the number of tunnels through a peer, and the bytes relayed since its start."""
-        junction = self._junctions[relay.index]
-        return len(junction.by_link) // 2, junction.relayed_bytes
+        relay = self._relay_of(peer)
+        return relay.junction.tunnel_count, relay.relayed_bytes
 
-    def carries(self, relay: SimulatedPeer, link: LinkId) -> bool:
-        """Return whether this connection of a relay is one half of a tunnel that it forwards."""
-        return link in self._junctions[relay.index].by_link
+    def carries(self, peer: SimulatedPeer, link: LinkId) -> bool:
+        """Return whether this connection of a peer is one half of a tunnel that it forwards."""
+        return link in self._relay_of(peer).by_link
 
-    def stop(self, relay: SimulatedPeer, *, orderly: bool) -> None:
-        """Close the tunnels through a relay that is stopping. If the relay crashed, the witnesses
+    def stop(self, peer: SimulatedPeer, *, orderly: bool) -> None:
+        """Close the tunnels through a peer that is stopping. If the peer crashed, the witnesses
         are not notified.
         """
-        for leg in list(self._junctions[relay.index].legs.values()) if orderly else ():
-            self._end(relay, leg)
-        self._junctions.pop(relay.index, None)
+        relay = self._relays.pop(peer.index, None)
+        if relay is None:
+            return
+        if orderly:
+            for leg in list(relay.junction.legs.values()):
+                relay.junction.remove(leg)
+        else:
+            relay.junction.legs.clear()
+
+    def _relay_of(self, peer: SimulatedPeer) -> _Relay:
+        if peer.index not in self._relays:
+            self._relays[peer.index] = _Relay(peer)
+        return self._relays[peer.index]
 
     # ---------------------------------------------------------------- opening
 
     def open(self, peer: SimulatedPeer, request: gossip.OpenTunnel) -> None:
         """Dial the relay. ``LinkUp`` or ``TunnelFailed`` follows within the request's timeout."""
-        leg = _Leg(peer, peer.peer_id, peer.incarnation, request)
+        leg = _Leg(peer, request, self._close)
         self._scheduler.call_later(request.timeout_us, lambda: self._fail(leg))
-        relay = self._network.peer_at(request.address)
-        if relay is not None and self._network.can_dial(peer, relay):
-            delay_us = self._network.handshake_us(peer, relay)
-            self._scheduler.call_later(delay_us, lambda: self._arrive(relay, leg))
+        dialled = self._network.peer_at(request.address)
+        if dialled is not None and self._network.can_dial(peer, dialled):
+            delay_us = self._network.handshake_us(peer, dialled)
+            self._scheduler.call_later(delay_us, lambda: self._arrive(dialled, leg))
 
-    def _arrive(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        if not (leg.is_opening and self._network.can_dial(leg.peer, relay)):
+    def _arrive(self, dialled: SimulatedPeer, leg: _Leg) -> None:
+        if not (leg.is_waiting() and self._network.can_dial(leg.peer, dialled)):
             return
-        if not self._admits(relay, leg):
+        if not self._admits(dialled, leg):
             self._fail(leg)
             return
-        legs, pair = self._junctions[relay.index].legs, _pair(leg)
-        if pair in legs:
-            self._end(relay, legs[pair])
-        legs[pair], leg.last_active_us = leg, self._scheduler.now_us
-        self._expire(relay, leg)
-        other = self._waiting(relay, leg)
-        if other is None:
-            self._call(relay, leg)
+        leg.relay = self._relay_of(dialled)
+        leg.relay.junction.add(leg, self._scheduler.now_us)
+        self._expire(leg)
+        if leg.other is None:
+            self._call(leg)
             return
-        leg.other, other.other = other, leg
-        delay_us = sum(self._network.handshake_us(end.peer, relay) for end in (leg, other))
-        self._later(delay_us, relay, leg, self._splice)
+        delay_us = sum(self._network.handshake_us(half.peer, dialled) for half in (leg, leg.other))
+        self._later(delay_us, leg, self._splice)
 
-    def _admits(self, relay: SimulatedPeer, leg: _Leg) -> bool:
+    def _admits(self, dialled: SimulatedPeer, leg: _Leg) -> bool:
         """Return whether a witness can connect to the relay, and the relay accepts its tunnel."""
-        if not (
-            relay.alive
-            and (relay.peer_id, relay.network) == (leg.request.relay, leg.peer.network)
-            and leg.peer.running.may_link(relay.peer_id, dialled=True)
-        ):
-            return False
-        legs, is_awaited = self._junctions[relay.index].legs, self._waiting(relay, leg) is not None
         return (
-            relay.running.tunnels.refusal_reason(*_pair(leg), legs, is_awaited=is_awaited) is None
+            dialled.alive
+            and (dialled.peer_id, dialled.network) == (leg.request.relay, leg.peer.network)
+            and leg.peer.running.may_link(dialled.peer_id, dialled=True)
+            and self._relay_of(dialled).junction.refusal_reason(leg) is None
         )
 
-    def _waiting(self, relay: SimulatedPeer, leg: _Leg) -> _Leg | None:
-        """Return the other witness's half of the same tunnel, if it is waiting to be paired."""
-        other = self._junctions[relay.index].legs.get((leg.request.witness, leg.caller))
-        return other if other and other.is_opening and other.other is None else None
+    def _call(self, leg: _Leg) -> None:
+        """Ask the target witness to connect, until it has or the caller gives up."""
+        if leg.other is not None:
+            return
+        if leg.is_waiting():
+            self._deliver(leg.relay.peer, gossip.TunnelRequested(leg.caller, leg.target))
+            self._later(CALL_AGAIN_US, leg, self._call)
+        else:
+            leg.relay.junction.remove(leg)
 
-    def _call(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        if leg.other is None and not leg.is_opening:
-            self._end(relay, leg)
-        elif leg.other is None:
-            self._deliver(relay, gossip.TunnelRequested(*_pair(leg)))
-            self._later(CALL_AGAIN_US, relay, leg, self._call)
-
-    def _splice(self, relay: SimulatedPeer, leg: _Leg) -> None:
+    def _splice(self, leg: _Leg) -> None:
         """Complete the end-to-end handshake, and report the link to both witnesses."""
-        other = leg.other
+        relay, other = leg.relay, leg.other
         assert other is not None
-        if any(self._network.is_cut_either_way(end.peer, relay) for end in (leg, other)):
+        if any(self._network.is_cut_either_way(half.peer, relay.peer) for half in (leg, other)):
             return  # both time out
-        if not (leg.is_opening and other.is_opening):
-            self._end(relay, leg)
+        if not (leg.is_waiting() and other.is_waiting()):
+            relay.junction.remove(leg)
             return
         ups = []
         for near, far in ((leg, other), (other, leg)):
-            near.connection = connection = self._network.new_connection(near.peer, relay)
+            near.connection = connection = self._network.new_connection(near.peer, relay.peer)
             near.is_answered, connection.beyond = True, far.peer.index
             link, relay_link = (end.link for end in connection.ends)
             near.peer.connections[link] = connection
-            self._junctions[relay.index].by_link[relay_link] = near
+            relay.by_link[relay_link] = near
             process = far.incarnation.to_bytes(8)
-            up = gossip.LinkUp(link, far.peer.peer_id, None, False, process, relay.peer_id)
+            up = gossip.LinkUp(link, far.peer.peer_id, None, False, process, relay.peer.peer_id)
             ups.append((near.peer, up))
         for peer, up in ups:
             self._deliver(peer, up)
 
     def _fail(self, leg: _Leg) -> None:
-        if leg.is_opening:
+        if leg.is_waiting():
             leg.is_answered = True
-            failed = gossip.TunnelFailed(leg.request.witness, leg.request.relay)
-            self._deliver(leg.peer, failed)
+            self._deliver(leg.peer, gossip.TunnelFailed(leg.target, leg.request.relay))
 
     # ---------------------------------------------------------------- copying and closing
 
-    def forward(self, relay: SimulatedPeer, link: LinkId, data: bytes) -> None:
+    def forward(self, peer: SimulatedPeer, link: LinkId, data: bytes) -> None:
         """Forward a frame from one half of a tunnel to the other, subject to the relay's rate
         limits.
         """
-        junction, now_us = self._junctions[relay.index], self._scheduler.now_us
-        leg, config = junction.by_link[link], relay.running.config
-        if not relay.running.tunnels.may_relay(*_pair(leg)):
-            self._end(relay, leg)
-            return
-        leg.last_active_us = now_us
+        relay, now_us = self._relays[peer.index], self._scheduler.now_us
+        leg = relay.by_link[link]
+        if (other := relay.junction.route(leg, now_us)) is not None:
+            pause_us = relay.junction.pause_us(leg, now_us)
+            relay.junction.charge(leg, len(data), now_us)
+            self._later(pause_us, other, partial(self._send, data=data))
 
-        def send(relay: SimulatedPeer, leg: _Leg) -> None:
-            assert leg.other is not None and leg.other.connection is not None
-            junction.relayed_bytes += len(data)
-            self._counters.relayed_bytes += len(data)
-            connection = leg.other.connection
-            self._network.send(relay, connection, gossip.Send(connection.ends[1].link, data, False))
+    def _send(self, leg: _Leg, data: bytes) -> None:
+        assert leg.connection is not None
+        leg.relay.relayed_bytes += len(data)
+        self._counters.relayed_bytes += len(data)
+        send = gossip.Send(leg.connection.ends[1].link, data, False)
+        self._network.send(leg.relay.peer, leg.connection, send)
 
-        pause_us = max(
-            leg.rate.take(len(data), config.tunnel_bytes_per_s, now_us),
-            junction.rate.take(len(data), config.relay_bytes_per_s, now_us),
-        )
-        self._later(max(0, pause_us), relay, leg, send)
-
-    def on_closed(self, relay: SimulatedPeer, link: LinkId) -> None:
+    def on_closed(self, peer: SimulatedPeer, link: LinkId) -> None:
         """Close a tunnel after one of its two connections to the relay was closed or reset."""
-        leg = self._junctions[relay.index].by_link[link]
-        self._later(0, relay, leg, self._end)  # after the frames received earlier
+        leg = self._relays[peer.index].by_link[link]
+        self._later(0, leg, leg.relay.junction.remove)  # after the frames received earlier
 
-    def _expire(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        left_us = leg.last_active_us + WAIT_US - self._scheduler.now_us
+    def _expire(self, leg: _Leg) -> None:
+        left_us = leg.deadline_us - self._scheduler.now_us
         if left_us > 0:
-            self._later(left_us, relay, leg, self._expire)
+            self._later(left_us, leg, self._expire)
         else:
-            self._end(relay, leg)
+            leg.relay.junction.remove(leg)
 
-    def _end(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        """Close one half of a tunnel, and the other half if they are paired."""
-        junction = self._junctions[relay.index]
-        for end in (leg, leg.other):
-            if end is None or junction.legs.get(_pair(end)) is not end:
-                continue
-            del junction.legs[_pair(end)]
-            if end.connection is not None:
-                del junction.by_link[end.connection.ends[1].link]
-                self._network.send_close(relay, end.connection)
-            elif not self._network.partition.cuts(relay.index, end.peer.index):
-                self._fail(end)
+    def _close(self, leg: _Leg) -> None:
+        """Notify the witness of a leg that the junction has removed."""
+        relay = leg.relay
+        if leg.connection is not None:
+            del relay.by_link[leg.connection.ends[1].link]
+            self._network.send_close(relay.peer, leg.connection)
+        elif not self._network.partition.cuts(relay.peer.index, leg.peer.index):
+            self._fail(leg)
 
-    def _later(
-        self,
-        delay_us: int,
-        relay: SimulatedPeer,
-        leg: _Leg,
-        action: Callable[[SimulatedPeer, _Leg], None],
-    ) -> None:
-        """Call ``action`` after a delay, if the relay still has this half of the tunnel."""
+    def _later(self, delay_us: int, leg: _Leg, action: Callable[[_Leg], None]) -> None:
+        """Call ``action`` after a delay, if the relay still has this leg."""
 
         def act() -> None:
-            if self._junctions[relay.index].legs.get(_pair(leg)) is leg:
-                action(relay, leg)
+            if leg in leg.relay.junction:
+                action(leg)
 
         self._scheduler.call_later(delay_us, act)
-
-
-def _pair(leg: _Leg) -> tuple[PeerId, PeerId]:
-    return leg.caller, leg.request.witness

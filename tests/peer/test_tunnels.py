@@ -108,8 +108,8 @@ async def test_tunnel_leaves_a_live_relay_that_delays_or_drops_its_traffic(delay
 
             leg.send = degraded_send
 
-        for end in group[relay]._driver.junction._ends.values():
-            degrade(end.leg)
+        for leg in group[relay]._driver.forwarder.junction.legs.values():
+            degrade(leg.connection)
         await until(
             lambda: group.links("home1").get("home2", relay) != relay, "it moves", within_s=60
         )

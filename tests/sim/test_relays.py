@@ -4,11 +4,12 @@ import pytest
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
+from gossipbook.gossip.junction import BURST_US, WAIT_US
 from gossipbook.gossip.peering import Pong
-from gossipbook.peer import dialer, junction
+from gossipbook.peer import dialer
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.membership import Remove
-from gossipbook.sim import network, relays
+from gossipbook.sim import network
 
 HOP = gb.Link(latency=(0.025, 0.025))
 
@@ -41,11 +42,9 @@ def hops_of_probes(cluster, count=1):
     return seen
 
 
-def test_simulated_tunnel_and_dial_timings_match_real_peers():
-    simulated = relays.WAIT_US, relays.CALL_AGAIN_US, relays.BURST_US, network.SLOW_DIAL_US
-    real = junction.WAIT_S, junction.CALL_AGAIN_S, junction.BURST_S, dialer.SLOW_DIAL_S
+def test_simulated_dial_timings_match_real_peers():
     assert network.DIAL_TIMEOUTS == dialer.DIAL_TIMEOUTS
-    assert [time_us / 1e6 for time_us in simulated] == list(real)
+    assert network.SLOW_DIAL_US / 1e6 == dialer.SLOW_DIAL_S
 
 
 def test_peers_behind_nat_link_only_to_public_ones():
@@ -84,7 +83,7 @@ def test_frame_lost_on_the_first_hop_is_not_relayed():
 def test_relay_enforces_its_rate_limit(limit_name):
     cluster = nat_cluster(config=gb.GossipConfig(**{limit_name: 2_000}))
     relayed = [message for message in hops_of_probes(cluster, 500) if message.sender == 2]
-    least_s = sum(message.size_bytes for message in relayed[:-1]) / 2_000 - junction.BURST_S
+    least_s = sum(message.size_bytes for message in relayed[:-1]) / 2_000 - BURST_US / 1e6
     assert relayed[-1].sent_s - relayed[0].sent_s + 1e-6 >= least_s > 0.5
 
 
@@ -122,7 +121,7 @@ def test_relay_closes_an_idle_tunnel():
     cluster = nat_cluster()
     cluster.crash(0)
     cluster.crash(1)
-    cluster.run_for(junction.WAIT_S + 1)
+    cluster.run_for(WAIT_US / 1e6 + 1)
     assert cluster.peers[2].statistics().relayed_tunnels == 0
 
 

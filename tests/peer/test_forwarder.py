@@ -10,7 +10,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, Unreachable
-from gossipbook.peer.junction import WAIT_S
+from gossipbook.gossip.junction import WAIT_US
 
 pytestmark = virtual_time
 
@@ -49,8 +49,8 @@ async def start_server(group, **limits):
     """Start a relay that treats all witnesses as linked to it."""
     server = await group.start("server", config=gb.GossipConfig(**limits))
     server.running.tunnels.can_call = lambda _: True
-    server._driver.junction._give = lambda _: None
-    return server._driver.junction
+    server._driver.forwarder._give = lambda _: None
+    return server._driver.forwarder
 
 
 async def seconds_to_carry(ends, size_bytes):
@@ -89,15 +89,15 @@ async def test_relay_does_not_dial_a_witness_that_is_not_linked():
 
 async def test_tunnel_count_is_limited_and_idle_tunnels_are_closed():
     async with group_of(["server", *HOMES], HOMES) as group:
-        junction = await start_server(group, relay_tunnels=1)
+        forwarder = await start_server(group, relay_tunnels=1)
         async with bare_endpoints(group, *HOMES) as endpoints:
             first, _ = await both_ends(endpoints, ONE, TWO)
             with trio.fail_after(1), pytest.raises(Unreachable):
                 await tunnel(endpoints, THREE, FOUR)
-            with trio.fail_after(WAIT_S), pytest.raises(ConnectionLost):
+            with trio.fail_after(WAIT_US / 1e6), pytest.raises(ConnectionLost):
                 await first.receive()
             await both_ends(endpoints, THREE, FOUR)
-            assert junction.tunnel_count == 1
+            assert forwarder.junction.tunnel_count == 1
 
 
 @pytest.mark.parametrize(
@@ -106,11 +106,11 @@ async def test_tunnel_count_is_limited_and_idle_tunnels_are_closed():
 )
 async def test_bandwidth_is_limited_per_tunnel_and_in_total(limits, expected_s):
     async with group_of(["server", *HOMES], HOMES, latency_s=0.001) as group:
-        junction = await start_server(group, **limits)
+        forwarder = await start_server(group, **limits)
         async with bare_endpoints(group, *HOMES) as endpoints:
             ends = [await both_ends(endpoints, ONE, TWO), await both_ends(endpoints, THREE, FOUR)]
             assert await seconds_to_carry(ends, 50_000) == pytest.approx(expected_s, abs=0.6)
-            assert junction.relayed_bytes == 100_000
+            assert forwarder.relayed_bytes == 100_000
 
 
 async def test_tunnels_of_a_removed_witness_are_closed():
@@ -120,9 +120,9 @@ async def test_tunnels_of_a_removed_witness_are_closed():
             await group.start(home, "server")
         await group.until_meshed(HOMES)
         await group.final_after(ONE)
-        junction = server._driver.junction
-        assert junction.tunnel_count == 6
+        forwarder = server._driver.forwarder
+        assert forwarder.junction.tunnel_count == 6
         for name in "server", ONE, TWO, THREE:
             await group[name].approve(gb.Remove(key_of(FOUR).peer_id))
-        await until(lambda: junction.tunnel_count == 3, "three tunnels end", within_s=5)
+        await until(lambda: forwarder.junction.tunnel_count == 3, "three tunnels end", within_s=5)
         await group.final_after(ONE)
