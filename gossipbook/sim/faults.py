@@ -1,7 +1,7 @@
 """Fault definitions for property tests, the `simulate` command and the demo.
 
 A fault is a plain value. Its ``begin`` and ``end`` methods act on a ``Cluster``, or on any object
-with the same methods. ``testing/player.py`` injects the same faults into real peers. The `words`
+with the same methods. ``testing/player.py`` provides such an object for real peers. The `words`
 attribute describes a fault to users.
 """
 

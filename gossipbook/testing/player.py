@@ -1,14 +1,21 @@
-"""Schedule player for real peers: executes the steps of a schedule on a ``LiveCluster``."""
+"""Schedule player for real peers: executes the steps of a schedule on a ``LiveCluster``.
+
+``sim/faults.py`` defines what each fault does. Only an admission and the end of an absence are
+played here, because they depend on the results of async calls.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
+from typing import cast
 
 import trio
 
 from gossipbook.errors import GossipbookError, UsageError
-from gossipbook.replica.listing import ListMarket
 from gossipbook.sim import filler
+from gossipbook.sim.cluster import Cluster
 from gossipbook.sim.faults import (
     Absence,
     Admission,
@@ -39,6 +46,22 @@ from gossipbook.sim.schedule import (
 from gossipbook.testing.cluster import LiveCluster
 from gossipbook.testing.counterparties import Counterparties
 
+_PLAYABLE = (
+    Absence,
+    Admission,
+    ClockOffset,
+    Crash,
+    DiskFull,
+    Join,
+    KeyLoss,
+    Leave,
+    LinkQuality,
+    MarketListing,
+    Partition,
+    Undialable,
+)
+"""The faults of real peers. The others need access to the memory of a simulated peer."""
+
 
 class Player:
     """Plays a schedule: injects its faults, and passes its orders to the counterparties."""
@@ -48,6 +71,7 @@ class Player:
     ) -> None:
         self._schedule = schedule
         self._cluster = cluster
+        self._adapter = _ClusterAdapter(cluster, schedule)
         self._faults = FaultState(schedule.peers)
         self._counterparties = counterparties
 
@@ -86,60 +110,26 @@ class Player:
         return fault
 
     async def _begin(self, fault: Fault) -> None:
-        cluster = self._cluster
-        match fault:
-            case Partition(group, one_way):
-                cluster.partition(group, one_way=one_way)
-            case LinkQuality(link):
-                cluster.set_link(link)
-            case Undialable(index):
-                cluster.set_dialable(index, False)
-            case Crash(index) | KeyLoss(index):
-                await cluster.crash(index)
-            case Leave(index) | Absence(index):
-                await cluster.leave(index)
-            case ClockOffset(index, seconds):
-                cluster.set_clock_offset(index, seconds)
-            case DiskFull(index):
-                cluster.set_store_failing(index, True)
-            case Join():
-                await cluster.join()
-            case Admission(_, witness):
-                fault._check_index(len(cluster.peers))
-                await cluster.join(witness=witness)
-            case MarketListing(market, clear):
-                cluster.propose(ListMarket(market, clear=clear))
-            case _:
-                raise UsageError(
-                    f"{fault!r} cannot be injected into real peers; draw the schedule with "
-                    "testing.schedules, or play it in the simulator with run_schedule"
-                )
+        if not isinstance(fault, _PLAYABLE):
+            raise UsageError(
+                f"{fault!r} cannot be injected into real peers; draw the schedule with "
+                "testing.schedules, or play it in the simulator with run_schedule"
+            )
+        if isinstance(fault, Admission):
+            fault._check_index(len(self._cluster.peers))
+            await self._cluster.join(witness=fault.witness)
+        else:
+            await self._adapter.run(fault.begin)
 
     async def _end(self, fault: Fault) -> None:
-        cluster = self._cluster
         match fault:
-            case Partition():
-                cluster.heal()
-            case LinkQuality():
-                cluster.set_link(self._schedule.link)
-            case Undialable(index):
-                usual = self._schedule.dialable
-                cluster.set_dialable(index, usual is None or index in usual)
-            case Crash(index, store):
-                await cluster.restart(index, store)
-            case KeyLoss(index):
-                await cluster.restart_with_new_key(index)
-            case Leave(index):
-                await cluster.restart(index)
+            case Admission(index):
+                self._cluster.remove(index)
             case Absence(index):
                 await self._force_pruning()
-                await cluster.restart(index)
-            case ClockOffset(index):
-                cluster.set_clock_offset(index, 0)
-            case DiskFull(index):
-                cluster.set_store_failing(index, False)
-            case Admission(index):
-                cluster.remove(index)
+                await self._cluster.restart(index)
+            case _:
+                await self._adapter.run(fault.end)
         self._counterparties.watch_programs()
 
     async def _force_pruning(self) -> None:
@@ -157,3 +147,36 @@ class Player:
                 for batch in filler.batches(cluster.genesis, authors[0].peer_id):
                     await authors[0].submit(batch)
             await trio.sleep(filler.ROUND_S)
+
+
+class _ClusterAdapter:
+    """Presents a ``LiveCluster`` to a fault as the simulator's synchronous ``Cluster``.
+
+    Starting and stopping a real peer is async, so such calls are deferred until the fault returns.
+    """
+
+    def __init__(self, cluster: LiveCluster, schedule: Schedule) -> None:
+        self._deferred: list[Callable[[], Awaitable[object]]] = []
+        self.usual_link = schedule.link
+        self.usually_dialable = schedule.dialable
+        self.partition = cluster.partition
+        self.heal = cluster.heal
+        self.set_link = cluster.set_link
+        self.set_dialable = cluster.set_dialable
+        self.set_clock_offset = cluster.set_clock_offset
+        self.set_store_failing = cluster.set_store_failing
+        self.propose = cluster.propose
+        self.join = partial(self._defer, cluster.join)
+        self.leave = partial(self._defer, cluster.leave)
+        self.crash = partial(self._defer, cluster.crash)
+        self.restart = partial(self._defer, cluster.restart)
+        self.restart_with_new_key = partial(self._defer, cluster.restart_with_new_key)
+
+    async def run(self, action: Callable[[Cluster], None]) -> None:
+        """Call a fault's ``begin`` or ``end``, and then complete its deferred calls."""
+        action(cast(Cluster, self))
+        while self._deferred:
+            await self._deferred.pop(0)()
+
+    def _defer(self, method: Callable[..., Awaitable[object]], *arguments: object) -> None:
+        self._deferred.append(partial(method, *arguments))
