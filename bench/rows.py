@@ -76,7 +76,6 @@ def archive_code(commit: str | None = None, *, own: Path | None = None) -> Code:
     ScenarioError if the commit does not exist or has no package.
     """
     files = _files(ROOT / "bench" / "worlds") | {"bench/__init__.py": b""}
-    files["hostile/attackers.py"] = (ROOT / "tests/hostile/attackers.py").read_bytes()
     if commit is None:
         name = _git("describe", "--always", "--dirty", "--exclude=*").decode().strip() or "unknown"
         files |= _files(ROOT / "gossipbook")

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import gc
 import re
-import socket
-import subprocess
 import sys
 from collections.abc import Callable
+from functools import partial
 from math import nan
 from pathlib import Path
+from time import process_time
+from timeit import repeat
 
 from bench.worlds import Unsupported
+from gossipbook.identity import Keypair, verify
 
 ABSENT = nan
 STATUS = Path("/proc/self/status")
@@ -49,15 +51,6 @@ def _status_bytes(field: str) -> float:
     return 1024 * int(found[1]) if found else ABSENT
 
 
-def file_system_of(folder: str) -> str | None:
-    """Return the type of a folder's file system; None without the GNU ``stat`` command."""
-    try:
-        result = subprocess.run(["stat", "-f", "-c", "%T", folder], capture_output=True, text=True)
-    except FileNotFoundError:
-        return None
-    return None if result.returncode else result.stdout.strip()
-
-
 def tick_s(clock: Callable[[], float]) -> float:
     """Measure the resolution of a clock, in seconds."""
     steps_s = []
@@ -78,13 +71,10 @@ def require_fine_clock(clock: Callable[[], float]) -> None:
         )
 
 
-def require_loopback_range() -> None:
-    """Raise Unsupported if 127.0.0.1 is the only loopback address, as on macOS."""
-    with socket.socket() as probe:
-        try:
-            probe.bind(("127.0.0.2", 0))
-        except OSError:
-            raise Unsupported(
-                "this attack uses many loopback addresses, but 127.0.0.2 does not exist here; "
-                "run it on Linux"
-            ) from None
+def signature_check_us() -> float:
+    """Measure the CPU time of one signature check, from the fastest of five repetitions."""
+    if tick_s(process_time) > FINE_TICK_S:
+        return ABSENT
+    message, keypair = bytes(150), Keypair.generate()
+    check = partial(verify, keypair.peer_id, message, keypair.sign(message))
+    return 1e6 * min(repeat(check, timer=process_time, repeat=5, number=200)) / 200

@@ -1,10 +1,8 @@
-"""Baselines: the loads of ``live`` on other libraries, which do not sign, encrypt or match.
+"""A baseline: the loads of ``live`` on PySyncObj (Raft), which does not sign, encrypt or match.
 
-- *PySyncObj* (Raft): a replicated list, with one process per node. A request is one command with
-  ``batch`` records. It completes when a majority has committed it and the requesting node has
-  applied it. Nodes take no snapshots, whereas gossipbook does create its checkpoints.
-- *pycrdt*: one document per node, all in one process and in memory. A request completes when its
-  update has been applied to all other documents. There is no consensus, and so no finality.
+It replicates a list, with one process per node. A request is one command with ``batch`` records. It
+completes when a majority has committed it and the requesting node has applied it. Nodes take no
+snapshots, whereas gossipbook does create its checkpoints.
 
 PySyncObj's journal is a memory-mapped file that is synced only on close, so a commit does not
 survive a power failure. With ``durable``, ``_Node`` adds the durability that Raft requires and that
@@ -50,15 +48,12 @@ PYSYNCOBJ: dict[str, dict[str, Any]] = {
 async def measure_rival(settings: dict[str, Any], folder: Path) -> Measures:
     """Run the loads of ``live`` on another system. Raises MissingFeature if it is not installed."""
     system = settings["system"]
-    if system not in {*PYSYNCOBJ, "pycrdt"}:
+    if system not in PYSYNCOBJ:
         raise gb.UsageError(
-            f"unknown system {system!r}; use one of gossipbook, floor, {', '.join(PYSYNCOBJ)} "
-            "or pycrdt"
+            f"unknown system {system!r}; use one of gossipbook, floor, {', '.join(PYSYNCOBJ)}"
         )
-    if find_spec("pycrdt" if system == "pycrdt" else "pysyncobj") is None:
+    if find_spec("pysyncobj") is None:
         raise MissingFeature(f"{system}, which is not installed; run pip install -e '.[bench]'")
-    if system == "pycrdt":
-        return _measure_pycrdt(settings)
     return await _measure_pysyncobj(settings, folder)
 
 
@@ -79,49 +74,6 @@ def _endless_records(node: int) -> Iterator[str]:
 def _sleep_until(due_s: float) -> None:
     if (rest_s := due_s - monotonic()) > 0:  # sleep(0) would let other threads run
         sleep(rest_s)
-
-
-def _measure_pycrdt(settings: dict[str, Any]) -> Measures:
-    from pycrdt import Array, Doc
-
-    if settings["durable"]:
-        raise gb.UsageError("pycrdt has no store; set durable = false")
-    nodes = range(settings["peers"])
-    docs: list[Any] = [Doc() for _ in nodes]
-    arrays: list[Any] = [doc.get("records", type=Array) for doc in docs]
-    updates: list[bytes] = []
-    _subscriptions = [doc.observe(lambda event: updates.append(event.update)) for doc in docs]
-
-    def write(node: int, records: list[str], due_s: float) -> float:
-        _sleep_until(due_s)
-        updates.clear()
-        arrays[node].extend(records)
-        for other in docs[:node] + docs[node + 1 :]:
-            other.apply_update(updates[0])
-        return monotonic() - due_s
-
-    measures: Measures = {}
-    if settings["steady.seconds"]:
-        steady = Steady.of(settings)
-        turns = [(node, number) for number in range(steady.share) for node in nodes]
-        visible_s = [write(turn[0], [record(*turn)], steady.due_s(*turn)) for turn in turns]
-        measures |= steady_measures(visible_s, [])
-    if settings["flood.seconds"]:
-        records, load, began_s = _endless_records(0), Flood.of(settings), process_time()
-        latencies_s: list[list[float]] = [[] for _ in nodes]
-        _sleep_until(load.start_s)
-        while monotonic() < load.end_s:
-            for node in nodes:
-                batch = list(islice(records, load.batch))
-                latencies_s[node].append(write(node, batch, monotonic()))
-        shared = {"done_s": monotonic(), "processor_s": (process_time() - began_s) / len(nodes)}
-        measures |= flood_measures(
-            load, [{"latencies_s": latencies, **shared} for latencies in latencies_s]
-        )
-    assert all(array.to_py() == arrays[0].to_py() for array in arrays[1:]), (
-        "the replicated lists differ"
-    )
-    return measures
 
 
 async def _measure_pysyncobj(settings: dict[str, Any], folder: Path) -> Measures:

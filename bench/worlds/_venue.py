@@ -7,9 +7,7 @@ there is nearly one trade per order.
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Iterator
-from contextlib import closing
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -56,19 +54,15 @@ def genesis_of(settings: dict[str, Any]) -> gb.Genesis:
 def fill_store(folder: Path, settings: dict[str, Any], seed: int) -> int:
     """Write ``witness.db`` and its ledger file, and return the number of trades in the ledger file.
 
-    Trading stops halfway between two checkpoints. A peer therefore replays the same number of
-    commands at startup for every ledger size.
+    Trading stops halfway between two checkpoints.
     """
     tune_gc()
-    trades = trio.run(_trade, folder, settings, seed, clock=MockClock(autojump_threshold=0))
-    with closing(sqlite3.connect(folder / f"{WITNESS}.db")) as store, store:
-        store.execute("DELETE FROM peers")  # a later start would wait for the gateway
-    return trades
+    return trio.run(_trade, folder, settings, seed, clock=MockClock(autojump_threshold=0))
 
 
-def ledger_bytes(folder: Path, name: str = WITNESS) -> int:
+def ledger_bytes(folder: Path) -> int:
     """Return the size of a peer's ledger file."""
-    return (folder / f"{name}.db.ledger").stat().st_size
+    return (folder / f"{WITNESS}.db.ledger").stat().st_size
 
 
 async def _trade(folder: Path, settings: dict[str, Any], seed: int) -> int:

@@ -20,7 +20,7 @@ from unittest import mock
 
 import gossipbook as gb
 from bench.worlds import Measures
-from bench.worlds._floor import check_us
+from bench.worlds._platform import signature_check_us
 from bench.worlds._requests import percentile
 from bench.worlds._uptimes import Uptimes
 from gossipbook.log.seal import Vote
@@ -426,7 +426,10 @@ class Work(Watcher):
         shared = max(0, checks - len(self._vote_checks) - len(self.submits))
         self._found = {
             "checks_per_order": checks / peers / len(self.submits) if self.submits else None,
-            "cpu_ms_per_s": 1_000 * (spent_s + shared * check_us() / 1e6) / peers / second,
+            "cpu_ms_per_s": 1_000
+            * (spent_s + shared * signature_check_us() / 1e6)
+            / peers
+            / second,
         }
 
     def measures(self) -> Measures:

@@ -6,7 +6,7 @@ All trading peers are members and witnesses. Two loads can run in sequence, and 
 - ``flood``, a closed loop: each peer keeps ``in_flight`` requests of ``batch`` orders pending. A
   request completes when it is final at its author, and the next starts immediately.
 
-``_rivals.py`` describes how the other libraries are configured, and when their requests complete.
+``_rivals.py`` describes how PySyncObj is configured, and when its requests complete.
 ``_floor_node.py`` describes the floor: the same signatures, syncs and matching, and nothing else.
 """
 
@@ -25,7 +25,6 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures
-from bench.worlds._floor import floor_us
 from bench.worlds._floor_system import measure_floor
 from bench.worlds._loads import (
     MARKET,
@@ -53,7 +52,7 @@ IDLE_ROLES = "none", "member", "witness"
 STALL_WARNING = "no trade becomes final"
 
 SETTINGS: dict[str, Any] = {
-    "system": OURS,  # or "floor", or a system in _rivals.py: "PySyncObj, tuned", "pycrdt"
+    "system": OURS,  # or "floor", or a system in _rivals.py: "PySyncObj, tuned"
     "peers": 3,
     "durable": True,  # sync to disk before acknowledging; otherwise run in memory
     "directory": "",  # for the stores; by default the temporary directory
@@ -121,12 +120,7 @@ async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> M
     assert after[0]["commands"] - before[0]["commands"] == measures["orders"]
     if settings["subscribers"]:
         await _wait_until_subscribers_agree(traders)
-    least_us = floor_us(len(traders), load.batch)
-    return measures | {
-        "floor_us": least_us,
-        "times_floor": measures["cpu_us_per_order"] / least_us,
-        "peak_mb": max(answer["peak_memory_bytes"] for answer in after) / 1e6,
-    }
+    return measures | {"peak_mb": max(answer["peak_memory_bytes"] for answer in after) / 1e6}
 
 
 async def _wait_until_subscribers_agree(peers: Sequence[Any]) -> None:

@@ -114,12 +114,12 @@ def test_durable_pysyncobj_syncs_its_journal_before_acknowledging() -> None:
 def test_unknown_or_missing_baseline_system_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     settings = scenario.defaults("live") | {"flood.seconds": 1.0}
     with pytest.raises(
-        gb.UsageError, match=r"unknown system 'etcd'; use one of gossipbook, floor, .* or pycrdt"
+        gb.UsageError, match=r"unknown system 'etcd'; use one of gossipbook, floor, PySyncObj"
     ):
         live.run(settings | {"system": "etcd"}, 1)
     monkeypatch.setattr(_rivals, "find_spec", lambda _: None)
-    with pytest.raises(MissingFeature, match="pycrdt, which is not installed"):
-        live.run(settings | {"system": "pycrdt"}, 1)
+    with pytest.raises(MissingFeature, match="PySyncObj, which is not installed"):
+        live.run(settings | {"system": "PySyncObj"}, 1)
 
 
 @pytest.mark.long

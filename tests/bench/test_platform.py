@@ -17,7 +17,7 @@ import pytest
 
 from bench import scenario
 from bench.rows import ROOT
-from bench.worlds import _floor, _peer_processes, _platform, stages
+from bench.worlds import _peer_processes, _platform, engine
 from bench.worlds.__main__ import execute
 
 LIKE_WINDOWS = """
@@ -94,28 +94,16 @@ def test_memory_measures_are_absent_without_proc(
     assert measures["orders"] > 0
 
 
-@pytest.mark.parametrize(
-    "stat",
-    [FileNotFoundError(), [subprocess.CompletedProcess([], 1, "-c\n")]],
-    ids=["Windows", "macOS"],
-)
-def test_file_system_type_is_unknown_without_gnu_stat(
-    stat: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(subprocess, "run", MagicMock(side_effect=stat))
-    assert _platform.file_system_of(".") is None
-
-
-def test_cpu_lower_bound_is_not_measured_with_a_coarse_clock(
+def test_signature_check_is_not_measured_with_a_coarse_clock(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(_floor, "process_time", coarse_clock("process_time"))
-    assert isnan(_floor.floor_us(3, 1)) and isnan(_floor.check_us())
+    monkeypatch.setattr(_platform, "process_time", coarse_clock("process_time"))
+    assert isnan(_platform.signature_check_us())
 
 
 @pytest.mark.parametrize(
     ("world", "module", "clock"),
-    [("stages", stages, "process_time"), ("history", _peer_processes, "monotonic")],
+    [("engine", engine, "process_time"), ("history", _peer_processes, "monotonic")],
 )
 def test_harness_that_times_short_operations_refuses_a_coarse_clock(
     world: str, module: Any, clock: str, monkeypatch: pytest.MonkeyPatch
@@ -127,16 +115,6 @@ def test_harness_that_times_short_operations_refuses_a_coarse_clock(
     )
 
 
-def test_multi_source_attack_reports_missing_loopback_addresses(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    sockets = MagicMock()
-    sockets.socket().__enter__().bind.side_effect = OSError("Can't assign requested address")
-    monkeypatch.setattr(_platform, "socket", sockets)
-    error = run("attacked", attack="hello_and_hang_up", sources=2)["error"]
-    assert error.endswith("127.0.0.2 does not exist here; run it on Linux")
-
-
 @pytest.mark.parametrize(
     ("missing", "kind", "message"),
     [("trio", "error", "cannot import trio; install"), ("gossipbook.ledger", "lacks", "ledger")],
@@ -145,5 +123,5 @@ def test_missing_dependency_is_distinguished_from_a_missing_feature(
     missing: str, kind: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     error = ModuleNotFoundError(f"No module named {missing!r}", name=missing)
-    monkeypatch.setattr(stages, "run", MagicMock(side_effect=ExceptionGroup("", [error])))
-    assert message in run("stages")[kind]
+    monkeypatch.setattr(engine, "run", MagicMock(side_effect=ExceptionGroup("", [error])))
+    assert message in run("engine")[kind]

@@ -213,9 +213,7 @@ def test_harnesses_can_be_imported_with_the_previous_release(tmp_path: Path) -> 
     with ZipFile(io.BytesIO(code.archive)) as archive:
         archive.extractall(tmp_path)
     modules = [f"bench.worlds.{path.stem}" for path in WORLDS.glob("[a-z]*.py")]
-    program = (
-        f"import {', '.join(modules)}, hostile.attackers, gossipbook as gb; print(gb.__file__)"
-    )
+    program = f"import {', '.join(modules)}, gossipbook as gb; print(gb.__file__)"
     output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True)
     assert Path(output.strip()).samefile(tmp_path / "gossipbook" / "__init__.py")
 

@@ -90,8 +90,8 @@ def test_default_view_plots_list_measures_against_the_varied_setting() -> None:
 
 
 def test_default_view_outside_the_simulator_shows_the_first_measures() -> None:
-    view = view_of([row(world="disk", submitters=1, durable_per_s=9.0, file_system="ext4")], {})
-    assert (view.x, view.y, view.table) == ("commit", [["durable_per_s"]], ["durable_per_s"])
+    view = view_of([row(world="engine", late_by=1, messages_per_s=9.0, reports_sha256="ab")], {})
+    assert (view.x, view.y, view.table) == ("commit", [["messages_per_s"]], ["messages_per_s"])
 
 
 def test_unavailable_measure_is_printed_as_a_dash_and_not_plotted(

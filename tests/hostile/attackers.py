@@ -4,8 +4,6 @@
 completes it. ``serving`` and ``relaying`` provide addresses for a peer to dial. A flood runs at
 full speed until it is cancelled. Attackers have only their own keys and sockets, the frames that
 they receive, and the library.
-
-``bench/worlds/attacked.py`` also uses this file, and its scenarios refer to the floods by name.
 """
 
 from __future__ import annotations
@@ -24,28 +22,11 @@ import trio
 
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
-from gossipbook.book.payload import BUY, MAX_COMMANDS, SELL, Placement, encode_payload
-from gossipbook.encoding import encode
+from gossipbook.book.payload import BUY, SELL, Placement, encode_payload
 from gossipbook.errors import ConnectionLost
-from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.decoding import MAX_HEADS
-from gossipbook.gossip.forks import MAX_IDS
-from gossipbook.gossip.peering import MAX_PEERS
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run, sign_entry
-from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import (
-    AllHeads,
-    Compare,
-    GetEntries,
-    GetHeads,
-    GetIds,
-    Message,
-    News,
-    Peers,
-    Ping,
-    encode_message,
-)
+from gossipbook.protocol.messages import Message, News, encode_message
 from gossipbook.transport.certificate import dialler_context, listener_context
 from gossipbook.transport.framing import FrameReader, framed
 from gossipbook.transport.handshake import DIALLER, NONCE_BYTES, Hello, Transcript, encode_proof
@@ -234,47 +215,6 @@ async def connect_and_hang_up(target: Target, *, sources: int = 1) -> None:
     await _repeat(visit, sources)
 
 
-async def handshake_and_hang_up(target: Target, *, sources: int = 1) -> None:
-    """Complete TLS handshakes, and then disconnect."""
-
-    async def visit(source: str) -> None:
-        async with tls_connection(target, source=source):
-            pass
-
-    await _repeat(visit, sources)
-
-
-async def hello_and_hang_up(target: Target, *, sources: int = 1) -> None:
-    """Send valid hellos, which make the peer sign, and disconnect without a proof."""
-
-    async def visit(source: str) -> None:
-        async with tls_connection(target, source=source) as attacker:
-            await attacker.exchange_hellos()
-
-    await _repeat(visit, sources)
-
-
-async def prove_and_hang_up(target: Target, *, sources: int = 1) -> None:
-    """Complete the handshake with a new key each time, and then disconnect."""
-
-    async def visit(source: str) -> None:
-        async with authenticated_connection(target.under(gb.Keypair.generate()), source=source):
-            pass
-
-    await _repeat(visit, sources)
-
-
-async def stand_idle(target: Target, *, sources: int = 1, count: int = 1_000) -> None:
-    """Hold ``count`` idle connections open, and reopen each one that the peer closes."""
-
-    async def visit(source: str) -> None:
-        async with await target.reach(source) as stream:
-            await read_until_closed(stream)
-        await trio.sleep(PAUSE_S)
-
-    await _repeat(visit, sources, count // sources)
-
-
 async def _repeat(visit: Callable[[str], Awaitable[None]], sources: int, each: int = 4) -> None:
     """Call ``visit`` in a loop from ``sources`` loopback addresses, with ``each`` tasks per
     address.
@@ -315,93 +255,14 @@ async def write_entries(target: Target, *, commands: int = 1) -> None:
     await flood(target, (News((author.run(count),)) for _ in itertools.count()))
 
 
-async def say_known_entries(target: Target) -> None:
-    """Send the same 4,096 valid entries repeatedly, split into different batches each time."""
-    author = Author(target)
-    entries = [author.write() for _ in range(4_096)]
-
-    def messages() -> Iterator[Message]:
-        for first in itertools.cycle(range(1, 64)):
-            cuts = [0, *range(first, len(entries), RUN_ENTRIES), len(entries)]
-            for start, end in itertools.pairwise(cuts):
-                yield News((encode_run(entries[start:end]),))
-
-    await flood(target, messages())
-
-
-async def say_junk(target: Target) -> None:
-    """Send 256 KiB frames of an unknown message type, with a new key for each connection."""
-    junk = encode([99, *[0] * (MAX_FRAME_BYTES - 16)])
-    await flood(target, itertools.repeat(junk), new_keys=True)
-
-
-async def claim_heads(target: Target) -> None:
-    """Send well-formed 256 KiB frontiers of invented logs."""
-
-    def heads() -> Iterator[Head]:
-        for _ in range(MAX_HEADS):
-            yield Head(gb.PeerId(token_bytes(32)), 1, EntryId(token_bytes(32)))
-
-    await flood(target, (AllHeads(tuple(heads())) for _ in itertools.count()))
-
-
-async def claim_heads_as_news(target: Target) -> None:
-    """Send ``News`` messages with the maximum number of log heads. This message type is not
-    rate-limited.
-    """
-    head = Head(target.keypair.peer_id, 1, EntryId(bytes(range(32))))
-    await flood(target, itertools.repeat(encode_message(News((), (head,) * MAX_HEADS))))
-
-
-async def ping(target: Target) -> None:
-    """Send large batches of pings, the smallest request that gets a reply."""
-    await flood(
-        target,
-        itertools.repeat(encode_message(Ping(ping_token(Capability.LEDGER, 1), 1))),
-        at_once=4_096,
-    )
-
-
-async def ask_and_never_read(target: Target) -> None:
-    """Send requests with large replies, and never read the replies."""
-    author, writer = target.keypair.peer_id, Author(target, MAX_COMMANDS)
-    entries = [News((writer.run(16),)) for _ in range(8)]  # data for the requests to ask for
-    requests = [
-        GetEntries(((author, 0, 1_024),) * 64),
-        Compare(bytes(32), 0, 0, 0, 0, 0, ()),
-        GetHeads(bytes(2_048)),
-        GetIds(author, tuple(range(MAX_IDS))),
-    ]
-    await flood(target, itertools.chain(entries, itertools.cycle(requests)), listens=False)
-
-
-async def tell_false_addresses(target: Target) -> None:
-    """Advertise 64 nonexistent peers every few milliseconds."""
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))  # never listens, so dials to this port are refused
-        port = closed.getsockname()[1]
-
-        def messages() -> Iterator[Message]:
-            for number in itertools.cycle(range(250)):
-                hosts = [b"127.9.%d.%d:%d" % (number, at, port) for at in range(MAX_PEERS)]
-                yield Peers(tuple((gb.PeerId(token_bytes(32)), host) for host in hosts))
-
-        await flood(target, messages(), pause_s=0.003)
-
-
 async def flood(
     target: Target,
     messages: Iterable[Message | bytes],
     *,
     new_keys: bool = False,
-    listens: bool = True,
     source: str = "127.0.0.1",
-    at_once: int = 1,
-    pause_s: float = 0,
 ) -> None:
-    """Send ``messages``, reconnecting whenever the peer disconnects. Replies are read only if
-    ``listens`` is true.
-    """
+    """Send endless ``messages``, reconnecting whenever the peer disconnects."""
     messages = iter(messages)
     while True:
         under = target.under(gb.Keypair.generate()) if new_keys else target
@@ -410,11 +271,10 @@ async def flood(
                 authenticated_connection(under, source=source) as attacker,
                 trio.open_nursery() as nursery,
             ):
-                if listens:
-                    nursery.start_soon(read_until_closed, attacker.stream)
+                nursery.start_soon(read_until_closed, attacker.stream)
                 while True:
-                    await attacker.send(*itertools.islice(messages, at_once))
-                    await trio.sleep(pause_s)
+                    await attacker.send(next(messages))
+                    await trio.lowlevel.checkpoint()
         except* (*BROKEN, ConnectionLost):
             pass
         await trio.sleep(PAUSE_S)
