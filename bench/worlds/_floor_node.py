@@ -112,7 +112,7 @@ class Node:
         completes starts another.
         """
         requests = Requests(due_s, repeat_until_s or -inf)
-        began_processor_s = process_time()
+        began_cpu_s = process_time()
         while self._has_work():
             while started_s := requests.take_due(max(1, MAX_COMMANDS // batch)):
                 requests.add_pending(self._write_entry(batch * len(started_s)), started_s)
@@ -130,7 +130,7 @@ class Node:
         return {
             "latencies_s": requests.latencies_s,
             "done_s": requests.completed_s,
-            "processor_s": process_time() - began_processor_s,
+            "cpu_s": process_time() - began_cpu_s,
         }
 
     def _has_work(self) -> bool:

@@ -62,7 +62,7 @@ async def steady(_: None, load: Sequence[Any]) -> Answer:
     schedule = Steady(*load)
     due_s = [schedule.due_s(_node.me, number) for number in range(schedule.share)]
     answer = _node.trade(due_s, batch=1)
-    return {"final_s": answer["latencies_s"], "processor_s": answer["processor_s"]}
+    return {"final_s": answer["latencies_s"], "cpu_s": answer["cpu_s"]}
 
 
 async def flood(_: None, load: Sequence[Any]) -> Answer:

@@ -73,13 +73,13 @@ def flood_measures(load: Flood, answers: Sequence[Answer]) -> Measures:
         1_000 * delay_s for answer in answers for delay_s in answer["latencies_s"]
     )
     orders = load.batch * len(latencies_ms)
-    processor_s = sum(answer["processor_s"] for answer in answers)
+    cpu_s = sum(answer["cpu_s"] for answer in answers)
     return {
         "orders": orders,
         "orders_per_s": orders / (max(answer["done_s"] for answer in answers) - load.start_s),
         "request_ms": latencies_ms[:: len(latencies_ms) // KEPT_LATENCIES + 1],
         "request_p99_ms": percentile(latencies_ms, 99),
-        "cpu_us_per_order": 1e6 * processor_s / (orders * len(answers)),
+        "cpu_us_per_order": 1e6 * cpu_s / (orders * len(answers)),
     }
 
 
@@ -89,11 +89,11 @@ def steady_measures(visible_s: Sequence[float], answers: Sequence[Answer]) -> Me
     ``answers`` has one item per node: the times to finality of its orders, and its CPU time.
     """
     final_s = [delay_s for answer in answers for delay_s in answer["final_s"]]
-    processor_s = sum(answer["processor_s"] for answer in answers)
+    cpu_s = sum(answer["cpu_s"] for answer in answers)
     return {
         "visible_ms": [1_000 * delay_s for delay_s in visible_s],
         "visible_p99_ms": 1_000 * percentile(visible_s, 99) if visible_s else None,
         "final_s": final_s,
         "final_p99_s": percentile(final_s, 99) if final_s else None,
-        "steady_cpu_us": 1e6 * processor_s / (len(final_s) * len(answers)) if final_s else None,
+        "steady_cpu_us": 1e6 * cpu_s / (len(final_s) * len(answers)) if final_s else None,
     }

@@ -117,9 +117,9 @@ class PeerRequests:
         ``submit``, and measure the time to finality.
         """
         submits = self._submits(batch, seed, until_final=until_final)
-        began_processor_s = process_time()
+        began_cpu_s = process_time()
         await submits.flow(orders_per_s, start_s or monotonic(), count)
-        return submits.result() | {"processor_s": process_time() - began_processor_s}
+        return submits.result() | {"cpu_s": process_time() - began_cpu_s}
 
     async def start_trading(self, *, orders_per_s: float, batch: int = 1, seed: int = 1) -> Answer:
         """Start submitting random orders at a fixed rate in the background, until ``stop_trading``.
@@ -167,8 +167,8 @@ class PeerRequests:
         """Wait until the peer has received and applied the given entries.
 
         ``entries`` is the total number of entries to wait for, and ``frontier`` is the log length
-        to wait for per author. The answer has the time when all were received (``held_s``), the
-        time when all were applied (``settled_s``), and the CPU time so far.
+        to wait for per author. The answer has the time when all were received (``received_s``), the
+        time when all were applied (``applied_s``), and the CPU time so far.
         """
         replica = self.peer.replica
         lengths = {
@@ -178,11 +178,11 @@ class PeerRequests:
             replica.frontier.get(author).length < length for author, length in lengths.items()
         ):
             await trio.sleep(POLL_S)
-        held_s, roots = monotonic(), self._roots()
+        received_s, roots = monotonic(), self._roots()
         while replica.has_pending_work:  # a read does not force an expensive replay
             await trio.sleep(POLL_S)
             roots = self._roots()
-        return {**roots, "held_s": held_s, "processor_s": process_time()}
+        return {**roots, "received_s": received_s, "cpu_s": process_time()}
 
     async def status(self) -> Answer:
         """Return the peer's entry counts, roots, links, link history, CPU time and peak memory."""
@@ -199,7 +199,7 @@ class PeerRequests:
             "changes": self._changes,  # (time, "up" or "down", peer id, reason)
             "events": self._events,
             "traded": str(self._traded),  # according to ``start_reading``
-            "processor_s": process_time(),
+            "cpu_s": process_time(),
             "peak_memory_bytes": peak_memory_bytes(),
         }
 
@@ -208,7 +208,7 @@ class PeerRequests:
             "entries": self.peer.entry_count,
             "frontier_root": self.peer.frontier_root.hex(),
             "book_root": self.peer.root.hex(),
-            "settled_s": monotonic(),
+            "applied_s": monotonic(),
         }
 
     @property

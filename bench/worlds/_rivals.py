@@ -184,7 +184,7 @@ class _Node:
             final_s.append(monotonic() - due_s)
 
         self._raft.addOnTickCallback(record_arrivals)
-        began_processor_s = process_time()
+        began_cpu_s = process_time()
         for number in range(steady.share):
             _sleep_until(due_s := steady.due_s(self._me, number))
             self._list.append(record(self._me, number), callback=partial(record_commit, due_s))
@@ -192,7 +192,7 @@ class _Node:
             sleep(POLL_S)
         self._raft.removeOnTickCallback(record_arrivals)
         return {
-            "processor_s": process_time() - began_processor_s,
+            "cpu_s": process_time() - began_cpu_s,
             "seen_s": dict(zip(self._list.rawData(), seen_s, strict=True)),
             "final_s": final_s,
         }
@@ -214,13 +214,13 @@ class _Node:
                 ended.release()
 
         _sleep_until(start_s)
-        began_processor_s = process_time()
+        began_cpu_s = process_time()
         for _ in range(in_flight):
             request()
         for _ in range(in_flight):
             ended.acquire()
-        processor_s = process_time() - began_processor_s
-        return {"latencies_s": latencies_s, "done_s": monotonic(), "processor_s": processor_s}
+        cpu_s = process_time() - began_cpu_s
+        return {"latencies_s": latencies_s, "done_s": monotonic(), "cpu_s": cpu_s}
 
     def digest(self, length: int) -> Answer:
         """Wait until the list has ``length`` records, and return its hash."""

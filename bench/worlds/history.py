@@ -135,9 +135,9 @@ async def _start(files: Sequence[Path], genesis: gb.Genesis, status: Answer) -> 
         async with open_processes(Path(name), genesis) as processes:
             process = await processes.start("peer-0")
             opened = await process.ask("open", alone=True)
-            held = await process.ask("wait_for_entries")
-            assert held["book_root"] == status["book_root"], "the restarted peer's book differs"
-            start_s = held["settled_s"] - opened["began_s"]
+            synced = await process.ask("wait_for_entries")
+            assert synced["book_root"] == status["book_root"], "the restarted peer's book differs"
+            start_s = synced["applied_s"] - opened["began_s"]
             return {**await process.ask("status"), "start_s": start_s}
 
 
@@ -154,9 +154,9 @@ async def _join(
         for author, length in answer["frontier"].items():
             wanted[author] = max(length, wanted.get(author, 0))
     opened = await newcomer.ask("open", listen="127.0.0.1:0", bootstrap=[address])
-    held = await newcomer.ask("wait_for_entries", frontier=wanted)
+    synced = await newcomer.ask("wait_for_entries", frontier=wanted)
     began_s = opened["began_s"]
-    until_s = max(held["settled_s"], began_s + LEAST_JOIN_S)
+    until_s = max(synced["applied_s"], began_s + LEAST_JOIN_S)
     await trio.sleep(max(0.0, until_s - monotonic()))
     traded = await ask_all(peers, "stop_trading")
     assert not any(answer["failures"] for answer in traded), traded
@@ -171,7 +171,7 @@ async def _join(
     delays = [(due_s, 1_000 * (returned_s - due_s)) for _, _, due_s, returned_s in submits]
     return {
         "seen_s": max(seen_s) - began_s,
-        "held_s": held["settled_s"] - began_s,
+        "held_s": synced["applied_s"] - began_s,
         "alone_ms": [ms for due_s, ms in delays if due_s < began_s],
         "joining_ms": [ms for due_s, ms in delays if began_s <= due_s < until_s],
     }

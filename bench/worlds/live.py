@@ -200,9 +200,9 @@ async def flood(peer: gb.Peer, load: Sequence[Any], coalesce: bool) -> Answer:
             latencies_s.append(monotonic() - began_s)
 
     await trio.sleep(max(0.0, start_s - monotonic()))
-    began_processor_s = process_time()
+    began_cpu_s = process_time()
     async with trio.open_nursery() as nursery:
         for _ in range(in_flight):
             nursery.start_soon(request_until_end)
-    processor_s = process_time() - began_processor_s
-    return {"latencies_s": latencies_s, "done_s": monotonic(), "processor_s": processor_s}
+    cpu_s = process_time() - began_cpu_s
+    return {"latencies_s": latencies_s, "done_s": monotonic(), "cpu_s": cpu_s}

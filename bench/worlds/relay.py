@@ -27,14 +27,14 @@ async def _measure(settings: dict[str, Any], seed: int) -> Measures:
     peers, seconds = settings["peers"], settings["seconds"]
     async with open_group(peers, settings["witnesses"], link_of(50), seed, nat=True) as group:
         await trio.sleep(5)
-        before_bytes = _carried_bytes(group)
+        before_bytes = _traffic_bytes(group)
         await trio.sleep(seconds)
-        idle_bytes = _carried_bytes(group) - before_bytes
+        idle_bytes = _traffic_bytes(group) - before_bytes
         for number in range(seconds):
             next_s = trio.current_time() + 1
             await time_to_finality(group.peers[1 + number % (peers - 1)], number)
             await trio.sleep_until(next_s)
-        order_bytes = _carried_bytes(group) - before_bytes - 2 * idle_bytes
+        order_bytes = _traffic_bytes(group) - before_bytes - 2 * idle_bytes
     month_gb, order_kb = idle_bytes / seconds * MONTH_S / 1e9, order_bytes / seconds / 1e3
     return {
         "server_idle_gb": month_gb,
@@ -44,6 +44,6 @@ async def _measure(settings: dict[str, Any], seed: int) -> Measures:
     }
 
 
-def _carried_bytes(group: Group) -> int:
+def _traffic_bytes(group: Group) -> int:
     counters = group.network.counters
     return counters.message_bytes + HEADER_BYTES * counters.messages

@@ -127,7 +127,7 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder) -> Submit:
 
     Only the peers that stay up count. Returns early if the author stops or refuses the order.
     """
-    lives = [(peer, peer.incarnation) for peer in cluster.correct_peers]
+    incarnations = [(peer, peer.incarnation) for peer in cluster.correct_peers]
     submit = Submit(cluster.now_us, author, cluster.submit_nowait(author, order))
 
     def is_done() -> bool:
@@ -137,9 +137,11 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder) -> Submit:
         command = submit.pending.receipts[0].command_id
         while lacking and not _is_waiting_for(command, *lacking[-1]):
             lacking.pop()
-        return not lacking and len({peer.root for peer, life in lives if _is_up(peer, life)}) == 1
+        if lacking:
+            return False
+        return len({peer.root for peer, number in incarnations if _is_up(peer, number)}) == 1
 
-    lacking = list(lives)
+    lacking = list(incarnations)
     while cluster.peers[author].alive and submit.pending.error is None and not is_done():
         cluster.step()
         if cluster.now_us - submit.at_us > 1_000_000 * DEADLINE_S:
@@ -223,13 +225,17 @@ def converge(cluster: gb.sim.Cluster) -> Measures:
     if cluster.partitioned:
         cluster.heal()
     try:
-        settled_s = cluster.run_until_converged(DEADLINE_S).simulated_s
+        converged_s = cluster.run_until_converged(DEADLINE_S).simulated_s
     except gb.NotConverged:
-        settled_s = None  # some peers never reconnected
+        converged_s = None  # some peers never reconnected
     peers = cluster.correct_peers
     count = cluster.counters.commands_undone + sum(peer.replica.undone_count for peer in peers)
-    undone = count / max(1, sum(peer.entry_count for peer in peers))
-    return {"settled_s": settled_s, "trades": peers[0].replica.trade_count(), "undone": undone}
+    rolled_back = count / max(1, sum(peer.entry_count for peer in peers))
+    return {
+        "settled_s": converged_s,
+        "trades": peers[0].replica.trade_count(),
+        "undone": rolled_back,
+    }
 
 
 PURPOSES = {

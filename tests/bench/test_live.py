@@ -80,8 +80,8 @@ def test_baseline_records_are_distinct_orders_of_100_bytes() -> None:
 
 def test_closed_loop_measurement_ends_when_the_last_node_finishes() -> None:
     answers = [
-        {"latencies_s": [0.1, 0.3], "done_s": 11.5, "processor_s": 0.25},
-        {"latencies_s": [0.2], "done_s": 12.0, "processor_s": 0.5},
+        {"latencies_s": [0.1, 0.3], "done_s": 11.5, "cpu_s": 0.25},
+        {"latencies_s": [0.2], "done_s": 12.0, "cpu_s": 0.5},
     ]
     assert flood_measures(Flood(batch=10, in_flight=1, start_s=10.0, end_s=11.0), answers) == {
         "orders": 30,
