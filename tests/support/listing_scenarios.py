@@ -5,17 +5,16 @@ then continued from a new genesis, as in disaster recovery.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
 
+from support.witness_scenarios import FaultScenario
+
 import gossipbook as gb
-from gossipbook.randomness import SeededRandom
 from gossipbook.sim import Cluster, SimulatedPeer
 from gossipbook.sim.checkers import check_equal, check_ledger
 
 STEPS = 10, 30
-FINAL_AFTER_S = 20
 PENDING = gb.Market("PENDING")
 
 
@@ -24,21 +23,20 @@ def play_listing_scenario(seed: int) -> Counter[str]:
     acknowledged order rests once, with its id and terms, and that each trade is in the ledger.
     """
     scenario = ListingScenario(seed)
-    for _ in range(scenario.random.between(*STEPS)):
-        scenario.step()
-    scenario.end_faults()
+    scenario.run_steps(*STEPS)
+    scenario.recover()
     scenario.check()
     scenario.continue_network()
     scenario.check()
     return scenario.tally
 
 
-class ListingScenario:
+class ListingScenario(FaultScenario):
     """A cluster with random listings and faults. Its last peer is never a witness."""
 
     def __init__(self, seed: int) -> None:
-        self.random = random = SeededRandom(seed)
-        self.tally: Counter[str] = Counter()
+        super().__init__(seed)
+        random = self.random
         witnesses = random.choice([1, 3, 4, 4])
         link = gb.sim.Link(latency=(0.005, 0.05), loss=random.choice([0, 0, 0.1, 0.3]))
         genesis = gb.Genesis(
@@ -48,6 +46,7 @@ class ListingScenario:
             genesis, peers=witnesses + 1, seed=seed, witnesses=witnesses, link=link
         )
         self.cluster.run_for(0.5)
+        self.honest = list(range(witnesses + 1))
         self.resting: dict[gb.OrderId, tuple[Decimal, Decimal]] = {}
         self.traded: dict[gb.OrderId, Decimal] = {}  # the quantity, by taker
         self.wanted: gb.Market | None = None
@@ -55,25 +54,11 @@ class ListingScenario:
 
     def step(self) -> None:
         random, cluster = self.random, self.cluster
-        peer = random.choice(cluster.peers)
-        roll = random.below(100)
-        if roll < 55 and peer.alive:
-            self._place(peer)
-        elif roll < 65 and peer.alive:
-            cluster.crash(peer.index)
-            self.tally["crashes"] += 1
-        elif roll < 80 and not peer.alive:
-            cluster.restart(peer.index)
-        elif roll < 86:
-            cluster.partition({peer.index})
-            self.tally["partitions"] += 1
-        elif roll < 94:
-            cluster.heal()
         if self.wanted is None and random.below(4) == 0:
             new = gb.Market(f"M{len(cluster.genesis.markets)}")
             self.wanted = random.choice([new, self._finer()])
         self._approve()
-        cluster.run_for(random.choice([0.02, 0.05, 0.2, 1]))
+        super().step()
 
     def _place(self, peer: SimulatedPeer) -> None:
         """Place an ask that stays in the book, and two orders that trade with each other."""
@@ -107,13 +92,9 @@ class ListingScenario:
                     self.approved.add(peer.index)
         return self.wanted is None
 
-    def end_faults(self) -> None:
-        cluster = self.cluster
-        cluster.heal()
-        cluster.set_link(gb.sim.Link())
-        for peer in cluster.peers:
-            if not peer.alive:
-                cluster.restart(peer.index)
+    def recover(self) -> None:
+        """End all faults, and complete the pending listing."""
+        self._end_faults()
         self._wait(self._approve, "a market is not listed")
 
     def continue_network(self) -> None:
@@ -178,9 +159,3 @@ class ListingScenario:
             assert (len(book), len(ledger)) == (len(self.resting), len(self.traded))
         check_equal(cluster)
         check_ledger(cluster)
-
-    def _wait(self, is_done: Callable[[], bool], failure: str) -> None:
-        until_s = self.cluster.now + FINAL_AFTER_S
-        while not is_done():
-            assert self.cluster.now < until_s, failure
-            self.cluster.run_for(0.1)

@@ -38,8 +38,7 @@ FINAL_AFTER_S = 20
 def play_scenario(seed: int) -> Counter[str]:
     """Run one scenario, and return event counts. Raise AssertionError if an invariant fails."""
     scenario = WitnessScenario(seed)
-    for _ in range(scenario.random.between(*STEPS)):
-        scenario.step()
+    scenario.run_steps(*STEPS)
     scenario.end()
     return scenario.tally
 
@@ -73,13 +72,73 @@ def play_store_loss_scenario(seed: int) -> int:
     return lost_count
 
 
-class WitnessScenario:
+class FaultScenario:
+    """Random orders, crashes and partitions. A subclass provides the cluster and the orders."""
+
+    cluster: gb.sim.Cluster
+    honest: list[int]
+
+    def __init__(self, seed: int) -> None:
+        self.random = SeededRandom(seed)
+        self.tally: Counter[str] = Counter(scenarios=1)
+
+    def run_steps(self, fewest: int, most: int) -> None:
+        for _ in range(self.random.between(fewest, most)):
+            self.step()
+
+    def step(self) -> None:
+        """Apply a random action or fault to an honest peer, and advance time."""
+        random, cluster = self.random, self.cluster
+        index = random.choice(self.honest)
+        peer = cluster.peers[index]
+        roll = random.below(100)
+        if roll < 60 and peer.alive:
+            self._place(peer)
+        elif roll < 70 and peer.alive and self._may_crash(index):
+            cluster.crash(index)
+            self.tally["crashes"] += 1
+        elif roll < 78 and not peer.alive:
+            self._restart(index)
+        elif roll < 84:
+            indices = range(len(cluster.peers))
+            cluster.partition(set(random.sample(indices, random.between(1, len(indices) // 2))))
+            self.tally["partitions"] += 1
+        elif roll < 90:
+            cluster.heal()
+        cluster.run_for(random.choice([0.02, 0.1, 0.5, 1]))
+
+    def _place(self, peer: SimulatedPeer) -> None:
+        raise NotImplementedError
+
+    def _restart(self, index: int) -> None:
+        self.cluster.restart(index)
+
+    def _may_crash(self, index: int) -> bool:
+        return True
+
+    def _end_faults(self) -> None:
+        self.cluster.heal()
+        self.cluster.set_link(gb.sim.Link())
+        for index in self.honest:
+            if not self.cluster.peers[index].alive:
+                self.cluster.restart(index)
+
+    def _wait(
+        self, is_done: Callable[[], bool], failure: str, *, within_s: int = FINAL_AFTER_S
+    ) -> None:
+        until_s = self.cluster.now + within_s
+        while not is_done():
+            assert self.cluster.now < until_s, failure
+            self.cluster.run_for(0.1)
+
+
+class WitnessScenario(FaultScenario):
     KINDS: tuple[type[Adversary], ...] = (LyingWitness, LyingWitness, LyingWitness, Equivocator)
     WITNESS_COUNTS: tuple[int, ...] = (4, 5, 7)
 
     def __init__(self, seed: int) -> None:
-        self.random = random = SeededRandom(seed)
-        self.tally: Counter[str] = Counter(scenarios=1)
+        super().__init__(seed)
+        random = self.random
         count = random.choice(self.WITNESS_COUNTS)
         latency = 0.005, random.choice([0.02, 0.1])
         peers = count + random.below(2)
@@ -104,26 +163,9 @@ class WitnessScenario:
         kind(self.cluster, index).begin()
         self.tally[kind.__name__] += 1
 
-    def step(self) -> None:
-        """Apply a random action or fault to an honest peer, and advance time."""
-        random, cluster = self.random, self.cluster
-        index = random.choice(self.honest)
-        peer = cluster.peers[index]
-        roll = random.below(100)
-        if roll < 60 and peer.alive:
-            cluster.submit_nowait(index, [self._order(peer) for _ in range(random.between(1, 3))])
-        elif roll < 70 and peer.alive and self._may_crash(index):
-            cluster.crash(index)
-            self.tally["crashes"] += 1
-        elif roll < 78 and not peer.alive:
-            self._restart(index)
-        elif roll < 84:
-            indices = range(len(cluster.peers))
-            cluster.partition(set(random.sample(indices, random.between(1, len(indices) // 2))))
-            self.tally["partitions"] += 1
-        elif roll < 90:
-            cluster.heal()
-        cluster.run_for(random.choice([0.02, 0.1, 0.5, 1]))
+    def _place(self, peer: SimulatedPeer) -> None:
+        orders = [self._order(peer) for _ in range(self.random.between(1, 3))]
+        self.cluster.submit_nowait(peer.index, orders)
 
     def _order(self, peer: SimulatedPeer) -> gb.Command:
         random = self.random
@@ -134,9 +176,6 @@ class WitnessScenario:
         is_lost = self._may_lose(index)
         self.cluster.restart(index, "lost" if is_lost else "kept")
         self.tally["lost stores"] += is_lost
-
-    def _may_crash(self, index: int) -> bool:
-        return True
 
     def _may_lose(self, index: int) -> bool:
         return self.may_lose_store and not self.tally["lost stores"]
@@ -158,20 +197,12 @@ class WitnessScenario:
         check_ledger(cluster)
         self.tally["seals"] += cluster.peers[self.honest[0]].replica.sealed.number
 
-    def _end_faults(self) -> None:
-        self.cluster.heal()
-        self.cluster.set_link(gb.sim.Link())
-        for index in self.honest:
-            if not self.cluster.peers[index].alive:
-                self.cluster.restart(index)
-
 
 def play_changing_scenario(seed: int) -> Counter[str]:
     """Like ``play_scenario``, but with frequent checkpoints, and changes of members and
     witnesses."""
     scenario = ChangingScenario(seed)
-    for _ in range(scenario.random.between(*STEPS)):
-        scenario.step()
+    scenario.run_steps(*STEPS)
     scenario.end()
     return scenario.tally
 
@@ -353,14 +384,6 @@ class ChangingScenario(WitnessScenario):
             return self.change is None
 
         self._wait(is_made, f"the change did not take effect: {self.change}")
-
-    def _wait(
-        self, is_done: Callable[[], bool], failure: str, *, within_s: int = FINAL_AFTER_S
-    ) -> None:
-        until_s = self.cluster.now + within_s
-        while not is_done():
-            assert self.cluster.now < until_s, failure
-            self.cluster.run_for(0.1)
 
     def _check_against_reference(self, members: list[SimulatedPeer]) -> None:
         now_ms, peer = (self.cluster.epoch_us + self.cluster.now_us) // 1_000, members[0]
