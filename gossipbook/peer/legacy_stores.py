@@ -1,9 +1,7 @@
 """Opens a store whose network was ended by a listing of release 0.3."""
 
 from gossipbook.continuation.migration import listed_network, replica_of
-from gossipbook.errors import (
-    StoreError,
-)
+from gossipbook.errors import StoreError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.replica.listing import listings_in

@@ -15,10 +15,7 @@ from typing import Literal
 
 import trio
 
-from gossipbook.errors import (
-    NotAMember,
-    UsageError,
-)
+from gossipbook.errors import NotAMember, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.scopes import Scopes

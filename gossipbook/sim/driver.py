@@ -45,10 +45,7 @@ from gossipbook.sim.scheduler import (
     Scheduler,
 )
 from gossipbook.sim.simulated_peer import SimulatedPeer
-from gossipbook.transport.link_model import (
-    Links,
-    RandomStreams,
-)
+from gossipbook.transport.link_model import Links, RandomStreams
 
 
 @dataclass(slots=True)

@@ -5,9 +5,7 @@ waits for convergence. Users import it from ``gossipbook.sim.strategies``.
 from collections.abc import Sequence
 from typing import ClassVar
 
-from gossipbook.book.commands import (
-    OrderId,
-)
+from gossipbook.book.commands import OrderId
 from gossipbook.errors import (
     ClockError,
     GossipbookError,
@@ -19,9 +17,7 @@ from gossipbook.errors import (
 from gossipbook.genesis import Genesis
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.sim.cluster import Cluster
-from gossipbook.sim.faults import (
-    Fault,
-)
+from gossipbook.sim.faults import Fault
 from gossipbook.sim.schedule import (
     Begin,
     Downtime,

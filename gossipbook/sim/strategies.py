@@ -26,11 +26,7 @@ except ImportError as error:
         "gossipbook, run: pip install '.[testing]'"
     ) from error
 
-from gossipbook.book.commands import (
-    SIDES,
-    LimitOrder,
-    MarketOrder,
-)
+from gossipbook.book.commands import SIDES, LimitOrder, MarketOrder
 from gossipbook.book.events import Trade
 from gossipbook.book.order_types import GTC, ORDER_TYPES
 from gossipbook.genesis import SELF_TRADE_POLICIES, Genesis, Market

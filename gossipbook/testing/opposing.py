@@ -11,14 +11,7 @@ from itertools import takewhile, zip_longest
 from math import ceil
 from typing import TypeAlias
 
-from gossipbook.book.commands import (
-    SIDES,
-    CancelOrder,
-    Command,
-    LimitOrder,
-    MarketOrder,
-    OrderId,
-)
+from gossipbook.book.commands import SIDES, CancelOrder, Command, LimitOrder, MarketOrder, OrderId
 from gossipbook.book.order_book import BookOrder
 from gossipbook.errors import InvalidCommand, UnknownMarket
 from gossipbook.genesis import Market, Side

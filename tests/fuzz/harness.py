@@ -34,11 +34,7 @@ from gossipbook.log.entry import EntryId, decode_run
 from gossipbook.log.verification import Verifier
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.protocol.messages import (
-    Message,
-    News,
-    decode_message,
-)
+from gossipbook.protocol.messages import Message, News, decode_message
 from gossipbook.protocol.messages import encode_message as encoded
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update

@@ -21,11 +21,7 @@ from gossipbook.gossip.peering import Ping
 from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant
 from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.protocol.messages import (
-    Message,
-    decode_message,
-    encode_message,
-)
+from gossipbook.protocol.messages import Message, decode_message, encode_message
 from gossipbook.randomness import SeededRandom
 
 CONFIG = GossipConfig()

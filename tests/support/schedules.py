@@ -17,12 +17,7 @@ from gossipbook.peer_view import PeerView, Receipt
 from gossipbook.sim.checkers import OwnWordsFirst, SealsAgree
 from gossipbook.sim.runner import NEVER_MS
 from gossipbook.sim.simulated_peer import SimulatedPeer
-from gossipbook.sim.strategies import (
-    Adversary,
-    Schedule,
-    ScheduleRun,
-    fault_schedules,
-)
+from gossipbook.sim.strategies import Adversary, Schedule, ScheduleRun, fault_schedules
 
 MAX_SEQ = 1 << 63
 

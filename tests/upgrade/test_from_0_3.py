@@ -13,14 +13,7 @@ from released.stores import command
 from released.users_store import PickledStore
 from support.trio_peers import until
 from support.virtual_time import virtual_time
-from upgrade.mixed_network import (
-    KEYS,
-    NAMES,
-    RELEASE_0_3,
-    RELEASE_0_4,
-    MixedNetwork,
-    mixed_network,
-)
+from upgrade.mixed_network import KEYS, NAMES, RELEASE_0_3, RELEASE_0_4, MixedNetwork, mixed_network
 
 import gossipbook as gb
 from gossipbook.gossip.capabilities import TOO_OLD

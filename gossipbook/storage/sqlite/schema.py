@@ -20,12 +20,7 @@ from typing import Any, NamedTuple
 from gossipbook.encoding import encode
 from gossipbook.errors import InvalidEntry, UsageError
 from gossipbook.identity import PeerId
-from gossipbook.log.entry import (
-    NO_ENTRY,
-    Entry,
-    EntryId,
-    encode_run,
-)
+from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run
 from gossipbook.log.seal import pack_votes
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.stored import NEVER, Write

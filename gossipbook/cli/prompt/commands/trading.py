@@ -10,9 +10,7 @@ import trio
 import gossipbook as gb
 from gossipbook.book.order_types import BY_NAME
 from gossipbook.cli.common.output import Answer, Line
-from gossipbook.cli.common.terms import (
-    explain_rejection,
-)
+from gossipbook.cli.common.terms import explain_rejection
 from gossipbook.cli.prompt.arguments import (
     COUNT,
     Command,
