@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 import gossipbook.peer.opening
 
@@ -18,6 +19,9 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("deterministic")
+# Hypothesis also draws the constants of all local modules that are loaded. A test's examples would
+# then depend on unrelated edits, and on the tests that its worker has run before.
+providers.is_local_module_file = lambda _: False
 
 
 # A shell starts background jobs with SIGINT ignored, and our subprocesses would inherit that.
