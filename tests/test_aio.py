@@ -295,6 +295,7 @@ async def test_submission_cancelled_while_queued_has_no_effect(
 # ---------------------------------------------------------------- subscriptions
 
 
+@pytest.mark.long
 @asyncio_test
 async def test_cancelled_reads_lose_no_updates() -> None:
     """Hundreds of reads are cancelled at random moments while orders arrive."""
@@ -684,6 +685,7 @@ print(peer)
 """
 
 
+@pytest.mark.long
 def test_process_exits_although_a_peer_is_open(tmp_path: Path) -> None:
     """A notebook's kernel exits with peers still open, and without closing its event loop."""
     done = run_python("-c", KERNEL, cwd=tmp_path)

@@ -109,6 +109,7 @@ def test_reference_lists_every_public_name(module: str) -> None:
     assert not missing, f"docs/reference/ does not list {', '.join(missing)} of {module}"
 
 
+@pytest.mark.long
 def test_generated_reference_is_up_to_date() -> None:
     done = run_python(DOCS / "write_reference.py", "--check")
     assert done.returncode == 0, done.stdout + done.stderr

@@ -37,6 +37,7 @@ def assert_strict(data: bytes) -> None:
     assert encode(item) == data
 
 
+@pytest.mark.long
 @given(st.binary(max_size=30))
 @settings(max_examples=1000)
 def test_arbitrary_bytes_are_rejected_or_canonical(data) -> None:
@@ -56,6 +57,7 @@ def test_arbitrary_cbor_heads_are_rejected_or_canonical(data) -> None:
     assert_strict(data)
 
 
+@pytest.mark.long
 @given(items, st.data())
 @settings(max_examples=300)
 def test_mutated_encoding_is_rejected_or_canonical(item, data) -> None:
@@ -65,6 +67,7 @@ def test_mutated_encoding_is_rejected_or_canonical(item, data) -> None:
     assert_strict(bytes(encoded))
 
 
+@pytest.mark.long
 @given(items, st.data())
 @settings(max_examples=200)
 def test_truncated_or_extended_encoding_is_rejected(item, data) -> None:

@@ -233,6 +233,7 @@ def test_notebook_cells_run_in_order_and_display_the_market() -> None:
 # ---------------------------------------------------------------- the web service
 
 
+@pytest.mark.long
 def test_web_service_places_orders_and_returns_the_book() -> None:
     app = load("fastapi_app").app
 

@@ -89,6 +89,7 @@ def test_root_matches_frozen_vector() -> None:
 FROZEN_ROOT = "15415d68cdebc49a769e2a054c47f832f385ac7bafe77610f2fa93db229e2be1"
 
 
+@pytest.mark.long
 @given(operations)
 @settings(max_examples=300)
 def test_random_updates_match_reference_and_leave_snapshots_unchanged(steps) -> None:
@@ -166,6 +167,7 @@ def test_keys_diverging_at_every_nibble_match_reference() -> None:
     assert_same(tree, items)
 
 
+@pytest.mark.long
 @given(contents, st.lists(st.sampled_from([0, 1, 15]), max_size=6).map(bytes))
 @settings(max_examples=200)
 def test_subtree_equals_tree_of_keys_with_prefix(items, prefix) -> None:

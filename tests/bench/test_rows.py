@@ -135,6 +135,7 @@ def test_changing_options_repeats_no_run_and_overwrites_no_figure(
     assert (found[0]["link.loss"], found[1]["hops"]) == ("0.0", "1.5")  # the median of 1 and 2
 
 
+@pytest.mark.long
 def test_list_valued_measures_are_loaded_with_their_rows(
     runner: FakeRunner, tmp_path: Path
 ) -> None:

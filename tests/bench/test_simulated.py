@@ -118,6 +118,7 @@ def test_traffic_categories_list_only_existing_message_kinds() -> None:
     assert simulated.PURPOSE_OF.keys() <= {kind.__name__ for kind in messages.KINDS}
 
 
+@pytest.mark.long
 def test_crash_delays_no_delivery_and_is_detected_without_false_alarms() -> None:
     at = [{"s": 1, "do": "crash", "share": 0.5}]
     found = measured(peers=8, load={"seconds": 8.0}, at=at, watch=["deliveries", "links"])
@@ -247,6 +248,7 @@ def test_poisson_load_reaches_the_requested_rate_even_in_a_short_run() -> None:
     assert measured(peers=1, load=load)["orders"] == 1 + 3 * 20  # one at the very start
 
 
+@pytest.mark.long
 def test_clock_skew_causes_time_priority_inversions() -> None:
     right, wrong = (
         measured(

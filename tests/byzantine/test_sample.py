@@ -35,6 +35,7 @@ def test_guarantees_hold(name):
     assert set(outcome.changed) == set(outcome.case.rules)
 
 
+@pytest.mark.long
 def test_command_plays_random_cases(capsys):
     assert main(["3", "--first", "0"]) == 0
     assert capsys.readouterr().out.startswith("3 runs in ")

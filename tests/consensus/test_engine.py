@@ -41,6 +41,7 @@ def test_witnesses_form_full_mesh_even_if_it_exceeds_target_link_count(seed: int
     assert [len(peer.peers()) for peer in cluster.peers] == [9] * 10
 
 
+@pytest.mark.long
 def test_nonexistent_dependency_of_an_entry_is_not_fetched_repeatedly() -> None:
     cluster = cluster_of(5, witnesses=4, seed=1)
     trade(cluster, 20, at=[0, 1, 2, 3, 4])

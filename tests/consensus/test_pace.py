@@ -138,6 +138,7 @@ def test_entry_is_sealed_once_every_author_has_a_later_one():
     assert cluster.now - began <= 0.002 + 4 * 0.005 + 0.001
 
 
+@pytest.mark.long
 def test_steady_load_is_sealed_about_ten_times_a_second():
     cluster = members(link=gb.Link((0.005, 0.005)))
     before = cluster.peers[0].finality.seal

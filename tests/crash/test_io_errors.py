@@ -125,6 +125,7 @@ def test_later_writes_do_not_depend_on_data_dropped_by_a_failed_sync(
             trial.remove()
 
 
+@pytest.mark.long
 def test_file_size_limit_is_handled_like_full_disk(
     server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:

@@ -128,6 +128,7 @@ def test_ticks_and_prices_round_trip_exactly(size, ticks) -> None:
     assert market.quantity_to_lots(market.lots_to_quantity(ticks)) == ticks
 
 
+@pytest.mark.long
 @given(sizes, st.decimals(allow_nan=False, allow_infinity=False, places=6, min_value=0))
 @settings(max_examples=200)
 def test_price_is_accepted_only_if_multiple_of_tick(size, price) -> None:

@@ -41,6 +41,7 @@ def test_mesh_digest_depends_on_members_but_not_their_order():
     assert mesh_digest([first, second]) != mesh_digest([first, third])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("offline_count", [0, 1, 3])
 def test_each_witness_receives_entry_once_even_if_some_are_offline(offline_count):
     cluster = witnesses(10, link=NEAR)
@@ -54,6 +55,7 @@ def test_each_witness_receives_entry_once_even_if_some_are_offline(offline_count
     assert cluster.copies(receipt) == ()
 
 
+@pytest.mark.long
 def test_each_witness_announces_an_entry_to_two_links_only():
     cluster = witnesses(10, link=NEAR)
     announced = Counter()
@@ -63,6 +65,7 @@ def test_each_witness_announces_an_entry_to_two_links_only():
     assert announced == {0: 9} | dict.fromkeys(range(1, 10), 2)
 
 
+@pytest.mark.long
 def test_witnesses_are_not_sent_the_seals_that_they_voted_on():
     cluster = witnesses(7)
     before = sent_bytes(cluster)

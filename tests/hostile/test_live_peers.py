@@ -241,6 +241,7 @@ async def _drip(stream: trio.abc.SendStream, data: bytes) -> None:
             await trio.sleep(0.02)
 
 
+@pytest.mark.long
 async def test_hundreds_of_idle_connections_do_not_block_new_peers(attacked: Attack) -> None:
     """A new peer can connect from another address. Within seconds, it can also connect from an
     address that the flood uses.
@@ -274,6 +275,7 @@ async def test_oversized_frame_closes_link_and_bans_sender(attacked: Attack) -> 
             await victim.logged(reason)
 
 
+@pytest.mark.long
 async def test_slowly_sent_frame_closes_link(
     attacked: Attack, monkeypatch: pytest.MonkeyPatch
 ) -> None:

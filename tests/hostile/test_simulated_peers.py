@@ -234,6 +234,7 @@ def test_request_flood_gets_rate_limited_replies() -> None:
     assert 0 < answers <= 3 * harness.cluster.config.requests_per_s
 
 
+@pytest.mark.long
 def test_vote_flood_uses_bounded_memory() -> None:
     harness = Harness()
     for message in range(5):

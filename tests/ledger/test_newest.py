@@ -2,6 +2,7 @@
 
 from fractions import Fraction
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -50,6 +51,7 @@ def numbers(newest):
 authors = st.sampled_from([ANN, BEN, CAT, CAT])
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(authors, authors), max_size=50),
     st.sampled_from([(), (ANN,), (ANN, BEN)]),

@@ -31,6 +31,7 @@ def trades_in(segments):
     return [rows.trade(place) for rows in decoded for place in range(rows.count)]
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from(AUTHORS), instructions, st.integers(0, 9_000))))
 def test_rows_decode_to_the_trades_that_the_engine_reports(commands):
     engine = MatchingEngine(TEA)

@@ -19,6 +19,7 @@ TEA, SOL = gb.Market("TEA"), gb.Market("SOL", "0.01")
 CLUB = gb.Genesis("club", [TEA], {f"p{n}": key for n, key in enumerate(IDS)}, witnesses=IDS[:4])
 
 
+@pytest.mark.long
 async def test_network_can_be_continued_after_losing_its_quorum(
     tmp_path: Path,
 ) -> None:

@@ -152,6 +152,7 @@ async def test_large_batches_are_verified_in_a_thread_and_small_ones_inline() ->
         assert len(alice.commands("ONE")) == alice.entry_count
 
 
+@pytest.mark.long
 @real_time
 async def test_signature_verification_blocks_neither_submitting_nor_closing() -> None:
     network, verifier = gb.MemoryNetwork(), WatchedVerifier()

@@ -83,6 +83,7 @@ async def test_orders_are_not_logged(lines: pytest.LogCaptureFixture) -> None:
         assert len(lines.records) == before
 
 
+@pytest.mark.long
 @virtual_time
 async def test_refused_connections_are_logged_at_a_limited_rate(
     lines: pytest.LogCaptureFixture,
@@ -110,6 +111,7 @@ async def test_refused_connections_are_logged_at_a_limited_rate(
     assert sum(left_out) > 500
 
 
+@pytest.mark.long
 def test_library_prints_nothing_unless_logging_is_configured() -> None:
     program = (
         "import gossipbook as gb, trio\n"

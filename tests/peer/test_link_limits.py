@@ -18,6 +18,7 @@ def homes(count):
     return [f"home{number}" for number in range(count)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [20, pytest.param(200, marks=pytest.mark.long)])
 async def test_one_server_accepts_all_members_by_default(count):
     async with group_of(["server", *homes(count)], ["server"]) as group:

@@ -141,6 +141,7 @@ async def test_alone_and_rejoin_exclude_each_other() -> None:
             pass
 
 
+@pytest.mark.long
 async def test_cancelling_after_a_lost_store_waits_for_the_listing_of_an_orders_market():
     genesis = GENESIS.changed(witnesses=[keypair(1).peer_id])
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.05, 0.05)))

@@ -71,6 +71,7 @@ async def test_witnesses_linked_to_different_relays_still_open_a_tunnel():
         await group.final_after("home1")
 
 
+@pytest.mark.long
 async def test_tunnel_moves_to_a_direct_link_when_a_port_opens():
     async with group_of(["server", *PAIR], PAIR) as group:
         await start_all(group, ["server"], PAIR)

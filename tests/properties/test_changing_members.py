@@ -45,6 +45,7 @@ def test_peers_converge_under_membership_changes_and_byzantine_witnesses(first: 
     )
 
 
+@pytest.mark.long
 def test_last_peer_to_join_a_scenario_bootstraps_from_a_current_member() -> None:
     # Regression: with this seed, all addresses known to the joiner were of departed non-members.
     assert play_changing_scenario(5_708_833_984_773)["joined"]

@@ -26,6 +26,7 @@ SHARDS = 10
 SCHEDULES_PER_SHARD = 8
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(SHARDS)))
 def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
     effects: Counter[str] = Counter()
@@ -56,6 +57,7 @@ def cluster_of(peers: int = 4, **options: object) -> Cluster:
     return cluster
 
 
+@pytest.mark.long
 def test_new_peer_installs_a_checkpoint_without_fetching_older_entries() -> None:
     cluster = cluster_of()
     trade(cluster, 400, at=[0, 1, 2, 3])

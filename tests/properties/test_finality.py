@@ -38,6 +38,7 @@ def test_witness_that_repeatedly_loses_its_store_never_equivocates(first: int) -
     assert sum(play_store_loss_scenario(number) for number in range(first, first + 12)) > 30
 
 
+@pytest.mark.long
 def test_seals_agree_and_entries_finalize_after_any_faults() -> None:
     tally: Counter[str] = Counter()
 

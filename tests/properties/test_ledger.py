@@ -28,6 +28,7 @@ from gossipbook.sim.checkers import check_all
 from gossipbook.sync.checkpoints import Checkpoints
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2, pytest.param(1039, marks=pytest.mark.long)])
 def test_ledger_and_positions_agree_with_a_replay_of_the_logs(seed: int) -> None:
     assert play_ledger_scenario(seed)["trades"] > 0

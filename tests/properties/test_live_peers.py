@@ -1,5 +1,6 @@
 """Property test of trio peers from ``open_peers``, on a network that loses messages."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.scenario import GENESIS, limit
@@ -9,6 +10,7 @@ import gossipbook as gb
 from gossipbook.peer.open_peers import open_peers
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 2), st.sampled_from(("buy", "sell"))), max_size=6))
 @settings(max_examples=10, deadline=None)
 def test_positions_of_live_peers_sum_to_zero(orders: list[tuple[int, gb.Side]]) -> None:

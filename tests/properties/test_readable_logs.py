@@ -120,6 +120,7 @@ def read_files(store: Path, root: bytes) -> None:
         assert not options or json.loads(done.stdout)["book_root"] == root.hex()
 
 
+@pytest.mark.long
 @given(st.lists(instructions(1), min_size=1, max_size=20))
 def test_events_carried_by_a_checkpoint_print_pickle_and_aggregate(
     commands: list[Instruction],

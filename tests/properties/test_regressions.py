@@ -56,6 +56,7 @@ def test_forked_peer_still_refuses_to_sign_after_a_restart() -> None:
         cluster.submit(0, TEA)
 
 
+@pytest.mark.long
 def test_memory_corruption_is_detected_after_the_clock_steps_back() -> None:
     # Cuts dated ahead of the clock blocked root comparisons until the clock had caught up.
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)

@@ -144,6 +144,7 @@ def test_silent_link_is_dropped_within_five_seconds() -> None:
     assert isinstance(drop, DropLink) and drop.reason == "it has been silent for too long"
 
 
+@pytest.mark.long
 def test_peer_does_not_drop_live_links_after_being_suspended() -> None:
     """Messages that arrived while the machine or process was suspended are still queued."""
     peer = Peer()

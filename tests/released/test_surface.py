@@ -32,12 +32,14 @@ def test_released_api_is_still_supported(path: Path) -> None:
     assert not lines, "\n".join(lines)
 
 
+@pytest.mark.long
 @releases("printed.json")
 def test_command_line_json_keeps_its_keys(path: Path) -> None:
     lines = [*lost(json.loads(path.read_text()), current_printed())]
     assert not lines, "\n".join(lines)
 
 
+@pytest.mark.long
 @releases("http_api.json")
 def test_http_responses_keep_their_status_and_error_name(path: Path) -> None:
     for name, released in json.loads(path.read_text()).items():

@@ -115,6 +115,7 @@ class TestForkWhileALongRunIsSealed:
         assert self.sealed_length(club, 5, cheat) == self.RUN, "its store has the whole branch"
 
 
+@pytest.mark.long
 def test_stream_of_ever_earlier_forks_is_not_forwarded_proof_by_proof():
     club, cheat = running_club()
     hlc, entries = hlc_in(club, 0), []

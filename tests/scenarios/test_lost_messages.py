@@ -45,6 +45,7 @@ def test_last_order_arrives_even_if_its_gossip_message_is_lost() -> None:
         assert cluster.peers[1].entry_count == 7
 
 
+@pytest.mark.long
 def test_peers_converge_despite_heavy_loss_duplication_and_reordering() -> None:
     link = gb.sim.Link(loss=0.5, duplication=0.2, reordering=0.5)
     cluster = cluster_of(5, seed=1, link=link)

@@ -435,6 +435,7 @@ async def test_cancelled_peer_releases_its_store_and_address(kind: str, tmp_path
     assert all(count >= 2 for count in stages.values()), "each at several steps"
 
 
+@pytest.mark.long
 @real_time
 async def test_peer_cancelled_by_a_real_timeout_releases_its_store(
     tmp_path: Path,

@@ -60,6 +60,7 @@ def value(samples: Samples, name: str, **labels: str) -> float:
 # ------------------------------------------------------------------ over HTTP
 
 
+@pytest.mark.long
 @real_time
 async def test_scrape_has_the_peers_counters() -> None:
     async with (
@@ -351,6 +352,7 @@ def base_of(name: str, types: dict[str, str]) -> str:
     return base
 
 
+@pytest.mark.long
 def test_dashboard_uses_exactly_the_exported_metrics(exported: dict[str, str]) -> None:
     drawn = {
         base_of(name, exported)

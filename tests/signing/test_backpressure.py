@@ -134,6 +134,7 @@ def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
     assert cluster.peers[0].finality.complete
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay_s", [0.025, pytest.param(0.4, marks=pytest.mark.long)])
 def test_backpressure_window_grows_until_steady_load_is_not_throttled(delay_s):
     config = gb.GossipConfig(backlog_bytes=500)

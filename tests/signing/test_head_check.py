@@ -236,6 +236,7 @@ def check_author_waits_for_slow_holder(club, seconds):
     assert club.peers[AUTHOR].replica.head(club.peers[AUTHOR].peer_id).length == 1
 
 
+@pytest.mark.long
 def test_reports_of_a_second_process_do_not_use_up_the_time_of_a_true_claim():
     club = club_whose_author_lost_an_entry(*[lambda head, recipient: KeyInUse()] * 3)
     assert club.seconds_until(lambda: club.can_sign(AUTHOR), at_most=25) is None
@@ -252,6 +253,7 @@ def test_withdrawn_claim_does_not_use_up_the_time_of_a_much_later_one():
     check_author_waits_for_slow_holder(club, 3)  # of 5 s, which leaves time for the next request
 
 
+@pytest.mark.long
 def test_time_of_a_claim_does_not_run_during_reports_of_a_second_process():
     club = club_whose_author_lost_an_entry(overstated)
     club.withhold(LIARS[0], News)

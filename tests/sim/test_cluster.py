@@ -359,6 +359,7 @@ def test_adversary_stops_when_its_peer_crashes() -> None:
     assert not cluster.peers[2].correct
 
 
+@pytest.mark.long
 def test_large_cluster_converges_without_a_full_mesh() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=40, seed=3)
     cluster.run_for(2)

@@ -13,6 +13,7 @@ from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("holds_more", [False, True])
 def test_network_continues_after_two_of_five_witnesses_lose_their_stores(holds_more: bool) -> None:
     """``holds_more``: the last peer has orders that the creator of the successor network lacks."""

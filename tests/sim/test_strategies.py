@@ -101,6 +101,7 @@ def test_schedule_for_a_custom_genesis_can_be_played() -> None:
     play()
 
 
+@pytest.mark.long
 @few_examples
 @given(fault_schedules(min_peers=4, max_peers=4, markets=3, min_orders=12, min_faults=4))
 def test_schedules_have_the_requested_orders_and_faults(schedule: Schedule) -> None:

@@ -65,6 +65,7 @@ def test_truncated_tape_raises_store_error(length: int) -> None:
         read(TAPE[:length])
 
 
+@pytest.mark.long
 @settings(max_examples=500)
 @given(bit=st.integers(8 * len(MAGIC), 8 * len(TAPE) - 1))
 def test_every_flipped_bit_in_a_tape_is_detectable(bit: int) -> None:

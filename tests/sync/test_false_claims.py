@@ -86,6 +86,7 @@ def test_false_dependency_is_no_claim_of_the_peers_that_forward_it():
     assert not any(isinstance(event, gb.FellBehind) for event in club.peers[NEWCOMER].events)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Chunk, Seals])
 def test_newcomer_leaves_an_old_checkpoint_that_only_trickles(kind):
     club = club_without_newcomer(checkpoint_every=128)

@@ -81,6 +81,7 @@ def test_positions_survive_pruning_downtime_and_store_loss(seed: int, activate) 
             assert quantity == (position.bought if side == "buy" else position.sold)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(30), in_ci=6))
 def test_aggregates_stay_correct_at_peer_that_missed_pruned_trades(seed: int, activate) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
@@ -126,6 +127,7 @@ def recorded_rows(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> di
     return rows
 
 
+@pytest.mark.long
 def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
     monkeypatch: pytest.MonkeyPatch, activate
 ) -> None:

@@ -13,6 +13,7 @@ ALICE = gb.Keypair.from_seed(b"\1" * 32).peer_id
 FUNDED = gb.Market("X", funds=gb.Funds(5, 500), closes=gb.HALTED)
 
 
+@pytest.mark.long
 def test_old_release_rejects_a_genesis_with_market_terms(old: ModuleType, tmp_path: Path) -> None:
     gb.Genesis("club", [FUNDED], [ALICE]).save(tmp_path / "file")
     with pytest.raises(old.UsageError, match=r"'gossipbook network 3'.* or a newer one"):

@@ -53,6 +53,7 @@ def test_demo_prints_plain_lines_in_real_time(slept):
     assert sum(slept) == pytest.approx(ended_s, abs=0.1)
 
 
+@pytest.mark.long
 def test_terminal_shows_live_screens_then_prints_the_event_log(slept, monkeypatch):
     frames = []
     draw = screen.draw
@@ -130,6 +131,7 @@ def test_ladder_shows_the_best_prices_around_the_spread(scenario):
     assert lines[middle + 1].split()[1] == f"{book.best_bid.price:,}"
 
 
+@pytest.mark.long
 def test_screen_counts_the_peers_that_do_not_fit():
     text = drawn(scenario_of(23), 80, 24)
     shown = sum(f" {name} " in text for name in demo.NAMES)

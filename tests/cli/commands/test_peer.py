@@ -271,6 +271,7 @@ def test_admitted_peer_syncs_from_trusted_checkpoint(files: Files) -> None:
             assert [member["linked"] for member in dave.ask("members")["members"]].count(True) == 1
 
 
+@pytest.mark.long
 def test_two_processes_driven_through_pipes_reach_the_same_state(files: Files) -> None:
     with ExitStack() as stack:
         alice = stack.enter_context(process(files, "alice", 1, "--listen", "127.0.0.1:0"))

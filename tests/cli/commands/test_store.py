@@ -194,6 +194,7 @@ def pruned(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, gb.Peer]:
     return path, trade(PRUNING, path)
 
 
+@pytest.mark.long
 def test_audit_reports_first_checkpoint_of_pruned_store(pruned: tuple[Path, gb.Peer]) -> None:
     path, peer = pruned
     report = json.loads(run("audit", path, "--json").output)
@@ -286,6 +287,7 @@ def test_audit_reports_checkpoint_whose_signers_cannot_be_verified(tmp_path: Pat
     assert "does not prove that its signers were the witnesses" in result.output
 
 
+@pytest.mark.long
 def test_audit_and_export_of_an_archive_begin_at_the_genesis(tmp_path: Path) -> None:
     path, tape = tmp_path / "peer.db", tmp_path / "whole.tape"
     peer = trade(PRUNING, path, keep="all")

@@ -38,6 +38,7 @@ async def trade_for(seconds: float, peer: gb.Peer, **options: Any) -> bool:
     return scope.cancelled_caught
 
 
+@pytest.mark.long
 async def test_orders_follow_poisson_process_at_given_rate() -> None:
     async with open_alone() as peer:
         assert await trade_for(200, peer, rate_per_s=5, seed=1)

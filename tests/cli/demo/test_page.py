@@ -112,6 +112,7 @@ def test_each_frame_matches_the_clusters_counts_and_faults(played):
     assert seen == {None, "up", "behind", "cut off", "down", "forked", "has proof"}
 
 
+@pytest.mark.long
 def test_recorded_rollbacks_match_the_scenarios_count(played):
     _, recorder, outcome, _ = played
     track = recorder.rollbacks()

@@ -301,6 +301,7 @@ async def test_silent_or_flooding_client_is_dropped(
 TOO_LONG = "the command is too long and was not run: it has more than 65,536 bytes; split it"
 
 
+@pytest.mark.long
 @real_time
 async def test_ask_refuses_command_beyond_the_limit_in_bytes(store: Path) -> None:
     async with serving(store):

@@ -170,6 +170,7 @@ async def test_command_for_the_other_witnesses_works_whatever_the_guest_is_calle
         assert ann.peer.membership.proposals[0].change == gb.Admit(keypair(10).peer_id, True)
 
 
+@pytest.mark.long
 @pytest.mark.trio
 async def test_guests_cannot_displace_the_operators_pending_approval(autojump_clock):
     async with door(TOGETHER, (ALICE, BOB, CAROL)) as ann:

@@ -345,6 +345,7 @@ PIECES = [
 ]
 
 
+@pytest.mark.long
 def test_mutated_table_is_replayed_or_refused_with_line_number(tmp_path: Path) -> None:
     random, path, refused = Random(37), tmp_path / "t.csv", 0
     for _ in range(250):

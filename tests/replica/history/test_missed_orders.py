@@ -66,6 +66,7 @@ batches = st.lists(orders(st.sampled_from(["buy", "sell"])), min_size=1, max_siz
 changes = st.sampled_from([None, {"price": 5}, {"quantity": 3}, {"reduce_by": 2}])
 
 
+@pytest.mark.long
 @settings(max_examples=40)
 @given(
     self_trade=st.sampled_from(["allow", "allow", "cancel-both", "cancel-resting"]),

@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime
 
+import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 from reference.merging import merge, terms_of
@@ -35,6 +36,7 @@ def related_markets(draw, count):
     return markets
 
 
+@pytest.mark.long
 @given(related_markets(3))
 def test_change_applies_to_another_revision_as_a_three_way_merge_does(markets):
     base, ours, theirs = markets
@@ -46,6 +48,7 @@ def test_change_applies_to_another_revision_as_a_three_way_merge_does(markets):
         assert terms_of(change.applied_to(theirs)) == expected
 
 
+@pytest.mark.long
 @given(related_markets(2))
 def test_listing_of_a_change_yields_the_same_market(markets):
     base, ours = markets

@@ -117,6 +117,7 @@ def continued(store: Path) -> gb.Genesis:
 # ------------------------------------------------------------------ repair
 
 
+@pytest.mark.long
 def test_repair_keeps_every_archived_row(store: Path) -> None:
     before = rows_in(store)
     tamper(store, BAD_ADDRESS)
