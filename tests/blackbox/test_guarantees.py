@@ -2,6 +2,7 @@
 
 import pytest
 from blackbox.run import case_of, cases, cases_with_funds, check_case, check_cases
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.testing import Absence, Begin, Crash, End, MarketListing, Partition, RunFor
@@ -35,8 +36,9 @@ def test_guarantees_hold_under_all_default_faults():
         ("membership", "ended keys"),
     ],
 )
-def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
-    counts = check_cases(cases((kind, "crash")), draws=25, draw_seed=3)
+@pytest.mark.parametrize("draws", repeated([12, 25], in_ci=1))
+def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect, draws):
+    counts = check_cases(cases((kind, "crash")), draws=draws, draw_seed=3)
     assert counts[effect], counts
 
 

@@ -20,7 +20,6 @@ from support.repetition import repeated
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("share", repeated([11, 2]))
 @pytest.mark.parametrize(
     ("script", "every"),
     [
@@ -34,10 +33,10 @@ from support.repetition import repeated
     ],
 )
 def test_io_error_at_any_disk_call_loses_no_acknowledged_order(
-    runner: ScriptRunner, script: str, every: int, share: int, tmp_path: Path
+    runner: ScriptRunner, script: str, every: int, tmp_path: Path
 ) -> None:
     counts = Counts()
-    cases = list(runner.script(script).failures())[:: every * share]
+    cases = list(runner.script(script).failures())[:: 2 * every]
     with keeping_evidence(tmp_path):
         for case in cases:
             counts += runner.play(case)

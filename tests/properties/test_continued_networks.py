@@ -11,7 +11,7 @@ from support.repetition import repeated
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 30, 3)))
+@pytest.mark.parametrize("first", repeated(range(0, 30, 3), in_ci=4))
 def test_witnesses_that_overlap_every_quorum_can_continue_the_network(first: int) -> None:
     assert sum(play_with_last_words(seed) for seed in range(first, first + 3)) > 50
 

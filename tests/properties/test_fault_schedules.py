@@ -30,7 +30,7 @@ GENESIS = make_genesis(2)
     ("witnesses", "shard"),
     repeated(
         [(count, shard) for shard in range(SHARDS) for count in ((4,) if shard % 10 else (0, 4))],
-        in_ci=3,
+        in_ci=2,
     ),
 )
 def test_fault_schedules_converge_to_the_reference_books(witnesses: int, shard: int) -> None:

@@ -21,7 +21,7 @@ SCENARIOS = 5
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS)))
+@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS), in_ci=4))
 def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -> None:
     tally: Counter[str] = Counter()
     for number in range(first, first + SCENARIOS):

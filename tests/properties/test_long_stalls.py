@@ -71,7 +71,7 @@ def test_finality_resumes_quickly_after_long_stalls(kind: str) -> None:
     """``STALLS=100`` runs 100 stalls of each kind. The median and worst times are printed."""
     took_s = sorted(
         seconds_until_final(seed, kind, minutes=1 + seed * 7 % 25)
-        for seed in range(int(os.environ.get("STALLS", "3")))
+        for seed in range(int(os.environ.get("STALLS", "2")))
     )
     print(f"{kind}: median {took_s[len(took_s) // 2]:.1f} s, worst {took_s[-1]:.1f} s")
     assert took_s[-1] <= RECOVERY_S

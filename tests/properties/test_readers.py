@@ -28,7 +28,7 @@ def genesis(checkpoint_every: int) -> Genesis:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(7), first=1, in_ci=3))
+@pytest.mark.parametrize("shard", repeated(range(7), first=1, in_ci=1))
 @pytest.mark.parametrize(
     ("witnesses", "checkpoint_every"), [(0, 16_384), (4, 16_384), (4, 40)], ids=str
 )

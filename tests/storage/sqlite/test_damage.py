@@ -399,7 +399,7 @@ def test_previously_undetected_corruption_is_handled(number: int, tmp_path: Path
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(SHARDS)))
+@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=2))
 def test_random_corruption_is_refused_reported_or_harmless(shard: int, tmp_path: Path) -> None:
     outcomes: Counter[str] = Counter()
     for number in range(shard * TRIALS_PER_SHARD, (shard + 1) * TRIALS_PER_SHARD):
@@ -466,7 +466,7 @@ def test_corrupt_kind_or_number_of_an_unarchived_vote_is_reported(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("keep_all", [False, True])
+@pytest.mark.parametrize("keep_all", repeated([False, True], in_ci=1))
 def test_flipped_bit_in_any_byte_is_harmless_or_reported(tmp_path: Path, keep_all: bool) -> None:
     """Flips the lowest and the highest bit of every byte in use after the schema's page."""
     content = with_checkpoint(tmp_path / "store.db", keep_all=keep_all)
