@@ -78,8 +78,9 @@ async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measure
         addresses = await open_linked(peers)
         await _make_history(peers, settings, seed)
         status = await wait_until_converged(peers)
-        files = [path for path in folder.glob("peer-0.db*") if path.suffix != ".lock"]
         await trio.sleep(1)  # other peers' entries reach the disk a moment later
+        transient = ".lock", ".ledger-journal"
+        files = [path for path in folder.glob("peer-0.db*") if path.suffix not in transient]
         starts = [await _start(files, genesis, status[0]) for _ in range(settings["tries"])]
         joins = [
             await _join(processes, peers, addresses[0], settings) for _ in range(settings["tries"])
