@@ -120,11 +120,21 @@ class Liar:
 
     # ---------------------------------------------------------------- entries
 
+    def retire_entry_rules(self):
+        """Stop rewriting entries. A witness repeats a statement until it is sealed, so a liar that
+        spoils each of its own would keep the network busy, like a member that trades.
+        """
+        self._spent.update((rule, "log") for rule in self._entry_rules)
+
+    @property
+    def _entry_rules(self):
+        return (*self._rules["Commands"], *self._rules["Approval"], *self._rules["Entry"])
+
     def sign_entry(self, keypair, *, network_id, seq, prev, **fields):
         """Stand in for the product's ``sign_entry``, and apply the rules if the liar signs."""
         body = Entry(**fields)
         if keypair.peer_id == self.signer.peer_id:
-            for rule in (*self._rules["Commands"], *self._rules["Approval"], *self._rules["Entry"]):
+            for rule in self._entry_rules:
                 is_spent = (rule, "log") in self._spent
                 if not is_spent and (rewritten := self._rewriter.rewrite_entry(body, rule)) != body:
                     body = rewritten

@@ -184,6 +184,7 @@ class Scenario:
         self._await("roster", RECOVERY_S, lambda: oracles.has_common_roster(self.cluster))
         if any(act.at == self._step for act in self.case.acts):
             self._pass(FORWARDING_S)
+        self.cluster.liar.retire_entry_rules()
         with oracles.idle_traffic_is_bounded(self.cluster):
             self._pass(min(duration_s, WARM_UP_S))
             if duration_s > WARM_UP_S:

@@ -1,7 +1,7 @@
 """Generated cases that once violated a guarantee. Add each case that a run prints."""
 
 import pytest
-from byzantine.acts import Burst, Crowd, Equivocate, Lag, Relink, Restart, Vanish
+from byzantine.acts import Burst, Crowd, Equivocate, Lag, Misstate, Relink, Restart, Vanish
 from byzantine.case import Case, Rule, World
 from byzantine.scenario import play
 
@@ -27,6 +27,9 @@ CASES = {
     ),
     "valid entries just before the idle traffic is measured": Case(
         10_733, acts=(Burst(at="idle", size_bytes=131_073),)
+    ),
+    "witness that spoils and repeats its own statements": Case(
+        9_021, rules=(Rule("Entry.kind", "zero"),), acts=(Misstate(),)
     ),
     "branch that does not extend the pruned log": Case(
         11_495,
