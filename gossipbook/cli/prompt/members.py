@@ -319,7 +319,7 @@ async def approve(peer: gb.Peer, change: MemberChange | gb.Name, *, force: bool 
     """
     if not isinstance(change, gb.Name):
         change = decode_change(encode_change(change, peer.genesis))  # as all witnesses do
-    command = as_command(change, peer)
+    command, before = as_command(change, peer), peer.membership
     await peer.approve(change, force=force)
     is_sealed = await wait_until_sealed(peer)
     proposals = [*peer.membership.proposals, *peer.replica.roster.proposals(peer.membership)]
@@ -330,7 +330,16 @@ async def approve(peer: gb.Peer, change: MemberChange | gb.Name, *, force: bool 
     elif missing:
         command = as_command(change, peer)  # an admission has its name only now
         text = more_needed(missing, command)
-    return Answer([Line(text)], {"change": command, "done": is_sealed and not missing})
+    lines = [Line(text), *_warn_if_all_needed(before, peer.membership)]
+    return Answer(lines, {"change": command, "done": is_sealed and not missing})
+
+
+def _warn_if_all_needed(before: gb.Membership, after: gb.Membership) -> list[Line]:
+    """Warn if the number of witnesses has changed to several, of which none may be offline."""
+    count = len(after.witnesses)
+    if count in (1, len(before.witnesses)) or after.quorum < count:
+        return []
+    return [Line(f"all {count} witnesses must now be online for trades to become final", "loud")]
 
 
 def more_needed(missing: int, command: str) -> str:

@@ -125,7 +125,10 @@ async def test_only_witnesses_may_approve_membership_changes() -> None:
         with pytest.raises(gb.UsageError, match="is not a witness, so its approval does not count"):
             await bob.do(f"admit {DAVE_KEY}")
         assert await alice.output(f"admit {DAVE_KEY}") == ["approved, and done"]
-        assert await alice.output("admit BOB witness force") == ["approved, and done"]
+        assert await alice.output("admit BOB witness force") == [
+            "approved, and done",
+            "all 2 witnesses must now be online for trades to become final",
+        ]
         await trio.sleep(1)
         assert bob.notice_texts("members") == [
             "ca93ac17 may trade from now on",
