@@ -197,6 +197,11 @@ class Requests:
             del self.in_flight[author]
         if after != before:
             self._answered_us[link] = now_us
+        # The rest of a request that was answered in part has its original deadline again.
+        expiry_us = min(map(self._deadline_us, kept), default=_NEVER_US)
+        if expiry_us < self._expiry_us:
+            self._expiry_us = expiry_us
+            self._set_wake()
         return after != before
 
     def drop_overdue(self, author: PeerId, is_overdue: Callable[[Range], bool]) -> None:

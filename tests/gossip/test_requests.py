@@ -105,6 +105,19 @@ def test_only_a_small_request_is_repeated_while_its_response_may_arrive(count, i
     assert (A not in harness.fetcher.in_flight) == is_dropped
 
 
+def test_rest_of_a_partly_answered_request_expires_on_time() -> None:
+    harness = Harness()
+    harness.claimed[A] = {1: 3}
+    harness.fetcher.want(A, 0)
+    harness.plan(0)
+    harness.fetcher.received(A, 1, 0, 1, 500_000)
+    harness.plan(600_000)
+    assert harness.fetcher.wake_us == 1_500_000
+    harness.fetcher.arrived(A, 1, 0, 1, 700_000)
+    assert harness.fetcher.wake_us == 1_000_000
+    assert harness.fetcher.expired(1_000_000) == [(A, 1)]
+
+
 def test_responses_extend_only_the_deadlines_of_requests_that_await_verification() -> None:
     harness = Harness()
     for author in AUTHORS[:3]:
