@@ -373,7 +373,8 @@ class PrunedHistory:
         fields: Any = decode(data, max_size=len(data))
         missed, anchors = fields
         if owner := self.owner:
-            self.missed = [MissedOrders.decode(gap, owner) for gap in missed]
+            gaps = [MissedOrders.decode(gap, owner) for gap in missed]
+            self.missed = [gap for gap in gaps if self._genesis.lists(gap.market.symbol)]
         for symbol, packed in anchors:
             if packed:
                 self.add_anchors(symbol.decode(), unpack_references(packed))
