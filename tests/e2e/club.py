@@ -240,7 +240,7 @@ class Club:
         for order_id in self.history.unfinished:
             if order := await self._find(order_id):
                 filled[order_id] = Decimal(order["filled"])
-            elif not self.history.may_be_pruned(order_id):
+            elif not (self.history.is_filled(order_id) or self.history.may_be_pruned(order_id)):
                 lost.append(f"{self.history.latest[order_id]:9} {order_id}")
         if lost:
             orders = "\n".join(lost)

@@ -36,6 +36,8 @@ class History:
     """The keys whose store was lost."""
     latest: dict[OrderId, str] = field(default_factory=dict)
     """The latest state of each order, as reported by its author's peer."""
+    quantities: dict[OrderId, Decimal] = field(default_factory=dict)
+    """The quantity with which each order was placed."""
     trades: dict[tuple[str, ...], Decimal] = field(default_factory=dict)
     """The quantity of each final trade that any peer has reported."""
     final_ids: dict[str, dict[str, tuple[Decimal, Decimal]]] = field(default_factory=dict)
@@ -50,6 +52,8 @@ class History:
         if self.by_client_id.setdefault((author, client_id), order_id) != order_id:
             raise Violation(f"{author}'s order {client_id} was placed twice: {order}")
         self.outcomes.setdefault(order_id, None)
+        if quantity := order.get("quantity"):  # an order that is held back has none yet
+            self.quantities[order_id] = Decimal(quantity)
         self.latest.setdefault(order_id, order["state"])
 
     def retire_key(self, author: str) -> None:
@@ -66,6 +70,15 @@ class History:
         """
         had_ended = self.latest[order_id] != "open" or order_id in self.traded
         return had_ended and order_id.split("/")[1] in self.lost_stores
+
+    def is_filled(self, order_id: OrderId) -> bool:
+        """Return whether the reported final trades add up to exactly the order's quantity.
+
+        An order that rests while its author places a thousand others is pruned soon after it fills,
+        so its trades may be the only report of its outcome.
+        """
+        fills = [quantity for name, quantity in self.trades.items() if order_id in name[:2]]
+        return sum(fills) == self.quantities.get(order_id)
 
     def record_orders(self, peer_name: str, orders: Iterable[Answer]) -> None:
         """Record the state of a peer's own orders, and check that no final outcome has changed."""

@@ -124,3 +124,15 @@ def test_checker_detects_duplicate_orders_and_altered_final_results() -> None:
     history.record_trades([trade | {"final": True, "quantity": "3"}])
     with pytest.raises(Violation, match="rolled back: 3 were reported, 2 are left"):
         history.check_trades({})
+
+
+def test_checker_accepts_only_complete_final_fills_as_an_outcome() -> None:
+    order = {"id": "TEA/alice/1", "state": "open", "quantity": "2"}
+    trade = {"maker": order["id"], "time": "noon", "price": "9", "quantity": "1", "final": True}
+    first, second = trade | {"taker": "TEA/bob/1"}, trade | {"taker": "TEA/bob/2"}
+    history = History()
+    history.acknowledge("alice", 1, order)
+    history.record_trades([first, first, second | {"final": False}])
+    assert not history.is_filled(order["id"])
+    history.record_trades([second])
+    assert history.is_filled(order["id"])
