@@ -200,6 +200,7 @@ class AntiEntropy:
             if len(frontier) <= config.whole_frontier_limit:
                 for head in frontier.heads():
                     self._fetching.record_held(link, head.author, head.length)
+            self._fetching.reliability[link].discarded.clear()
             link.has_sent_frontier = True
             return
         authors = max(len(frontier), theirs.author_count)

@@ -37,6 +37,15 @@ CASES = {
         (Rule("GetChunk.place", "+1"),),
         (Restart("restart", "lost"), Burst(at="join", size_bytes=104_616), Vanish("trade")),
     ),
+    "newcomer that passes on a branch which all then drop": Case(
+        103_336_993_997_201,
+        World(changes=("promote",), restarted=2),
+        acts=(
+            Restart("restart", "lost"),
+            Burst(at="restart", size_bytes=262_145, due_s=0.5),
+            Lag(),
+        ),
+    ),
     "response cut short, without pongs": Case(
         30_748, rules=(Rule("Pong", "withhold"),), acts=(Burst(size_bytes=4_194_305, due_s=5),)
     ),

@@ -73,6 +73,22 @@ def test_false_log_lengths_on_ever_new_links_do_not_keep_a_peer_behind():
     assert not any(caught_up[:200]) and all(caught_up[3 * 200 :])
 
 
+def test_claim_of_the_only_link_is_awaited_until_it_is_withdrawn():
+    club = club_without_newcomer()
+    club.restart(NEWCOMER)
+    assert club.seconds_until(lambda: has_caught_up(club), at_most=5) is not None
+    club.leave(NEWCOMER)
+    author = club.peers[0].peer_id
+    club.withhold(LIAR, News)
+    club.lie(LIAR, Compare, lambda message, _: message._replace(frontier_root=bytes(32)))
+    frontiers = iter([AllHeads((Head(author, 9, b"x" * 32),))])
+    club.lie(LIAR, AllHeads, lambda _, to: next(frontiers, None) if to == NEWCOMER else None)
+    meet_liar_first(club, {LIAR, NEWCOMER}, {0, 1, 2, 3})
+    assert club.seconds_until(lambda: has_caught_up(club), at_most=12) is None
+    club.send(LIAR, News((), (club.peers[0].replica.head(author),)), {NEWCOMER})
+    assert club.seconds_until(lambda: has_caught_up(club), at_most=1) is not None
+
+
 def test_false_dependency_is_no_claim_of_the_peers_that_forward_it():
     club = club_without_newcomer()
     hlc, names = hlc_at(club.peers[0].running.local_ms), ((club.peers[1].peer_id, 1_000),)
