@@ -42,7 +42,6 @@ from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.push import PushGossip
-from gossipbook.identity import PeerId
 from gossipbook.log.frontier import ALL_PARTS, PARTS, Head, pack_heads
 from gossipbook.randomness import SeededRandom, jittered
 from gossipbook.replica.divergence.cuts import Cut
@@ -129,7 +128,6 @@ class AntiEntropy:
     def __init__(
         self,
         *,
-        own_id: PeerId,
         replica: Replica,
         config: GossipConfig,
         outbox: Outbox,
@@ -143,7 +141,6 @@ class AntiEntropy:
         view: Callable[[], int],
         checkpoint_number: Callable[[], int],
     ) -> None:
-        self._own_id = own_id
         self._replica = replica
         self._config = config
         self._outbox = outbox
@@ -196,11 +193,7 @@ class AntiEntropy:
             self.compare(link)  # so that the remote peer detects the divergence, or its end, too
         frontier, config = self._replica.frontier, self._config
         if theirs.frontier_root == frontier.root():
-            self._fetching.learn(link, self._own_id, self._replica.head(self._own_id).length)
-            if len(frontier) <= config.whole_frontier_limit:
-                for head in frontier.heads():
-                    self._fetching.record_held(link, head.author, head.length)
-            self._fetching.reliability[link].discarded.clear()
+            self._fetching.record_equal(link)
             link.has_sent_frontier = True
             return
         authors = max(len(frontier), theirs.author_count)
