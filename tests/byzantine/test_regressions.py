@@ -1,7 +1,7 @@
 """Generated cases that once violated a guarantee. Add each case that a run prints."""
 
 import pytest
-from byzantine.acts import Burst, Crowd, Equivocate, Lag, Misstate, Relink, Restart, Vanish
+from byzantine.acts import Burst, Crowd, Equivocate, Lag, Misstate, Relink, Restart, Twin, Vanish
 from byzantine.case import Case, Rule, World
 from byzantine.scenario import play
 
@@ -44,6 +44,17 @@ CASES = {
             Restart("restart", "lost"),
             Burst(at="restart", size_bytes=262_145, due_s=0.5),
             Lag(),
+        ),
+    ),
+    "request that is answered in part": Case(
+        1_090,
+        World(lifts_bans=False),
+        (Rule("Handovers.certificates.*.votes.*.signature", "random"),),
+        (
+            Restart("restart", "lost"),
+            Burst(at="idle", size_bytes=4_194_305, due_s=1_000_000),
+            Restart("start"),
+            Twin("start", side=(4,)),
         ),
     ),
     "response cut short, without pongs": Case(

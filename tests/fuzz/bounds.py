@@ -67,6 +67,8 @@ def check_links(protocol: GossipProtocol) -> None:
         at_most("authors known of a link", len(link.known), unknown_limit + authors)
         presumed = protocol._fetching._announced[link]
         assert presumed.keys() <= link.known.keys(), "a presumed length outlives its author"
+        discarded = protocol._fetching.reliability[link].discarded
+        assert discarded <= link.known.keys(), "a discarded claim outlives its author"
         at_most("proofs shown over a link", len(protocol._forks._proven[link]), authors)
     if protocol._forks._searches:
         searches = Counter(link for link, _ in protocol._forks._searches)
