@@ -28,11 +28,12 @@ RELEASED = {
     "0.2.0": Formats(3, 3, 6, "2", "2", "1"),
     "0.3.0": Formats(3, 4, 6, "2", "2", "1"),
     "0.4.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
+    "0.5.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
 }
 """The formats of each released version. These entries never change."""
 
 UNRELEASED = {
-    "0.5.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
+    "0.6.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
 }
 """The formats of the version under development. Keep the entry in step with the code, and move it
 to ``RELEASED`` at the release.
