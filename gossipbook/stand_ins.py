@@ -9,8 +9,10 @@ from gossipbook.genesis import Funds, Genesis, Market
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.listing import ListMarket, given_arguments
+from gossipbook.util.plain import plain_arguments
 
 
+@plain_arguments
 def peer_key(index: int) -> PeerId:
     """Return a placeholder for the key of the test peer with this index. Use the placeholder to
     give that peer funds::

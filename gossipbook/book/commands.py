@@ -17,9 +17,10 @@ from typing import NamedTuple, TypeAlias
 
 from gossipbook.book.order_types import NUMBERS, ORDER_TYPES, TimeInForce
 from gossipbook.errors import InvalidCommand
-from gossipbook.genesis import EPOCH, DecimalLike, Side, plain
+from gossipbook.genesis import EPOCH, DecimalLike, Side
 from gossipbook.genesis.notation import digits, plain_repr
 from gossipbook.identity import PeerId
+from gossipbook.util.plain import plain
 
 Expiry: TypeAlias = datetime | timedelta
 """An order's expiry: an absolute time, or a duration from when the order is signed."""
@@ -86,6 +87,7 @@ class LimitOrder(_Command):
         put(self, "side", _checked_side(side))
         put(self, "price", _checked_number("price", price))
         put(self, "quantity", _checked_number("quantity", quantity))
+        time_in_force, post_only = plain(time_in_force), plain(post_only)
         if time_in_force not in _TIMES_IN_FORCE:
             known = ", ".join([f'"{known}"' for known in _TIMES_IN_FORCE])
             raise InvalidCommand(f"time_in_force is {time_in_force!r}; write one of {known}")
@@ -212,6 +214,7 @@ _COMMAND_ID = re.compile(  # the symbol may itself contain a slash
 
 
 def _checked_market(market: object) -> str:
+    market = plain(market)
     if not isinstance(market, str) or not market:
         raise InvalidCommand(f"market is {market!r}; write the market's symbol as a string")
     return market
@@ -273,6 +276,9 @@ def _checked_order_id(order_id: object) -> CommandId:
             f"order_id is {order_id!r}; pass the order_id of a receipt, "
             "or CommandId.parse(text) for an id in text form"
         )
+    if type(order_id.market) is str and _is_in_range(order_id):
+        return order_id
+    order_id = CommandId(*map(plain, order_id))
     if not isinstance(order_id.market, str) or not _is_in_range(order_id):
         raise InvalidCommand(
             f"order_id is {tuple(order_id)!r}; it needs a market's symbol, an author of 32 bytes, "

@@ -7,7 +7,7 @@ Modules, in reading order::
     exact amounts and times   amounts.py, notation.py, timestamps.py
 """
 
-from gossipbook.genesis.amounts import MAX_DECIMALS, DecimalLike, Unit, plain
+from gossipbook.genesis.amounts import MAX_DECIMALS, DecimalLike, Unit
 from gossipbook.genesis.funds import Funds
 from gossipbook.genesis.market import (
     HALTED,
@@ -63,6 +63,5 @@ __all__ = [
     "Quorum",
     "Side",
     "ms_at",
-    "plain",
     "time_at",
 ]

@@ -5,11 +5,9 @@ All arithmetic is exact. It rounds only on request, and ignores the caller's dec
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from decimal import MAX_PREC, Context, Decimal, Overflow, Rounded
 from functools import partial
 from math import isfinite, ulp
-from operator import index
 from typing import Final, NamedTuple, TypeAlias
 
 from gossipbook.encoding import MAX_INTEGER
@@ -18,6 +16,7 @@ from gossipbook.errors import (
     InvalidGenesis,
 )
 from gossipbook.genesis.notation import digits, plain_repr
+from gossipbook.util.plain import plain as plain
 
 MAX_DECIMALS: Final = 18
 
@@ -50,6 +49,7 @@ class Unit(NamedTuple):
         self, value: DecimalLike | float, what: str, unit: str, symbol: str, *, up: bool
     ) -> Decimal:
         """Round the value up or down to a multiple of the unit."""
+        value = plain(value)
         exact = self._snap_float(value) if isinstance(value, float) else value
         count, rest = self._divide(exact, what, unit, symbol)
         count += up and rest > 0
@@ -97,6 +97,7 @@ class Unit(NamedTuple):
 
     def decimal(self, count: int) -> Decimal:
         """Return the value of `count` units. It is built from text to avoid context rounding."""
+        count = count if type(count) is int else plain(count)
         return Decimal(f"{count * self.mantissa}E-{self.decimals}")
 
     def text(self) -> str:
@@ -132,17 +133,6 @@ def count_of(size: Decimal, value: object) -> int:
     except (ArithmeticError, ValueError):
         return 0
     return count if 0 < count <= MAX_INTEGER and count == quotient else 0
-
-
-def plain(value: object) -> object:
-    """Convert an integer of another type, such as a NumPy integer, to `int`.
-
-    Any other value is returned unchanged.
-    """
-    if not isinstance(value, int | str | Decimal):
-        with suppress(TypeError):
-            return index(value)  # type: ignore[arg-type]
-    return value
 
 
 def exact_ratio(value: object) -> tuple[int, int]:

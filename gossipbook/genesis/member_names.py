@@ -15,6 +15,7 @@ from unicodedata import category, is_normalized, normalize
 
 from gossipbook.errors import InvalidGenesis
 from gossipbook.genesis.amounts import shorten
+from gossipbook.util.plain import plain
 
 MAX_MEMBER_NAME_LENGTH: Final = 32
 """The most code points in a name. Each takes up to 4 bytes in UTF-8."""
@@ -66,6 +67,7 @@ def name_key(name: str) -> str:
 
 def composed(text: str) -> str:
     """Return a typed name in NFC, without checking it. Any other value is returned unchanged."""
+    text = plain(text)
     may_be_name = type(text) is str and len(text) <= _MAX_TYPED_LENGTH
     return normalize("NFC", text) if may_be_name else text
 

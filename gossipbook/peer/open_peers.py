@@ -20,6 +20,7 @@ from gossipbook.peer.peer import POLL_S, Peer
 from gossipbook.stand_ins import dependence_on_keys, joined_by
 from gossipbook.transport.link_model import Links
 from gossipbook.transport.memory import MemoryNetwork
+from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 
 LINK_TIMEOUT_S = 60
@@ -28,6 +29,7 @@ LINK_TIMEOUT_S = 60
 log = logging.getLogger("gossipbook.peer")
 
 
+@plain_arguments
 @asynccontextmanager
 async def open_peers(
     genesis: Genesis,

@@ -16,6 +16,7 @@ from typing import Any, Generic, TypeVar
 import trio
 
 from gossipbook.errors import SubscriberLagged, UsageError
+from gossipbook.util.plain import plain
 
 T = TypeVar("T")
 
@@ -41,6 +42,7 @@ class Subscription(Generic[T]):
         ``feed`` maps each item to the value to yield, or to None to skip it. ``feed`` is called
         with None if nothing is published for ``wait_s()`` seconds.
         """
+        buffer = plain(buffer)
         if type(buffer) is not int or buffer < 1:
             raise UsageError(
                 f"invalid buffer={buffer!r}; give the number of items to keep, 1 or more"

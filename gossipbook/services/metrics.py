@@ -53,6 +53,7 @@ from gossipbook.peer_view import LinkStatus, PeerStatistics, Reachability
 from gossipbook.services.health import problems, warnings
 from gossipbook.services.ports import bound_address, listen
 from gossipbook.transport.address import HostPort
+from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 try:
@@ -90,6 +91,7 @@ T = TypeVar("T")
 DIVERGENCES = ("claimed", "healed", "unresolved")
 
 
+@plain_arguments
 @asynccontextmanager
 async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
     """Serve the peer's metrics at http://host:port/metrics and its health at /health, until the

@@ -17,6 +17,7 @@ from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import Admit, Remove
 from gossipbook.sim import adversaries, filler
 from gossipbook.transport.link_model import Link
+from gossipbook.util.plain import plain_arguments
 
 if TYPE_CHECKING:
     from gossipbook.sim.cluster import Cluster
@@ -83,6 +84,7 @@ class LinkQuality(Fault):
         cluster.set_link(cluster.usual_link)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Partition(Fault):
     """The group is partitioned from the other peers, in one direction or both."""
@@ -102,6 +104,7 @@ class Partition(Fault):
         cluster.heal()
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Undialable(Fault):
     """The peer is behind NAT: it can dial, but dials to it are never answered. Its existing links
@@ -119,6 +122,7 @@ class Undialable(Fault):
         cluster.set_dialable(self.peer, usual is None or self.peer in usual)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Crash(Fault):
     """The peer loses power. When the fault ends, it restarts with its store kept, lost or stale."""
@@ -137,6 +141,7 @@ class Crash(Fault):
         cluster.restart(self.peer, self.store)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Leave(Fault):
     """The peer shuts down gracefully, and restarts when the fault ends."""
@@ -151,6 +156,7 @@ class Leave(Fault):
         cluster.restart(self.peer)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Absence(Fault):
     """The peer leaves, and returns only after the other peers have pruned the entries that it
@@ -177,6 +183,7 @@ class Absence(Fault):
         cluster.restart(self.peer)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Admission(Fault):
     """A new peer joins and is admitted, as a witness if ``witness``. The peer is removed when the
@@ -205,6 +212,7 @@ class Admission(Fault):
         cluster.propose(Remove(guest.peer_id))
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class KeyLoss(Fault):
     """The peer loses its key and store. It returns with a new key, which replaces the old one."""
@@ -219,6 +227,7 @@ class KeyLoss(Fault):
         cluster.restart_with_new_key(self.peer)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True, repr=False)
 class MarketListing(Fault):
     """The witnesses approve a ``ListMarket`` change, which adds a market or changes its tick size,
@@ -248,6 +257,7 @@ class Join(Fault):
         cluster.join()
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class ClockOffset(Fault):
     """The peer's wall clock jumps by ``seconds``, and back when the fault ends."""
@@ -263,6 +273,7 @@ class ClockOffset(Fault):
         cluster.set_clock_offset(self.peer, 0)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class DiskFull(Fault):
     """Every write of the peer fails."""
@@ -277,6 +288,7 @@ class DiskFull(Fault):
         cluster.set_store_failing(self.peer, False)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Equivocate(Fault):
     """The peer signs conflicting versions of its log. It counts as Byzantine permanently."""
@@ -289,6 +301,7 @@ class Equivocate(Fault):
         cluster.equivocate(self.peer, self.branches)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Adversary(Fault):
     """The peer runs one of ``ADVERSARIES``. It still counts as Byzantine after the fault ends."""
@@ -308,6 +321,7 @@ class Adversary(Fault):
             adversary.stop()
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Corrupt(Fault):
     """Memory corruption in the "book" or the "trades" of one market. The peer detects and repairs

@@ -25,6 +25,7 @@ from gossipbook.book.commands import (
 from gossipbook.book.order_types import BY_NAME
 from gossipbook.genesis import Genesis, Market
 from gossipbook.randomness import SeededRandom
+from gossipbook.util.plain import plain
 
 __all__ = ["OrderFlow"]
 
@@ -45,7 +46,7 @@ class OrderFlow:
     def __init__(self, genesis: Genesis, seed: int | SeededRandom) -> None:
         self._markets = {market.symbol: market for market in genesis.markets}
         self._symbols = [market.symbol for market in genesis.markets]
-        self._random = seed if isinstance(seed, SeededRandom) else SeededRandom(seed)
+        self._random = seed if isinstance(seed, SeededRandom) else SeededRandom(plain(seed))
         self._mids_ticks = dict.fromkeys(self._symbols, MID_TICKS)
         self._placed: dict[Hashable, deque[OrderId]] = {}
 

@@ -33,10 +33,12 @@ from gossipbook.sim.faults import (
 )
 from gossipbook.sim.filler import never_placed
 from gossipbook.transport.link_model import Link
+from gossipbook.util.plain import plain_arguments
 
 # ---------------------------------------------------------------- orders
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class CancelNth:
     """Cancel the n-th order that this peer has placed. The index wraps around."""
@@ -44,6 +46,7 @@ class CancelNth:
     nth: int
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class ReplaceNth:
     """Replace the n-th order that this peer has placed. The index wraps around. The price is in
@@ -96,6 +99,7 @@ class _Step:
         printer.text(repr(self))
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class Submit(_Step):
     """Submit commands at a peer as one entry, and wait until the entry is persisted."""
@@ -104,6 +108,7 @@ class Submit(_Step):
     intents: tuple[Intent, ...]
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class SubmitNowait(_Step):
     """Submit commands at a peer as one entry, without waiting until the entry is persisted."""
@@ -112,6 +117,7 @@ class SubmitNowait(_Step):
     intents: tuple[Intent, ...]
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class SubmitAtCounterparty(_Step):
     """Submit commands at a counterparty as one entry, without waiting until it is persisted.
@@ -128,6 +134,7 @@ class SubmitAtCounterparty(_Step):
         _check_at_least(0, counterparty=self.counterparty)
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class TradeWithProgram(_Step):
     """Have a counterparty trade ``percent`` of a program's order, at that order's price.
@@ -147,6 +154,7 @@ class TradeWithProgram(_Step):
             raise UsageError(f"percent={self.percent!r}; give a whole number from 1 to 100")
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class RaceProgram(_Step):
     """Have a counterparty race the programs' next ``times`` cancels, replaces or immediate orders.
@@ -171,6 +179,7 @@ def _check_at_least(least: int, **numbers: int) -> None:
             raise UsageError(f"{name}={number!r}; give a whole number, {least} or more")
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class RunFor(_Step):
     """Advance simulated time."""
@@ -185,6 +194,7 @@ class Begin(_Step):
     fault: Fault
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True)
 class End(_Step):
     """End the fault with this number. Faults are numbered from 0, in ``Begin`` order."""
@@ -203,6 +213,7 @@ CounterpartyStep: TypeAlias = SubmitAtCounterparty | TradeWithProgram | RaceProg
 Step: TypeAlias = Submit | SubmitNowait | CounterpartyStep | RunFor | Begin | End
 
 
+@plain_arguments
 @dataclass(frozen=True, slots=True, repr=False)
 class Schedule:
     """A cluster's initial settings, and the steps to play in it.

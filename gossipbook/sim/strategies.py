@@ -71,6 +71,7 @@ from gossipbook.sim.schedule import (
     resolve,
 )
 from gossipbook.transport.link_model import Link, link_between
+from gossipbook.util.plain import plain_arguments
 
 __all__ = [
     "ADVERSARIES",
@@ -139,6 +140,7 @@ _LIFETIMES = st.sampled_from(
 )
 
 
+@plain_arguments
 @st.composite  # with st.builds, a failure would show the calls instead of the order
 def orders(
     draw: st.DrawFn,
@@ -204,6 +206,7 @@ _INTENT_KINDS = st.sampled_from(("order",) * 12 + ("cancel", "move", "resize", "
 _NTH = st.integers(0, 31)
 
 
+@plain_arguments
 def flows(
     genesis: Genesis,
     *,
@@ -226,6 +229,7 @@ def flows(
 # ---------------------------------------------------------------- faults
 
 
+@plain_arguments
 def links(*, max_loss_percent: int = 50) -> st.SearchStrategy[Link]:
     """Draw link properties, from perfect to barely usable."""
     percent = st.sampled_from((0, 1, 5, 20, 40, 50))
@@ -256,6 +260,7 @@ _DELAYS = ((0.0005, 0.002), (0.0005, 0.002), (0.02, 0.2))
 _VERIFY_DELAYS = ((0.0, 0.0), (0.0, 0.0), (0.001, 0.1))
 
 
+@plain_arguments
 @st.composite
 def fault_schedules(
     draw: st.DrawFn,

@@ -6,11 +6,11 @@ it redials forever, and a configuration under which it dials them all and learns
 
 from collections.abc import Iterable
 from dataclasses import replace
-from numbers import Integral
 
 from gossipbook.errors import UsageError
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.protocol.wiring import TransportTraits
+from gossipbook.util.plain import plain
 
 NEVER_US = 1 << 62
 
@@ -61,15 +61,11 @@ class Topology:
 
 
 def _checked_pair(pair: Iterable[int], peers: int) -> tuple[int, int]:
-    """Return the pair with its lower index first. Integers of NumPy are accepted."""
+    """Return the pair with its lower index first."""
     ends = list(pair) if isinstance(pair, Iterable) else []
-    indices = sorted({int(end) for end in ends if _is_index(end, peers)})
+    indices = sorted({end for end in map(plain, ends) if type(end) is int and 0 <= end < peers})
     if len(ends) != 2 or len(indices) != 2:
         raise UsageError(
             f"topology has the pair {pair!r}; give two different peers from 0 to {peers - 1}"
         )
     return indices[0], indices[1]
-
-
-def _is_index(value: object, peers: int) -> bool:
-    return isinstance(value, Integral) and not isinstance(value, bool) and 0 <= int(value) < peers

@@ -31,8 +31,10 @@ from gossipbook.storage.sqlite.files import absolute, lock, unlock
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
 from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.plain import plain_arguments
 
 
+@plain_arguments
 def last_word(store: str | os.PathLike[str], keypair: Keypair) -> str:
     """Retire a witness from its network, and return its last word (signed final vote state). The
     result is one line of text, to be passed to the peer that creates the next network.
@@ -55,6 +57,7 @@ def last_word(store: str | os.PathLike[str], keypair: Keypair) -> str:
     return str(word.signed_by(keypair, genesis.network_id))
 
 
+@plain_arguments
 def continue_network(
     store: str | os.PathLike[str],
     network_file: str | os.PathLike[str],

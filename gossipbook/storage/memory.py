@@ -19,6 +19,7 @@ from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.memory_ledger import MemoryLedger
+from gossipbook.util.plain import plain
 
 
 class MemoryStore:
@@ -28,7 +29,7 @@ class MemoryStore:
     """
 
     def __init__(self, *, write_s: float = 0.0) -> None:
-        self.write_s = write_s
+        self.write_s: float = plain(write_s)
         self.failing = False
         """While True, every write is rolled back, as on a full disk."""
         self._kept = StoredState()

@@ -23,6 +23,7 @@ from gossipbook.testing.determinism import run_deterministically
 from gossipbook.testing.host import Program
 from gossipbook.testing.player import Player
 from gossipbook.testing.timeline import Timeline
+from gossipbook.util.plain import plain_arguments
 
 ABSENCE_CHECKPOINT_EVERY = 256
 """The maximum number of commands between checkpoints in a schedule with an ``Absence`` fault. One
@@ -43,6 +44,7 @@ from gossipbook.testing import *
 """
 
 
+@plain_arguments
 def run_programs(
     schedule: Schedule,
     genesis: Genesis,

@@ -66,6 +66,7 @@ from gossipbook.sim.schedule import (
 )
 from gossipbook.sim.strategies import DISTANT_LINKS, LOTS, TICKS, intents
 from gossipbook.transport.link_model import Link
+from gossipbook.util.plain import plain_arguments
 
 FAULT_KINDS = (
     "partition",
@@ -140,6 +141,7 @@ lot size, so many more revisions could overflow the prices or quantities of rest
 _T = TypeVar("_T")
 
 
+@plain_arguments
 def schedules(
     genesis: Genesis,
     *,

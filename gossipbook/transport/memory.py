@@ -44,6 +44,7 @@ from gossipbook.transport.link_model import (
     trip_us,
 )
 from gossipbook.util.alarms import new_alarm
+from gossipbook.util.plain import plain
 
 __all__ = ["NetworkCounters"]
 
@@ -91,7 +92,7 @@ class MemoryNetwork:
     def __init__(self, *, seed: int = 0, link: Links | None = None) -> None:
         self.link = INSTANT if link is None else checked_links(link)
         self.counters = NetworkCounters()
-        self._random_streams = RandomStreams(SeededRandom(seed))  # by sender and receiver
+        self._random_streams = RandomStreams(SeededRandom(plain(seed)))  # by sender and receiver
         self._endpoints: dict[Address, MemoryEndpoint] = {}
         self._partition = NO_PARTITION
         self._undialable: set[Address] = set()
@@ -109,7 +110,7 @@ class MemoryNetwork:
         if address is None:
             address = f"peer-{self._named_count}"
             self._named_count += 1
-        transport = MemoryTransport(self, address)
+        transport = MemoryTransport(self, plain(address))
         if not dialable:
             self.set_dialable(address, False)
         return transport

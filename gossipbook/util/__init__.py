@@ -6,6 +6,7 @@ Modules::
     durable files and locks    disk.py, file_locks.py, descriptors.py
     reading and writing text   text.py, toml.py, toml_slips.py, csv_writer.py, terminal.py
     rate and size limits       limits.py
+    NumPy values and enums     plain.py
     imports and old pickles    lazy_imports.py, pickles.py
     checks of the environment  trio_only.py, ed25519_vectors.py
 """

@@ -26,6 +26,7 @@ from gossipbook.services.web.guard import Access, Guard
 from gossipbook.services.web.tokens import load_token, new_token
 from gossipbook.transport.address import HostPort
 from gossipbook.util.descriptors import close_on_fork
+from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 __all__ = ["load_token", "serve"]
@@ -35,6 +36,7 @@ RESTART_S = 1.0
 log = logging.getLogger("gossipbook.web")
 
 
+@plain_arguments
 @asynccontextmanager
 async def serve(
     peer: Peer,

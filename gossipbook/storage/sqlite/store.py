@@ -44,11 +44,13 @@ from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger, ledger_path
 from gossipbook.storage.sqlite.reader import OtherNetwork
 from gossipbook.storage.sqlite.worker import Worker
+from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 
 log = logging.getLogger("gossipbook.storage")
 
 
+@plain_arguments
 class SqliteStore:
     """A store for one peer's logs in an SQLite file, which is created if it is missing. The ledger
     is in ``PATH.ledger``.

@@ -1,0 +1,52 @@
+"""Converts a caller's NumPy values and enum members to built-in types, at the public API.
+
+The code behind that boundary relies on exact types: a NumPy integer overflows, and a member of a
+``(str, Enum)`` class formats as its name. Nothing is validated here, and a bool stays a bool.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
+from functools import wraps
+from operator import index
+from types import NoneType
+from typing import Any, TypeVar, cast
+
+_Function = TypeVar("_Function", bound=Callable[..., object])
+
+_UNCHANGED = frozenset({int, str, bool, float, bytes, Decimal, NoneType})
+_NUMPY_KINDS = tuple("biufU")  # bools, numbers and text; a time would become a bare integer
+
+
+def plain(value: Any) -> Any:
+    """Return an integer as ``int``, a string as ``str``, and NumPy's values as Python's, also
+    inside a list, tuple or set. Any other value is returned unchanged.
+    """
+    if type(value) in _UNCHANGED:
+        return value
+    if isinstance(value, str):
+        return str.__str__(value)
+    if type(value) in (list, tuple, set, frozenset):
+        return type(value)(map(plain, value))
+    with suppress(AttributeError):
+        if value.dtype.kind in _NUMPY_KINDS:
+            return value.tolist()
+    with suppress(TypeError):
+        return index(value)
+    return value
+
+
+def plain_arguments(function: _Function) -> _Function:
+    """Decorate a function or a class, so that it gets its arguments through ``plain``.
+
+    This takes microseconds, so frequent calls use ``plain`` itself.
+    """
+    if isinstance(function, type):
+        function.__init__ = plain_arguments(function.__init__)  # type: ignore[misc]
+        return function
+
+    @wraps(function)
+    def converting(*arguments: Any, **options: Any) -> object:
+        return function(*plain(arguments), **{name: plain(options[name]) for name in options})
+
+    return cast(_Function, converting)
