@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from itertools import takewhile
 
 import gossipbook as gb
 from gossipbook.cli.common.settlement import (
@@ -42,11 +43,17 @@ class Export:
             own = replace(query, start=starts.get(snapshot.symbol))
             self.readings[snapshot.symbol] = source.begin(snapshot, own)
 
-    def rows(self, names: Mapping[gb.PeerId, str], *, net: bool) -> Iterator[TradeRow | NetRow]:
-        """Yield the rows, market by market. Raises HistoryForgotten if trades are missing."""
+    def rows(
+        self, names: Mapping[gb.PeerId, str], *, net: bool, end: int | None
+    ) -> Iterator[TradeRow | NetRow]:
+        """Yield the rows, market by market, of the trades numbered below ``end``, if it is given.
+        Raises HistoryForgotten if trades are missing.
+        """
         keys_of, member = self._source.state.roster.directory.keys_of, self._query.keys[:1]
         for symbol, reading in self.readings.items():
             numbered = self._source.trades(symbol, reading)
+            if end is not None:
+                numbered = takewhile(lambda pair: pair[0] < end, numbered)
             if net:
                 trades = (trade for _, trade in numbered)
                 yield from net_rows(symbol, trades, names, keys_of, *member)

@@ -18,10 +18,16 @@ class Series:
         self._saved = saved
         self._keys = keys
         self._snapshots = {snapshot.symbol: snapshot for snapshot in source.snapshots}
+        self._is_continued = saved.network != source.state.networks[0]
 
     def start_of(self, symbol: str) -> int:
         """Return the number at which the earlier exports of a market have ended."""
         return self._saved.next.get(symbol, self._snapshots[symbol].first)
+
+    def end_of_repeat(self, symbol: str, start: int) -> int | None:
+        """Return the market's cursor if an export from ``start`` repeats earlier ones."""
+        cursor = self._saved.next.get(symbol, 0)
+        return cursor if start < cursor and not self._is_lost(symbol) else None
 
     def check(self, starts: Mapping[str, int]) -> list[str]:
         """Return warnings of how an export from ``starts`` fails to continue the series. Raises
@@ -35,8 +41,8 @@ class Series:
         ]
         for symbol, start in starts.items():
             if (cursor := self._saved.next.get(symbol)) == start:
-                warnings += self._check_last_trade(self._snapshots[symbol], start)
-            elif cursor is not None:
+                warnings += self._check_last_trade(symbol, start - 1)
+            elif cursor is not None and self.end_of_repeat(symbol, start) is None:
                 warnings.append(f"--start moves the cursor of {symbol} from {cursor} to {start}")
         return [*warnings, *self._warnings_of_added_keys(starts)]
 
@@ -49,24 +55,30 @@ class Series:
                 if trade := self._describe_trade(self._snapshots[symbol], end - 1):
                     last[symbol] = trade
         member = [key.hex() for key in self._keys]
-        return Cursors(self._source.state.networks[0], member, {**saved.next, **ends}, last)
+        network = self._source.state.networks[0]
+        if self._is_continued and any(map(self._is_lost, self._snapshots.keys() - ends.keys())):
+            network = saved.network  # so that the other markets' losses are still detected
+        return Cursors(network, member, {**saved.next, **ends}, last)
 
-    def _check_last_trade(self, snapshot: Snapshot, cursor: int) -> Iterator[str]:
-        """A continuation that has lost final trades gives their numbers to new ones."""
-        symbol, number = snapshot.symbol, cursor - 1
+    def _is_lost(self, symbol: str) -> bool:
+        """Return whether a continuation has lost the trade before a market's cursor."""
+        snapshot, number = self._snapshots[symbol], self.start_of(symbol) - 1
         expected = self._saved.last.get(symbol, "")
         if not expected.startswith(f"{number} "):  # no trade yet, or a cursor that was edited
-            return
+            return False
         found = self._describe_trade(snapshot, number)
-        is_continued = self._saved.network != self._source.state.networks[0]
-        if found not in (None, expected) or (is_continued and cursor > snapshot.end):
+        return found not in (None, expected) or (self._is_continued and number >= snapshot.end)
+
+    def _check_last_trade(self, symbol: str, number: int) -> Iterator[str]:
+        if self._is_lost(symbol):
             raise gb.UsageError(
                 f"trade {number} of {symbol} was exported, but is not in this ledger: the network "
                 "was continued from an earlier state, and new trades reuse the numbers of lost "
                 "ones. Compare the earlier exports with one without --cursors, and then add "
                 f"--market {symbol} --start NUMBER, with the first number at which they differ"
             )
-        if found is None and is_continued:
+        is_in_doubt = self._is_continued and symbol in self._saved.last
+        if is_in_doubt and self._describe_trade(self._snapshots[symbol], number) is None:
             yield (
                 f"the network was continued, and trade {number} of {symbol} cannot be read; if it "
                 "was lost in the continuation, this export skips the trades that took its place"

@@ -99,10 +99,24 @@ def test_closed_stdout_is_refused(store, monkeypatch):
         trades.main([str(store)], standalone_mode=False)
 
 
-def test_start_moves_a_saved_cursor_with_a_warning(store, cursors):
-    run("trades", store, "--cursors", cursors)
-    again = run("trades", store, "--cursors", cursors, "--market", "TEA", "--start", 4)
-    assert numbers(again) == [("TEA", 4)] and "cursor of TEA from 5 to 4" in again.stderr
+@pytest.mark.parametrize(("before", "repeated"), [(2, [1]), (4, [1, 2]), (None, [1, 2])])
+def test_repeat_neither_moves_nor_passes_the_cursor(store, cursors, written, before, repeated):
+    export = partial(run, "trades", store, "--cursors", cursors, "--market", "TEA")
+    export("--before", written[1][3].time.isoformat())
+    saved = cursors.read_bytes()
+    period = ["--before", written[1][before].time.isoformat()] if before else []
+    again = export("--start", 1, *period)
+    assert numbers(again) == [("TEA", number) for number in repeated]
+    assert again.stderr == "note: this export is a repeat; the cursor stays at 3\n"
+    assert cursors.read_bytes() == saved
+
+
+def test_start_past_the_cursor_skips_trades_with_a_warning(store, cursors, written):
+    export = partial(run, "trades", store, "--cursors", cursors, "--market", "TEA")
+    export("--before", written[1][2].time.isoformat())
+    later = export("--start", 4)
+    assert numbers(later) == [("TEA", 4)] and "cursor of TEA from 2 to 4" in later.stderr
+    assert numbers(export()) == []
 
 
 def test_cursors_stay_if_the_export_has_a_gap(store, cursors, written):
@@ -243,6 +257,7 @@ def test_cursors_hold_in_a_continuation(exported, cursors):
 def test_cursor_is_refused_if_a_continuation_has_lost_its_last_trade(exported, cursors, new_trades):
     continue_from(exported[1], new_trades)
     export = partial(run, "trades", exported[1], "--cursors", cursors)
+    assert export("--market", "IDLE").exit_code == 0  # must not hide the loss
     refused = export()
     assert (refused.exit_code, refused.stdout) == (2, "")
     assert "trade 1 of TEA was exported, but is not in this ledger" in refused.stderr
