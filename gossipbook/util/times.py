@@ -32,6 +32,9 @@ _OFFSET = re.compile(
     re.VERBOSE,
 )
 _UTC_NAMES = ("Z", "UTC", "GMT")
+_MAX_OFFSET = timedelta(hours=14)
+# Listed one by one, because any other is probably the end of a range, as in 09:00-09:45.
+_WESTERN_OFFSETS = {timedelta(hours=hours) for hours in (*range(13), 2.5, 3.5, 4.5, 9.5)}
 
 
 def parse_time(text: str, *, require_zone: bool = False) -> datetime:
@@ -72,6 +75,8 @@ def _parse(text: str, require_zone: bool) -> datetime:
     zone = text[clock.end() :].strip()
     if len(clock["digits"]) <= 2 and re.fullmatch("-[0-9]{1,2}", zone):
         raise UsageError(f"{zone} after an hour could be an offset or minutes")
+    if re.fullmatch(r",? (0?[0-9]|1[01]):?[0-9]{2} ?-12(:?00)?", text[day.end() :]):
+        raise UsageError("it looks like a range of hours")  # nobody lives at the offset -12:00
     if require_zone and not zone:
         raise UsageError("it has no time zone")
     return midnight + (time_of_day - _read_offset(zone))
@@ -135,8 +140,10 @@ def _read_offset(zone: str) -> timedelta:
     if match is None:
         raise UsageError(_why_no_offset(zone))
     offset = _duration(*_split(match["digits"]))
-    if offset >= timedelta(hours=24):
-        raise UsageError(f"the offset {zone} is a day or more")
+    if match["sign"] != "+" and offset not in _WESTERN_OFFSETS:
+        raise UsageError(f"no time zone has the offset {zone}, and a range of hours is not a time")
+    if offset > _MAX_OFFSET:
+        raise UsageError(f"no time zone has the offset {zone}")
     return offset if match["sign"] == "+" else -offset
 
 

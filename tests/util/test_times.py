@@ -14,7 +14,8 @@ from gossipbook.services.json_fields import exact
 from gossipbook.util.times import parse_time, restore_plus
 
 HALF_PAST_FOUR = datetime(2030, 1, 31, 16, 30, tzinfo=UTC)  # the Thursday of week 5
-OFFSETS = st.integers(-1439, 1439).map(lambda minutes: timezone(timedelta(minutes=minutes)))
+MINUTES = st.integers(0, 840) | st.sampled_from([*range(-660, 0, 60), -150, -210, -570])
+OFFSETS = MINUTES.map(lambda minutes: timezone(timedelta(minutes=minutes)))
 TIMES = st.datetimes(datetime(1000, 1, 2), datetime(9999, 12, 30), timezones=OFFSETS)
 
 
@@ -26,8 +27,8 @@ TIMES = st.datetimes(datetime(1000, 1, 2), datetime(9999, 12, 30), timezones=OFF
         *("2030-01-31T17:30+01", "2030-01-31 17:30 UTC+1", "2030-01-31T22+05:30"),
         *("2030-01-31T11:30\u221205:00", "2030-1-31 9:30-7", "2030/01/31, 16:30:00,000-00:00"),
         *("20300131T173000+0100", "2030-W05-4T16:30Z", "2030W054T1630Z", "2030-01-31_16:30Z"),
-        *(" 2030-01-31\u00a016:30:00.000000999Z\n", "2030-01-30T24:00-16:30"),
-        "2030-01-31T16:49:32+00:19:32",
+        *(" 2030-01-31\u00a016:30:00.000000999Z\n", "2030-01-31T24:00+07:30"),
+        *("2030-01-31T16:49:32+00:19:32", "2030-01-31T04:30-12:00"),
     ],
 )
 def test_ordinary_spelling_is_read(text):
@@ -75,7 +76,11 @@ def test_time_without_zone_is_in_utc_unless_a_zone_is_required(text, fields, mis
         ("2030-01-31T17:30+5.5", "'+5.5' is not a time zone"),
         ("2030-01-31T17:30+530", "'+530' is not a time zone"),
         ("2030-01-31T17:30Z+01:00", "is not a time zone"),
-        ("2030-01-31T17:30+24:00", "a day or more"),
+        ("2030-01-31T17:30+14:01", "no time zone has the offset +14:01"),
+        ("2030-01-31 09:00-17:00", "a range of hours"),
+        ("2030-01-31T0900-1300", "a range of hours"),
+        ("2030-01-31 9:00-9:45", "a range of hours"),
+        ("2030-01-31 09:00-12:00", "a range of hours"),
         ("2030-01-31T17:30+01:60", "end at 59, not 60"),
         ("2030-01-31T23:59:60Z", "end at 59, not 60"),
         ("2030-01-31T24:01", "24:01 is after 24:00"),
