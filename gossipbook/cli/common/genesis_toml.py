@@ -3,6 +3,7 @@
 Unknown keys are errors: ignoring a misspelt `tick_size` would silently define a different market.
 """
 
+from contextlib import suppress
 from difflib import get_close_matches
 from typing import Any
 
@@ -11,6 +12,7 @@ from gossipbook.cli.common.market_toml import MARKET_KEYS, dotted_key, make_mark
 from gossipbook.cli.common.output import printable
 from gossipbook.genesis.amounts import shorten
 from gossipbook.genesis.member_names import composed, name_key, with_composed_names
+from gossipbook.identity import is_valid_peer_id
 from gossipbook.util.toml import read_table
 
 OPTIONS = "start members witnesses quorum checkpoint_every"
@@ -46,6 +48,8 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
                 "move it above the first [[markets]]"
             )
         check_keys(f"market {number}", market, "symbol", MARKET_KEYS)
+    if members in ({}, []):
+        raise gb.UsageError("members is empty; add a member, or remove it to let anyone trade")
     if isinstance(members, dict):
         for key in sorted(members.keys() & set(MARKET_KEYS.split())):
             if not isinstance(members[key], str) or len(members[key]) != 64:
@@ -117,10 +121,10 @@ def read_members(table: dict[str, Any]) -> dict[str, bytes]:
 
 def peer_id(digits: object) -> bytes:
     """Parse a peer id in hex, as `gossipbook keygen` prints it. Raises UsageError."""
-    try:
-        return bytes.fromhex(str(digits))
-    except ValueError:
-        raise gb.UsageError(
-            f"the member {str(digits)[:80]!r} is not a peer id; write the 64 hex digits that "
-            "`gossipbook keygen FILE` printed"
-        ) from None
+    with suppress(ValueError):
+        if is_valid_peer_id(key := bytes.fromhex(str(digits))):
+            return key
+    raise gb.UsageError(
+        f"the member {str(digits)[:80]!r} is not a peer id; write the 64 hex digits that "
+        "`gossipbook keygen FILE` printed"
+    )

@@ -89,7 +89,7 @@ def test_integer_sizes_need_no_quotes(tmp_path: Path) -> None:
         (f'name = "n"\n{ONE}members = []', r"members is below a \[\[markets\]\].* move it"),
         (f'name = "n"\ncheckpoint_every = "5"\n{ONE}', "checkpoint_every='5'; give a number"),
         (f'name = "n"\nmembers = ["abc"]\n{ONE}', "the member 'abc' is not a peer id; .*keygen"),
-        (f'name = "n"\nmembers = ["{"00" * 32}"]\n{ONE}', "is not a public key"),
+        (f'name = "n"\nmembers = ["{"00" * 32}"]\n{ONE}', "is not a peer id"),
         (f'name = "n"\nmembers = "x"\n{ONE}', r"write \[members\]"),
         (
             f'name = "n"\nstart = 2026-01-01T00:00:00\n{ONE}',

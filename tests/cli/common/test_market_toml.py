@@ -109,3 +109,18 @@ def test_funds_written_under_the_members_table_are_refused(tmp_path: Path) -> No
 def test_open_network_accepts_funds_only_for_individual_keys(tmp_path: Path) -> None:
     assert "funds for all would limit nothing" in make(tmp_path, "funds.cash = 5", "").stderr
     assert make(tmp_path, f"member_funds.{BOB.peer_id.hex()}.cash = 5", "").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("terms", "members", "advice"),
+    [
+        (TERMS, NAMES, "write the most common amounts as funds = {"),
+        (f"member_funds.{'0' * 64}.cash = 1", NAMES, "write a name from [members]"),
+        ("member_funds.bob.cash = 1", '[members]\nbob = "abcd"', "write the 64 hex digits"),
+        ("", "[members]", "remove it to let anyone trade"),
+    ],
+    ids=["too many rows", "invalid key", "short key", "no members"],
+)
+def test_advice_is_for_toml_and_not_for_python(tmp_path, monkeypatch, terms, members, advice):
+    monkeypatch.setattr("gossipbook.cli.common.market_toml.MAX_FUNDED_KEYS", 1)
+    assert advice in make(tmp_path, terms, members).stderr

@@ -184,3 +184,12 @@ async def test_overruled_witness_is_notified(caplog: pytest.LogCaptureFixture) -
         )
         (record,) = [record for record in caplog.records if "overruled" in record.message]
         assert (record.levelname, record.market) == ("WARNING", "BTC-USD")
+
+
+async def test_full_table_of_funds_is_refused_with_advice_for_the_prompt(monkeypatch) -> None:
+    monkeypatch.setattr("gossipbook.cli.prompt.listings.MAX_FUNDED_KEYS", 1)
+    genesis = gb.Genesis("club", [gb.Market("TEA", funds=gb.Funds(5))], {"alice": ALICE.peer_id})
+    async with desk(ALICE, genesis) as alice:
+        with pytest.raises(gb.UsageError, match="no more fit; use `clear funds`"):
+            await alice.do("list TEA member alice cash 5")
+        assert (await alice.do("list TEA cash 5")).fields["done"]

@@ -60,7 +60,7 @@ async def test_invalid_or_taken_name_is_refused(tmp_path: Path, line: str, messa
     [
         ("[members", "a heading that is not closed"),
         ("dave = 1", "write [members]"),
-        ("[members]\ndave = 'ca93'", "is not a public key"),
+        ("[members]\ndave = 'ca93'", "is not a peer id"),
         (f"[members]\nbob = '{DAVE.hex()}'", "bob is the name of"),
     ],
 )
