@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from cli.desks import ALICE, desk
+from cli.desks import ALICE, BOB, desk
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.prompt.arguments import join_times
+from gossipbook.cli.prompt.arguments import as_options, join_times
 from gossipbook.cli.prompt.commands import prompt
 
 pytestmark = virtual_time
@@ -114,3 +114,28 @@ async def test_completion_offers_valid_next_words() -> None:
 )
 async def test_words_of_a_time_are_joined_up_to_the_next_argument(words: list[str]) -> None:
     assert join_times(" ".join(words).split()) == words
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("funds {}", "funds {} --in TEA", "funds --in TEA {}", "funds --in {}"),
+        *("position --member {} --in TEA", "ledger --member {} --in TEA", "fills --member {} 5"),
+        *("list TEA --member {} --cash 5", "list {} --self-trade allow", "buy 1 2 --in {} --id 3"),
+        *("invite {} --for 1h", "invite {} --lost-key", "admit {0} --as {0} --witness --force"),
+        *("remove {} --force", "replace-key {0} {0} --force", "name {0} {0}"),
+    ],
+)
+async def test_any_keyword_can_be_a_name_or_a_symbol(line: str) -> None:
+    params = [param for command in prompt.commands.values() for param in command.params]
+    for keyword in {param.opts[0].removeprefix("--") for param in params}:
+        meant = line.format(keyword)
+        assert as_options(join_times(meant.replace("--", "").split())) == meant.split()
+
+
+async def test_member_called_all_has_funds_and_does_not_hide_the_others() -> None:
+    members = {"alice": ALICE.peer_id, "all": BOB.peer_id}
+    genesis = gb.Genesis("club", [gb.Market("TEA", funds=gb.Funds(5, 50))], members)
+    async with desk(ALICE, genesis) as alice:
+        for line, shown in [("funds All", ["all"]), ("funds all", ["alice", "all"])]:
+            assert [row.split()[1] for row in (await alice.output(line))[1:]] == shown

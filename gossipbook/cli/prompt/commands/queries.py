@@ -86,10 +86,12 @@ async def funds(session: SessionState, who: str | None, market: str | None) -> A
     """Show available funds: how much you can still sell and spend.
 
     These are your allotted funds, adjusted for trades, minus the amounts that open orders reserve.
-    `funds bob` shows one member's, and `funds all` every member's.
+    `funds bob` shows one member's, and `funds all` every member's. For a member who is called
+    "all", write `funds All`.
     """
     peer = session.peer
-    if who is not None and who.lower() == "all":
+    is_name = who != "all" and "all" in map(str.lower, peer.all_names.values())
+    if who is not None and who.lower() == "all" and not is_name:
         named = {key for listed in peer.genesis.markets for key in listed.funds or () if key}
         keys = peer.membership.members or {*known_keys(peer), *named}
         return answer_funds(peer, [key for key in keys if not peer.replica.is_closed(key)], market)
@@ -162,9 +164,10 @@ async def orders(
 )
 async def order(session: SessionState, order_id: gb.OrderId) -> Answer:
     """Show any member's order, with its full id."""
-    if session.peer.order(order_id) is None:
-        raise gb.UsageError(f"this peer holds no order {session.names.order(order_id)} (yet)")
     line, fields = session.names.describe_order(order_id)
+    if session.peer.order(order_id) is None:
+        why = " (yet)" if fields["state"] == "waiting" else ": it was pruned, or never existed"
+        raise gb.UsageError(f"this peer holds no order {session.names.order(order_id)}{why}")
     return Answer([line, Line(f"id: {order_id}", "dim")], {"order": fields})
 
 

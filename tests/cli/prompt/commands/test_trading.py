@@ -118,7 +118,7 @@ async def test_order_of_another_author_can_be_shown_but_not_cancelled() -> None:
         with pytest.raises(gb.UsageError, match="only the author of an order may cancel"):
             await bob.do(f"cancel {whole_id}")
         unknown = f"BTC-USD/{CAROL.peer_id.hex()}/5/0"
-        with pytest.raises(gb.UsageError, match="holds no order carol/6"):
+        with pytest.raises(gb.UsageError, match=r"holds no order carol/6 \(yet\)"):
             await bob.do(f"order {unknown}")
 
 
@@ -145,6 +145,17 @@ async def test_order_number_survives_restart() -> None:
         assert [order["number"] for order in newest["orders"]] == ["4"] and newest["total"] == 3
         assert await again.output("cancel 3") == ["#3 buy 2.0 at 51.0 in BTC-USD: cancelled"]
         assert (await again.do("buy 1 1")).fields["order"]["number"] == "6"
+
+
+async def test_pruned_order_is_not_reported_as_still_to_come() -> None:
+    members = {"alice": ALICE.peer_id, "bob": BOB.peer_id}
+    genesis = gb.Genesis("short memory", MARKETS, members=members, checkpoint_every=2)
+    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        for _ in range(10):
+            await alice.do("buy 1 50 ioc")
+            await trio.sleep(2)
+        with pytest.raises(gb.UsageError, match="holds no order alice/1: it was pruned"):
+            await bob.do(f"order BTC-USD/{ALICE.peer_id.hex()}/0/0")
 
 
 async def test_order_number_survives_pruning() -> None:
