@@ -5,6 +5,7 @@ may reuse a number. The order ids in the results are translated back to these nu
 """
 
 import json
+import re
 from collections.abc import Iterator
 from difflib import unified_diff
 from itertools import chain, groupby, islice
@@ -101,6 +102,11 @@ def read_file(path: str) -> list[cases.Case]:
             break
     else:
         raise gb.UsageError(f"{path} is empty, or has only comments")
+    if re.match(r"\[\s*([\[\]{]|$)|\{$", lines[-1].strip()):
+        raise gb.UsageError(
+            f"{path}:{len(lines)}: this is a JSON array or indented JSON, but cases have one "
+            "object per line; convert it with `jq -c '[.] | flatten[]'`"
+        )
     if lines[-1].lstrip().startswith("{"):
         return cases.read_cases(path, chain(lines, rest))
     rest = table_lines(path, chain(lines, rest))

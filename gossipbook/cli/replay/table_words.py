@@ -65,6 +65,8 @@ _ACTION_CODES = {
     **_meaning("e, f, t", action="fill"),
 }
 _TYPE_CODES = _meaning("l", type="limit") | _meaning("m", type="market")
+# Next to L, other letters are ambiguous: M is market or modify, A add or amend, D day or delete.
+_MIXED_CODES = _meaning("l", type="limit") | _meaning("c, x", action="cancel")
 _POST_ONLY_CODES = _meaning("true, yes, y, 1", tif="post") | _meaning("false, no, n, 0", tif="gtc")
 
 SIDE_NAMES = "side", "direction", "buy/sell", "b/s", "order side", "bid/ask"
@@ -97,8 +99,11 @@ class WordColumn(NamedTuple):
 def find_word_columns(heads: Sequence[str], rows: Sequence[Row]) -> list[WordColumn]:
     """Return the columns that specify the side, action, order type or time in force."""
     found: list[WordColumn] = []
-    for names, codes in _CANDIDATES:
+    for names, usual_codes in _CANDIDATES:
         for column in columns_named(heads, names):
+            codes = usual_codes
+            if names in (ACTION_NAMES, TYPE_NAMES) and column_for("action", found) is None:
+                codes = _action_codes(column, rows) or usual_codes
             has_side = column_for("side", found) is not None
             words = _interpret(column, rows, codes if has_side else _SIDE_CODES | codes)
             if _is_used(words, has_side=has_side):
@@ -173,6 +178,15 @@ def status_action(text: str) -> str | None:
 
 def is_side(text: str) -> bool:
     return "side" in (_parse(text, _SIDE_CODES) or {})
+
+
+def _action_codes(column: Column, rows: Sequence[Row]) -> dict[str, Traits] | None:
+    """Return the codes of a column whose letters show that it holds actions, whatever its name."""
+    values = {spelling(text) for text in set(map(column.text, rows))}
+    if "l" in values:
+        return _MIXED_CODES if values & {"c", "x"} else None
+    is_other_kind = values & {"b", "p", "limit", "lmt"}  # bid and ask, put and call, order types
+    return _ACTION_CODES if values & {"a", "n", "c", "x"} and not is_other_kind else None
 
 
 def _interpret(column: Column, rows: Sequence[Row], codes: Mapping[str, Traits]) -> WordColumn:

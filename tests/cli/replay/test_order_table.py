@@ -65,6 +65,22 @@ def test_report_shows_the_original_id_and_number_of_each_order(replay: Replay) -
     assert outcome.rows("asks") == ["line 4 11.0 1", "line 5 11.0 3"]
 
 
+@pytest.mark.parametrize("head", ["type", "action"])
+def test_letters_mean_the_same_under_type_and_action(replay: Replay, head: str) -> None:
+    table = head + ",id,side,price,qty\n{0},a,B,10,5\n{1},a,B,10,2\n{0},b,S,10,3\n"
+    for letters, trades in [("LC", []), ("AC", []), ("ND", []), ("AM", ["b a 10 2"])]:
+        assert replay(table.format(*letters)).rows("trades") == trades
+    ambiguous = replay(table.format(*"LC") + "M,b,S,10,1")
+    assert ambiguous.status == 2 and f"5: column '{head}': 'M'" in ambiguous.stderr
+
+
+def test_json_document_is_not_taken_for_a_table(replay: Replay) -> None:
+    for text in ('[\n {"op": "case"}\n]', '[{"op": "case"}]', "[]", '{\n "op": "case"\n}'):
+        outcome = replay(text)
+        assert outcome.status == 2 and "one object per line" in outcome.stderr
+    assert replay("[Orders]\nside,price,qty\nbuy,1,1").status == 0
+
+
 def test_each_symbol_has_its_own_book_ids_and_units(replay: Replay) -> None:
     outcome = replay(
         "id,pair,action,side,price,qty\n1,BTC,new,buy,50000,1\n1,ETH,new,sell,0.5,1\n"
@@ -130,6 +146,8 @@ def test_order_type_and_time_in_force_are_combined(
         ("type", "spot", "margin"),
         ("type", "trade", "trade"),
         ("type", "sell", "buy"),
+        ("type", "B", "A"),
+        ("type", "C", "P"),
         ("action", "open", "close"),
         ("status", "x", "y"),
         ("order type", "1", "2"),
