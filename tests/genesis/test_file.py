@@ -1,8 +1,11 @@
 """Network files round-trip exactly, and any corruption is detected."""
 
 import os
+import quopri
 from collections.abc import Callable
 from pathlib import Path
+from textwrap import fill, indent
+from unicodedata import normalize
 
 import pytest
 
@@ -76,6 +79,35 @@ def test_load_tolerates_whitespace_changes(
     assert gb.Genesis.load(path) == NAMED
 
 
+def wrapped(text: str, width: int = 72) -> str:
+    return "\n".join(fill(line, width, break_on_hyphens=False) for line in text.splitlines())
+
+
+MAIL_PROGRAMS: dict[str, Callable[[str], str]] = {
+    "wrapped": wrapped,
+    "wrapped at a hyphen": lambda text: text.replace("-", "-\n"),
+    "reflowed": lambda text: wrapped(text.replace("\n", " "), 78),
+    "quoted twice": lambda text: indent(wrapped(indent(text, "> "), 76), ">"),
+    "in a message": lambda text: f"Hello,\n```\n{text}```\n-- \nAnn\n",
+    "no-break spaces": lambda text: text.replace(" ", "\xa0"),
+    "decomposed": lambda text: normalize("NFD", text),
+    "quoted-printable": lambda text: quopri.encodestring(wrapped(text).encode()).decode(),
+}
+
+
+@pytest.mark.parametrize("program", MAIL_PROGRAMS)
+def test_network_file_survives_mail(path: Path, program: str) -> None:
+    revision = gb.Market("end", funds={BOB: gb.Funds(5, 500)}, closes=gb.HALTED)
+    sent = gb.Genesis("member  id =41", MARKETS, {"genesis": ALICE, "José-Luis": BOB})
+    sent = sent.with_revisions([revision])
+    sent.save(path)
+    text = MAIL_PROGRAMS[program](path.read_text("utf-8"))
+    for encoding in ("utf-8", "utf-16"):
+        path.write_text(text, encoding, newline="\r\n")
+        loaded = gb.Genesis.load(path)
+        assert (loaded, loaded.names, loaded.revisions) == (sent, sent.names, sent.revisions)
+
+
 def test_load_detects_any_lost_line_or_changed_character(path: Path, text: str) -> None:
     lines = text.splitlines()
     corrupt = ["\n".join(lines[:at] + lines[at + 1 :]) for at in range(len(lines))]
@@ -99,8 +131,15 @@ def load_error(path: Path, data: str | bytes) -> str:
 
 def test_corrupt_file_error_gives_path_and_remedy(path: Path, text: str) -> None:
     for data, message in [
-        (text.rpartition("end")[0], "is corrupt: the end line is missing; ask for it again"),
-        (text.replace("alice", "alicf"), "is corrupt: the checksum does not match; ask for it"),
+        (text.rpartition("end")[0], "the end line is missing, or is not the last; ask for it"),
+        (text.replace("alice", "alicf"), "in transit, so the checksum does not match; ask for it"),
+        (f"{text}member {BOB.hex()} dave", "is not the last"),
+        (text + indent(text, "> "), "several networks"),
+        (text.replace("\n", "<br>\n"), "it is HTML"),
+        ("{\\rtf1 " + text.replace("\n", "\\par\n"), "rich text"),
+        ("Content-Transfer-Encoding: base64\n\nZ29z", "is an encoded email"),
+        (text.encode("utf-16-le"), "another encoding"),
+        (text.replace("alice", "José").encode("cp1252"), "0xe9, is not valid UTF-8"),
         (text.replace("network 1", "network 4"), "use the version of gossipbook that wrote it"),
     ]:
         assert message in load_error(path, data)
