@@ -8,9 +8,10 @@ from functools import cached_property
 from typing import Final, NamedTuple, Self, final
 
 from gossipbook.errors import InvalidGenesis
-from gossipbook.genesis.amounts import DecimalLike, exact_ratio, plain, shorten
+from gossipbook.genesis.amounts import DecimalLike, exact_ratio, shorten
 from gossipbook.genesis.notation import digits
 from gossipbook.identity import PeerId
+from gossipbook.util.plain import plain
 
 MAX_FUNDED_KEYS: Final = 1_300
 """The maximum number of keys with individual funds in one market. The limit lets a witness's
