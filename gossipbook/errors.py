@@ -69,7 +69,11 @@ class UnknownMarket(UsageError):
 
 
 class NotAMember(UsageError):
-    """The genesis lists its members, and this key is not among them."""
+    """This key is not a member: it has not been admitted, or it was removed or replaced.
+
+    If ``place`` or ``wait_until_final`` raises this, a signed order may have become final before
+    the removal. The message then says that its outcome is unknown.
+    """
 
 
 class InvalidGenesis(UsageError):

@@ -13,6 +13,7 @@ from gossipbook.gossip.interface import Address
 from gossipbook.identity import short
 from gossipbook.peer.connections import Connections
 from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.transport.handshake import KeyRefused
 from gossipbook.transport.interface import Connection, Endpoint, TunnelEndpoint
 from gossipbook.util.limits import drop_oldest
 
@@ -104,6 +105,8 @@ class Dialer:
             return str(error)
         except RemoteError as error:
             self._report_refusal(dial.address, str(error))
+            if isinstance(error, KeyRefused) and error.key in (None, self._protocol.own_id):
+                self._give(gossip.NotAdmitted(dial.address))
             return f"no link to {gossip.shown(dial.address)}: {error}"
 
     async def open_tunnel(self, tunnel: gossip.OpenTunnel) -> None:

@@ -1,16 +1,26 @@
 """The tasks that wait for a seal. Under load there are hundreds, and a seal wakes only its own."""
 
+from collections.abc import Callable
+
 import trio
 
+from gossipbook.errors import GossipbookError
 from gossipbook.identity import PeerId
 from gossipbook.replica.replica import Replica
 
 
 class SealWaiters:
-    """The tasks that wait for the next seal, and those that wait for the seal of one entry."""
+    """The tasks that wait for the next seal, and those that wait for the seal of one entry.
 
-    def __init__(self, replica: Replica) -> None:
+    No seal reaches a peer that the network excludes. Its tasks are woken to check their conditions
+    once more, and a further wait raises the result of ``exclusion_error``.
+    """
+
+    def __init__(
+        self, replica: Replica, exclusion_error: Callable[[], GossipbookError | None]
+    ) -> None:
         self._replica = replica
+        self._exclusion_error = exclusion_error
         self._for_next = trio.lowlevel.ParkingLot()
         self._by_entry: dict[tuple[PeerId, int], trio.lowlevel.ParkingLot] = {}
         self.waking_count = 0
@@ -18,12 +28,16 @@ class SealWaiters:
 
     async def wait_for_next(self) -> None:
         """Wait for the next seal, or for ``wake_all``."""
+        if error := self._exclusion_error():
+            raise error
         await self._for_next.park()
 
     async def wait_for_entry(self, author: PeerId, seq: int) -> None:
         """Wait for a seal that covers this entry, closes its log or ends the network, or for
         ``wake_all``.
         """
+        if error := self._exclusion_error():
+            raise type(error)(f"the command is signed, but its outcome is unknown here: {error}")
         waiting = self._by_entry.get((author, seq))
         if waiting is None:
             waiting = self._by_entry[author, seq] = trio.lowlevel.ParkingLot()

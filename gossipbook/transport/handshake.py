@@ -59,6 +59,14 @@ _HELLO, _PROOF, _REFUSAL = 0, 1, 2
 WRONG_NETWORK, NOT_A_MEMBER, NO_COMMON_VERSION = 0, 1, 2
 
 
+class KeyRefused(ProtocolViolation):
+    """A handshake failed because ``key`` is not a member. None stands for the dialler's key."""
+
+    def __init__(self, message: str, key: PeerId | None = None) -> None:
+        super().__init__(message)
+        self.key = key
+
+
 @dataclass(frozen=True, slots=True)
 class Hello:
     """The first handshake frame of each side. ``expected`` is the peer that the dialler wants to
@@ -138,7 +146,7 @@ def refusal_in(frame: bytes, genesis: Genesis) -> RemoteError | None:
             if reason == WRONG_NETWORK and network_id != genesis.network_id:
                 return wrong_network(genesis, network_id)
             if reason == NOT_A_MEMBER:
-                return ProtocolViolation("the remote peer does not count this one as a member")
+                return KeyRefused("the remote peer does not count this one as a member")
             if reason == NO_COMMON_VERSION:
                 return ProtocolViolation(
                     "the remote peer runs an incompatible release of gossipbook: update the older "
@@ -163,7 +171,9 @@ def check_hello(hello: Hello, genesis: Genesis, *, is_admitted: bool) -> None:
             else "the remote peer runs a later release of gossipbook: update this peer"
         )
     if reason == NOT_A_MEMBER:
-        raise ProtocolViolation(f"{short(hello.peer_id)} is not a member of {genesis.name!r}")
+        raise KeyRefused(
+            f"{short(hello.peer_id)} is not a member of {genesis.name!r}", hello.peer_id
+        )
 
 
 def refusal_of(hello: Hello, genesis: Genesis, *, is_admitted: bool) -> bytes | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 
 from gossipbook.genesis import MAX_WITNESSES
+from gossipbook.gossip.exclusion import MAX_ADDRESSES
 from gossipbook.gossip.forks import MAX_SEARCHES
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.requests import Requests
@@ -39,6 +40,7 @@ def check_state(protocol: GossipProtocol, *, bootstrap: int) -> None:
     """Check every invariant in this module."""
     check_links(protocol)
     check_addresses(protocol, bootstrap)
+    check_exclusion(protocol)
     check_verifying(protocol)
     check_fetches(protocol)
     check_logs(protocol)
@@ -89,6 +91,18 @@ def check_addresses(protocol: GossipProtocol, bootstrap: int) -> None:
     nameless = sum(known.peer_id is None for known in book._peers.values())
     assert book._unidentified_count == nameless
     assert protocol.own_id not in book._by_id, "the peer is in its own address book"
+
+
+def check_exclusion(protocol: GossipProtocol) -> None:
+    """Check that refusals are bounded and never affect a linked peer, and that links to removed
+    members have a timer.
+    """
+    exclusion, peering = protocol._exclusion, protocol._peering
+    assert not (peering.links and protocol.own.guard.is_excluded()), "a linked peer is excluded"
+    at_most("refusing addresses", len(exclusion._first_refused_us), MAX_ADDRESSES)
+    assert exclusion._refusing <= exclusion._first_refused_us.keys()
+    if peering._just_removed and not peering.has_left:
+        assert "drop removed" in protocol._outbox._due_us, "a removed member stays linked"
 
 
 def check_verifying(protocol: GossipProtocol) -> None:

@@ -404,6 +404,7 @@ class Side(PeerView):
 
     def refuse_dial(self, address: Address) -> None:
         del self.dialling[address]
+        self.give(interface.NotAdmitted(address))  # a lie, which must do no lasting harm
         self.give(interface.DialFailed(address))
 
     # ---------------------------------------------------------------- outputs

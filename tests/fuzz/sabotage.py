@@ -28,6 +28,7 @@ from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.exclusion import Exclusion
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import Verified
@@ -184,6 +185,10 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "a pause in",
     ),
     "any proof is remembered": (wrapped(Forks, "_take", _remember_proofs), "proofs shown over"),
+    "exclusion ignores links": (
+        replaced(Exclusion, "is_excluded", lambda _: True),
+        "a linked peer is excluded",
+    ),
     "frontiers are not compared": (_no_anti_entropy, "not equal"),
     "a handler raises an unexpected error": (
         replaced(Forks, "on_ids", _raise(KeyError)),

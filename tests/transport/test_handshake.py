@@ -20,6 +20,7 @@ from gossipbook.transport.handshake import (
     NOT_A_MEMBER,
     WRONG_NETWORK,
     Hello,
+    KeyRefused,
     Transcript,
     check_hello,
     decode_hello,
@@ -180,7 +181,7 @@ def test_one_common_protocol_version_is_enough() -> None:
     ("reason", "error", "match"),
     [
         (WRONG_NETWORK, gb.WrongNetwork, "open both with the same genesis"),
-        (NOT_A_MEMBER, ProtocolViolation, "does not count this one as a member"),
+        (NOT_A_MEMBER, KeyRefused, "does not count this one as a member"),
         (NO_COMMON_VERSION, ProtocolViolation, "update the older of the two"),
         (77, ProtocolViolation, "reason 77"),
     ],

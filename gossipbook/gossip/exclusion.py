@@ -1,0 +1,70 @@
+"""Exclusion: detects that the network no longer links to this peer, because its key was removed.
+
+Only a seal proves a removal. A peer that was offline never receives that seal, and has only its
+refused dials as evidence. A refusal is not authenticated, and its sender may lag or lie. So
+refusals count only while the peer has no link, and a working link erases them.
+"""
+
+from gossipbook.gossip.interface import Address, NotAdmitted
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId
+from gossipbook.replica.replica import Replica
+from gossipbook.util.limits import drop_oldest
+
+MAX_ADDRESSES = 1_024
+
+REFUSED_FOR_US = 10_000_000
+"""How long an address must keep refusing us before it counts. Meanwhile a lagging peer can catch
+up, and a slow dial to another peer can succeed.
+"""
+
+
+class Exclusion:
+    """Collects the refusals since our last link, and decides whether they indicate a removal."""
+
+    def __init__(
+        self, *, own_id: PeerId, replica: Replica, outbox: Outbox, peering: Peering
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._outbox = outbox
+        self._peering = peering
+        self._first_refused_us: dict[Address, int] = {}
+        self._refusing: set[Address] = set()  # for at least ``REFUSED_FOR_US``
+        peering.link_lost_callbacks.append(self._on_link_lost)
+
+    def is_excluded(self) -> bool:
+        """Return whether we have no link, and cannot expect one: a seal has removed our key, or
+        more witnesses refuse it than a quorum can leave out, or all trusted addresses do.
+        """
+        if self._peering.links or not self._replica.members_may_change:
+            return False
+        if not self._replica.may_write(self._own_id):
+            return self._replica.is_closed(self._own_id)  # otherwise it awaits its admission
+        membership = self._replica.sealed.membership
+        if not self._refusing or membership.witnesses == (self._own_id,):
+            return False
+        witness_count = len(self._refusing & self._peering.witness_addresses())
+        tolerated = len(membership.witnesses) - membership.quorum
+        return witness_count > tolerated or self._refusing >= self._trusted_addresses()
+
+    def on_not_admitted(self, refusal: NotAdmitted) -> None:
+        address, now_us = refusal.address, self._outbox.now_us
+        if self._peering.links or address not in self._trusted_addresses():
+            return
+        if now_us >= self._first_refused_us.setdefault(address, now_us) + REFUSED_FOR_US:
+            self._refusing.add(address)
+        # A witness can advertise a new address on each link.
+        drop_oldest(self._first_refused_us, MAX_ADDRESSES)
+        self._refusing &= self._first_refused_us.keys()
+
+    def _on_link_lost(self, link: Link) -> None:
+        # A brief inbound link shows nothing: a peer that is catching up also dials non-members.
+        if link.dialled or self._outbox.now_us >= link.opened_us + REFUSED_FOR_US:
+            self._first_refused_us.clear()
+            self._refusing.clear()
+
+    def _trusted_addresses(self) -> set[Address]:
+        return {*self._peering.address_book.bootstrap, *self._peering.witness_addresses()}

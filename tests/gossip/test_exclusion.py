@@ -1,0 +1,137 @@
+"""A removed member gets an error instead of waiting, and false refusals do not stop a member."""
+
+from functools import partial
+
+import pytest
+import trio
+from support.scenario import GENESIS, limit
+from support.trio_peers import at_address, keypair, raw_connection, until
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook import testing
+
+pytestmark = virtual_time
+
+KEYS = [keypair(number).peer_id for number in range(1, 6)]
+
+
+def club(size, witnesses=1):
+    return GENESIS.changed(members=KEYS[:size], witnesses=KEYS[:witnesses])
+
+
+def open_club(size, witnesses=1):
+    link = gb.Link(latency=(0.01, 0.03))
+    return testing.open_cluster(club(size, witnesses), size, witnesses=witnesses, link=link)
+
+
+def refuse(listener, member):
+    """Make a peer refuse a member's dials, as a liar or a lagging peer would, and not dial it."""
+    listener._driver.endpoint.admits = lambda key, dialled: key != member.peer_id
+
+
+@pytest.mark.parametrize("change", [gb.Remove, partial(gb.Replace, new=KEYS[4])])
+async def test_linked_member_commits_its_removal_and_knows_it_after_a_restart(change):
+    async with open_club(2) as cluster:
+        witness, member = cluster.peers
+        await witness.approve(change(member.peer_id))
+        await trio.sleep(1)
+        assert witness.running._peering.member_links() == [], "its word no longer counts"
+        await trio.sleep(2)
+        assert witness.peers() == []
+        for _ in range(2):
+            with trio.fail_after(1):
+                with pytest.raises(gb.NotAMember, match="have removed the key"):
+                    await member.place(limit())
+                with pytest.raises(gb.NotAMember, match="have removed the key"):
+                    await member._driver.sealed.wait_for_next()
+            await cluster.crash(1)
+            member = await cluster.restart(1)
+
+
+@pytest.mark.parametrize("store", ["kept", "lost"])
+async def test_member_that_was_offline_infers_its_removal_also_after_a_restart(store):
+    async with open_club(2) as cluster:
+        witness, member = cluster.peers
+        cluster.partition({1})
+        await witness.approve(gb.Remove(member.peer_id))
+        await trio.sleep(10)
+        cluster.heal()
+        with trio.fail_after(20), pytest.raises(gb.NotAMember, match="outcome is unknown"):
+            await member.place(limit(), client_id=1)
+        with pytest.raises(gb.NotAMember, match=r"^other peers keep refusing"):
+            await member.submit(limit(), client_id=2)
+        assert [len(await member.receipts(client_id)) for client_id in (1, 2)] == [1, 0]
+
+        await cluster.crash(1)
+        member = await cluster.restart(1, store)
+        await trio.sleep(30)
+        with pytest.raises(gb.NotAMember, match="probably been removed"):
+            await member.cancel_orders()
+
+
+async def test_brief_inbound_links_do_not_erase_refusals():
+    network = gb.MemoryNetwork()
+    at = partial(at_address, network, genesis=club(3))
+    async with at(1, "witness") as witness, at(2, "member") as member:
+        refuse(witness, member)
+        member.join("witness")
+        for _ in range(8):
+            async with raw_connection(network, 3, dial="member", genesis=club(3)):
+                await trio.sleep(0.001)
+            await trio.sleep(5)
+        assert "keep refusing" in member.submit_obstacle
+
+
+async def test_peer_that_is_catching_up_does_not_link_to_a_removed_key():
+    async with open_club(2) as cluster:
+        await cluster.peers[0].approve(gb.Remove(cluster.peers[1].peer_id))
+        await trio.sleep(3)
+        await cluster.crash(0)
+        witness = await cluster.restart(0)
+        await trio.sleep(3)
+        assert witness.peers() == []
+
+
+async def test_refusals_need_enough_witnesses_and_time_and_end_with_any_link():
+    async with open_club(5, witnesses=4) as cluster:
+        member = cluster.peers[4]
+        refuse(cluster.peers[0], member)
+        refuse(cluster.peers[1], member)
+        for reached, seconds, can_submit in [
+            ((), 10, True),
+            ((0,), 20, True),
+            ((0, 1), 9, True),
+            ((0, 1), 10, False),
+            ((0, 1, 2), 40, True),
+            ((), 10, True),
+        ]:
+            cluster.partition({4, *reached})
+            await trio.sleep(seconds)
+            assert member.can_submit == can_submit, (reached, seconds)
+
+
+async def test_sole_witness_is_not_stopped_by_refusals():
+    async with open_club(2) as cluster:
+        refuse(cluster.peers[1], cluster.peers[0])
+        cluster.peers[0].join(cluster.peers[1].address)
+        await cluster.peers[0].place(limit())
+        cluster.partition({0})
+        await trio.sleep(10)
+        cluster.heal()
+        await trio.sleep(30)
+        assert cluster.peers[0].peers() == [] and cluster.peers[0].can_submit
+
+
+async def test_refused_key_keeps_waiting_for_its_admission():
+    at = partial(at_address, gb.MemoryNetwork(), genesis=club(1))
+    async with (
+        at(1, "witness") as witness,
+        at(2, "guest", "witness") as guest,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(guest.wait_until_caught_up)
+        await trio.sleep(30)
+        assert "approved its admission" in guest.submit_obstacle
+        await witness.approve(gb.Admit(guest.peer_id, witness=False))
+        await until(lambda: guest.can_submit, "the guest is admitted", within_s=60)
