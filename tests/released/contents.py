@@ -70,7 +70,7 @@ def holdings(peer: Any) -> dict[str, Any]:
 
 
 async def terms_and_ledgers(peer: Any) -> dict[str, Any]:
-    """Return what a peer reports since release 0.4, and the positions that its ledgers imply."""
+    """Return a peer's terms, ledgers and roster, and the positions that its ledgers imply."""
     members = sorted(peer.membership.members or [peer.peer_id])
     markets = {
         market.symbol: {
@@ -82,7 +82,13 @@ async def terms_and_ledgers(peer: Any) -> dict[str, Any]:
         for market in peer.genesis.markets
     }
     is_active = peer.upgrade and peer.upgrade.is_active
-    return {"markets": markets, "is_active": is_active, "listings": plain(peer.listings)}
+    return {
+        "markets": markets,
+        "is_active": is_active,
+        "listings": plain(peer.listings),
+        "names": plain(sorted(peer.all_names.items())),
+        "keys": [plain(peer.keys_of(key)) for key in members],
+    }
 
 
 async def _ledger(peer: Any, symbol: str) -> dict[str, Any]:
@@ -93,7 +99,7 @@ async def _ledger(peer: Any, symbol: str) -> dict[str, Any]:
     except gb.HistoryForgotten:  # a program of the release also catches a later subclass
         return {"error": "HistoryForgotten"}
     limits = {name: plain(getattr(page, name)) for name in ("first", "next", "begins")}
-    return limits | {"trades": plain(page)}
+    return limits | {"trades": plain(page), "numbers": [*page.numbers]}
 
 
 async def placed(peer: gb.Peer, client_ids: Iterable[int]) -> dict[str, list[str]]:

@@ -32,6 +32,8 @@ def peer_events(genesis: gb.Genesis) -> list[gb.PeerEvent]:
         gb.FinalityResumed(),
         gb.MembersChanged(members=genesis.members, witnesses=(first,)),
         gb.NetworkContinued(genesis),
+        gb.ApprovalRequested(gb.Remove(first), approved_by=(second,), missing=1),
+        gb.ListingOverruled(genesis.markets[0], "another tick size took effect"),
     ]
 
 

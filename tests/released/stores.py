@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import gzip
 import json
+import subprocess
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -45,11 +48,29 @@ def load_store(packed: Path, folder: Path) -> Released:
     return Released(unpack(packed, folder), base.with_suffix(".tape"), recorded, genesis, keypair)
 
 
+@asynccontextmanager
+async def linked(*stores: Released) -> AsyncIterator[list[gb.Peer]]:
+    """Open the peers of these stores, each of which dials the first."""
+    network = gb.MemoryNetwork(seed=1)
+    async with AsyncExitStack() as stack:
+        peers = list[gb.Peer]()
+        for index, released in enumerate(stores):
+            transport, bootstrap = network.transport(str(index)), ["0"] if index else []
+            opening = released.opening(transport=transport, bootstrap=bootstrap)
+            peers.append(await stack.enter_async_context(opening))
+        yield peers
+
+
 def unpack(packed: Path, folder: Path) -> Path:
     """Decompress a file into ``folder``, and return its path there."""
     path = folder / packed.stem
     path.write_bytes(gzip.decompress(packed.read_bytes()))
     return path
+
+
+def unpack_tar(packed: Path, folder: Path) -> None:
+    """Extract the folders of an archive into ``folder``, with their modes."""
+    subprocess.run(["tar", "xzf", packed, "-C", folder], check=True)
 
 
 def read_json(path: Path) -> Any:

@@ -7,14 +7,12 @@ amounts follow.
 from __future__ import annotations
 
 import csv
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
 from decimal import Decimal
 from pathlib import Path
 
 import pytest
 from released.contents import differences, plain, terms_and_ledgers
-from released.stores import HERE, Released, command, load_store, named
+from released.stores import HERE, command, linked, load_store, named
 from released.write import IDS, KEYS
 from released.write_continued import NEW_MARKET, WITNESSES
 from released.write_ledgers import CLOSES, PENDING_MARKET
@@ -118,16 +116,3 @@ async def test_unactivated_stores_activate_with_the_stored_approvals(
         page = await bob.ledger(symbol)
         assert (page.first, page.next) == (before["first"], before["next"] + 1)
         assert differences(before["trades"], plain(page[:-1])) == []
-
-
-@asynccontextmanager
-async def linked(*stores: Released) -> AsyncIterator[list[gb.Peer]]:
-    """Open the peers of these stores, each of which dials the first."""
-    network = gb.MemoryNetwork(seed=1)
-    async with AsyncExitStack() as stack:
-        peers = list[gb.Peer]()
-        for index, released in enumerate(stores):
-            transport, bootstrap = network.transport(str(index)), ["0"] if index else []
-            opening = released.opening(transport=transport, bootstrap=bootstrap)
-            peers.append(await stack.enter_async_context(opening))
-        yield peers

@@ -73,6 +73,11 @@ def test_resumed_aggregates_agree_with_the_pickled_book_and_position(folder: Pat
     assert depth.asks == {level.price: level.quantity for level in book.asks}
 
 
+def test_unpickled_ledger_page_keeps_the_numbers_of_its_trades() -> None:
+    page = load(HERE / "fc74fae8" / "pickles", "results")[0]["ledger of a member"]
+    assert ([*page.numbers], page.deferred, [*page.unresolved]) == ([0], False, [])
+
+
 def test_unpickled_genesis_equals_the_genesis_in_the_network_file(folder: Path) -> None:
     values, _ = load(folder, "definitions")
     from_file = gb.Genesis.load(folder.parent / "club.network")

@@ -11,6 +11,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+import trio
 from released.contents import contents, described, differences, placed
 from released.stores import CONTINUED_STORES, RELEASES, STORES, Released, command, load_store, named
 from released.write import LONG, READ_AT_S, limit
@@ -89,6 +90,7 @@ def test_peer_resumes_trading_and_persists_the_result(released: Released) -> Non
             expiries = {order.expires for order in peer.book("BTC-USD").orders}
             assert expiries == {None, LONG}, "the one-hour orders have expired"
             assert (peer.checkpoint != recorded["checkpoint"]) == is_only_witness
+            await trio.sleep(2)  # a witness repeats the roster after a checkpoint
             held = contents(peer, recorded["orders"])
         async with released.opening(READ_AT_S + 2 * DAY_S) as again:
             assert again.damage == () and again.trades("BTC-USD", last=2) == latest

@@ -15,12 +15,14 @@ starts in 2026), and keys from fixed seeds. There are three networks:
 from __future__ import annotations
 
 import gzip
+import io
 import json
 import shutil
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable
+import tarfile
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -66,6 +68,7 @@ checkpoint_every = 5000
 [members]
 alice = "{IDS["alice"].hex()}"
 bob = "{IDS["bob"].hex()}"
+"José" = "{IDS["carol"].hex()}"
 
 [[markets]]
 symbol = "BTC-USD"
@@ -333,7 +336,7 @@ def write_networks(folder: Path) -> None:
     """Write the network files, including one that `gossipbook genesis` builds from TOML."""
     for genesis in (CLUB, BOARD, OPEN):
         genesis.save(folder / f"{genesis.name}.network")
-    (folder / "written.toml").write_text(TOML)
+    (folder / "written.toml").write_text(TOML, "utf-8")
     command("genesis", folder / "written.toml")
     networks = {path.stem: gb.Genesis.load(path) for path in sorted(folder.glob("*.network"))}
     write_json(folder / "networks.json", {name: described(networks[name]) for name in networks})
@@ -345,6 +348,21 @@ def write_json(path: Path, value: Any) -> None:
 
 def write_packed(path: Path, data: bytes) -> None:
     path.write_bytes(gzip.compress(data, mtime=0))
+
+
+def write_tar(path: Path, folders: Iterable[Path]) -> None:
+    """Pack folders with their modes and hidden files, which git would lose, but without owners."""
+
+    def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
+        member.uid = member.gid = 0
+        member.uname = member.gname = ""
+        return member
+
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for folder in folders:
+            archive.add(folder, folder.name, filter=anonymous)
+    write_packed(path, packed.getvalue())
 
 
 def merge_wal(store: Path) -> None:

@@ -48,10 +48,12 @@ async def continue_fair(scratch: Path) -> Desk:
         before = Desk(FAIR, scratch, stack)
         alice = await before.open("alice", store=stores["alice"], keep="all")
         bob = await before.open("bob", store=stores["bob"])
+        await alice.approve(gb.Replace(IDS["carol"], IDS["dave"]))  # for a roster in the next file
         for _ in range(3):  # enough checkpoints that only an archive keeps the first orders
             await before.all_kinds(alice, bob)
         await trio.sleep(2)
-    terms = FAIR.changed(markets=[*MARKETS, NEW_MARKET])
+    members = {"alice": IDS["alice"], "bob": IDS["bob"], "carol": IDS["dave"]}
+    terms = FAIR.changed(markets=[*MARKETS, NEW_MARKET], members=members)
     continued = gb.continue_network(stores["alice"], scratch / "next.network", terms)
     async with AsyncExitStack() as stack:
         desk = Desk(continued, scratch, stack)

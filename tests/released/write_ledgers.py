@@ -4,21 +4,20 @@
 
     auction     begins with funds and hours; markets are added, refined, funded and halted, and a
                 key is replaced -> revised (the witness), and synced (an archive after a state sync)
-    exchange    resumed from the stores of release 0.3; Bob, one of its two witnesses, has
-                approved the upgrade and a listing -> unactivated-alice, and unactivated-bob
+    exchange    resumed from the stores of release 0.4, in which Bob, one of its two witnesses, has
+                approved a listing -> unactivated-alice, and unactivated-bob
 """
 
 from __future__ import annotations
 
-import gzip
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime
 from pathlib import Path
 
 import trio
+from released.stores import load_store
 from released.write import IDS, LONG, MARKETS, READ_AT_S, Desk, clock_from, run, write_store
-from released.write_continued import WITNESSES, trade_across_checkpoints
-from support.trio_peers import until
+from released.write_continued import WITNESSES
 
 import gossipbook as gb
 
@@ -43,7 +42,7 @@ REVISIONS = (
     gb.ListMarket(gb.Market("LOTS", tick_size="0.5", funds={IDS["bob"]: gb.Funds(cash=900)})),
 )
 PENDING_MARKET = gb.Market("JAM", funds=gb.Funds(quantity=2, cash=20))
-OLD_RELEASE = Path(__file__).parent / "0339918"
+OLD_RELEASE = Path(__file__).parent / "9066402d"
 
 
 def write_ledger_stores(folder: Path, scratch: Path) -> None:
@@ -54,10 +53,10 @@ def write_ledger_stores(folder: Path, scratch: Path) -> None:
     desk.genesis = AUCTION
     write_store(folder, scratch / "synced.db", desk, "dave")
 
-    desk = run(postpone_activation, scratch)
-    desk.genesis.save(folder / "exchange.network")
     for owner in WITNESSES:
+        desk = run(postpone_activation, scratch, owner)
         write_store(folder, scratch / f"unactivated-{owner}.db", desk, owner)
+    desk.genesis.save(folder / "exchange.network")
 
 
 async def revise_markets(scratch: Path) -> Desk:
@@ -75,6 +74,8 @@ async def revise_markets(scratch: Path) -> Desk:
             await alice.approve(change)
             await trio.sleep(1)
         assert not alice.listings
+        await alice.approve(gb.Name(IDS["erin"], "Érin"))
+        await alice.approve(gb.Admit(IDS["erin"], witness=False))
         for _ in range(3):  # so that Dave needs a state sync
             await alice.place([gb.MarketOrder("QUIET", "buy", quantity=1)] * 12)
         await trio.sleep(2)
@@ -101,22 +102,14 @@ async def trade_lots(
         await peer.wait_until_final(await desk.submit(peer, order))
 
 
-async def postpone_activation(scratch: Path) -> Desk:
-    """Carol stays offline, so the witnesses wait ten minutes for her, or for Alice's approval."""
-    old_stores = {"alice": "listed.db.gz", "bob": "ends-at-listing/bob.db.gz"}
-    clock, peers = clock_from(READ_AT_S - 900), list[gb.Peer]()
+async def postpone_activation(scratch: Path, owner: str) -> Desk:
+    """One witness signs an order while the other is offline, since a quorum would activate."""
+    old = load_store(OLD_RELEASE / f"unactivated-{owner}.db.gz", scratch)
     async with AsyncExitStack() as stack:
-        desk = Desk(gb.Genesis.load(OLD_RELEASE / "exchange.network"), scratch, stack)
-        desk.client_ids.append(2_000)  # above those in the old stores
-        for owner, packed in old_stores.items():
-            store = scratch / f"unactivated-{owner}.db"
-            store.write_bytes(gzip.decompress((OLD_RELEASE / packed).read_bytes()))
-            peers.append(await desk.open(owner, store=store, clock=clock))
-        alice, bob = peers
-        await gb.wait_until_equal(peers)
-        await bob.approve(gb.Upgrade())
-        await bob.approve(gb.ListMarket(PENDING_MARKET))
-        await trade_across_checkpoints(desk, alice, bob)
-        await until(lambda: bool(alice.listings), "the approval is repeated")
-        assert not alice.upgrade.is_active
+        desk = Desk(old.genesis, scratch, stack)
+        desk.client_ids.append(3_000)  # above those in the old stores
+        peer = await desk.open(owner, store=old.store, clock=clock_from(READ_AT_S - 300))
+        await desk.submit(peer, gb.MarketOrder("QUIET", "buy", quantity=1))
+        await trio.sleep(2)
+        assert not peer.upgrade.is_active
         return desk

@@ -109,6 +109,7 @@ def definitions() -> dict[str, Any]:
         "funds": gb.Funds(quantity="0.5", cash=20),
         "revisions": REVISIONS,
         "upgrade": gb.Upgrade(),
+        "name": gb.Name(IDS["dave"], "Dávid"),
     }
 
 
@@ -219,6 +220,7 @@ async def results_with_terms() -> dict[str, Any]:
             "available": bob.available("LOTS"),
             "book with terms": bob.book("LOTS"),
             "ledger": await bob.ledger("LOTS"),
+            "ledger of a member": await bob.ledger("LOTS", member=bob.peer_id),
             "upgrade": bob.upgrade,
             "reachability": alice.reachability,
             "sync_progress": gb.SyncProgress(12, received_bytes=1_000, total_bytes=4_000),
