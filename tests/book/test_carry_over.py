@@ -231,3 +231,17 @@ def test_closed_orders_are_listed_newest_first_across_a_checkpoint() -> None:
     engine.apply((A, 9, 0), Placement(0, BUY, 90, 1, GTC, 1), 2_000)  # rejected: too late
     assert [seq for _, seq, _ in engine.closed_keys(A)] == [9, 6, 4, 2, 1, 0]
     assert list(engine.closed_keys(B)) == []
+
+
+def test_closings_list_each_closed_order_once_from_the_last_to_close() -> None:
+    _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
+    engine.apply((A, 6, 0), Placement(0, BUY, 90, 1, GTC, 2_003), 2_000)
+    engine.apply((B, 0, 0), Placement(0, BUY, 100, 1, GTC), 2_000)  # fills part of 0
+    engine.apply((A, 7, 0), Placement(0, BUY, 90, 1, GTC, 1), 2_001)  # rejected: too late
+    engine.apply((A, 8, 0), Cancellation(0, 1, 0), 2_002)
+    engine.apply((A, 9, 0), Cancellation(0, 1, 0), 2_003)  # rejected, and 6 expires
+    engine.apply(
+        (B, 1, 0), Placement(0, BUY, 100, 5, GTC), 1_000
+    )  # backdated; fills 0, and part of 2
+    closings = [(time_ms, seq) for time_ms, (_, seq, _) in engine.closings(A)]
+    assert closings == [(2_003, 0), (2_003, 6), (2_002, 1), (2_001, 7)]

@@ -12,6 +12,7 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from functools import cache
 from heapq import merge
 from itertools import islice, repeat
 from typing import Any, Final, NamedTuple, get_args
@@ -19,6 +20,7 @@ from typing import Any, Final, NamedTuple, get_args
 from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
+from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import Encodable, decode, encode
@@ -34,7 +36,9 @@ from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.trade_sums import NOTHING, TotalsByAuthor, TradeTotals, digest_of
 
 MAX_CLOSED: Final = 1_000
-"""How many of a peer's own closed orders survive pruning. They take about 100 kB in the store."""
+"""Of a peer's own closed orders, this many that were placed last survive pruning, and this many
+that closed last. These are mostly the same orders, and take about 100 kB in the store.
+"""
 
 MAX_RECOVERED: Final = 10_000
 """The maximum number of this peer's orders to retain from history that state sync has skipped.
@@ -174,7 +178,7 @@ class PrunedHistory:
         The summary covers the final trades and closed orders of ``engines``. With
         ``keeps_tentative``, it also covers the tentatively closed orders.
         """
-        closed = [order for order in self._closed_in(engines) if order.final or keeps_tentative]
+        closed = self._closed_in(engines, only_final=not keeps_tentative)
         self._at[number] = self._next(engines, closed, markets)
         return self._at[number].totals
 
@@ -183,7 +187,7 @@ class PrunedHistory:
         ``engines`` have applied the commands since the previous checkpoint.
         """
         self._genesis = genesis
-        self._at[number] = self._next(engines, self._newest_closed(engines), genesis.markets)
+        self._at[number] = self._next(engines, self._closed_in(engines), genesis.markets)
         if self._first is not None and self._first.since == number:
             self.adopt(number, self._first)
 
@@ -198,21 +202,30 @@ class PrunedHistory:
         totals = totals.revised([engine.market for engine in engines], markets)
         return _Summary(totals, _retained(latest.closed, closed), markets)
 
-    def _closed_in(self, engines: Iterable[MatchingEngine]) -> Iterable[OrderStatus]:
-        if self.owner is not None:
-            for engine in engines:
-                yield from engine.closed_by(self.owner, MAX_CLOSED)
-
-    def _newest_closed(self, engines: Sequence[MatchingEngine]) -> list[OrderStatus]:
-        """Return this peer's newest ``MAX_CLOSED`` closed orders across these matching engines."""
+    def _closed_in(
+        self, engines: Sequence[MatchingEngine], *, only_final: bool = False
+    ) -> list[OrderStatus]:
+        """Return this peer's ``MAX_CLOSED`` closed orders in these engines that were placed last,
+        and then the ``MAX_CLOSED`` that closed last, in order of closing. An order may be in both.
+        """
         if self.owner is None:
             return []
-        by_market = [
-            zip(engine.closed_keys(self.owner), repeat(index))
-            for index, engine in enumerate(engines)
+
+        @cache
+        def status(key: Key, index: int) -> OrderStatus | None:
+            order = engines[index].order(key)
+            return order if order and (order.final or not only_final) else None
+
+        placements, closings = [], []
+        for index, engine in enumerate(engines):
+            placements.append(zip(engine.closed_keys(self.owner), repeat(index)))
+            closings.append(zip(engine.closings(self.owner), repeat(index)))
+        placed = (status(key, index) for key, index in merge(*placements, reverse=True))
+        closed = (status(key, index) for (_, key), index in merge(*closings, reverse=True))
+        return [
+            *islice(filter(None, placed), MAX_CLOSED),
+            *reversed([*islice(filter(None, closed), MAX_CLOSED)]),
         ]
-        chosen = islice(merge(*by_market, reverse=True), MAX_CLOSED)
-        return [status for key, index in chosen if (status := engines[index].order(key))]
 
     def prune_before(self, number: int) -> None:
         """Drop the summaries before checkpoint ``number``."""
@@ -249,7 +262,7 @@ class PrunedHistory:
         return self._at[max(self._at)].totals.since_ms
 
     def closed(self, before: int) -> tuple[OrderStatus, ...]:
-        """Return this peer's newest closed orders as of checkpoint ``before``, oldest first."""
+        """Return this peer's retained closed orders as of checkpoint ``before``."""
         return self._at[before].closed
 
     def adopt(self, number: int, certified: TradeTotals) -> None:
@@ -440,16 +453,34 @@ class PrunedHistory:
 def _retained(
     known: Sequence[OrderStatus], closed: Iterable[OrderStatus], *, is_recovered: bool = False
 ) -> tuple[OrderStatus, ...]:
-    """Return which of this peer's closed orders to retain, oldest first.
+    """Return which of this peer's ``known`` and newly ``closed`` orders to retain.
 
-    The newest orders are retained. So are older orders that closed in history skipped by state
-    sync: the peer never saw those orders close, so newer ones must not evict them.
+    The recent orders come last, in order of closing. Before them come older orders that closed in
+    history skipped by state sync: the peer never saw those close, so recent ones must not evict
+    them. Nothing else is retained, so the store needs no mark between the two groups.
     """
-    closed = list(closed)
-    recovered, recent = known[:-MAX_CLOSED], newest([*known[-MAX_CLOSED:], *closed], MAX_CLOSED)
+    recent = _recent(known)
+    recovered = {order.order_id: order for order in known if order.order_id not in recent}
     if is_recovered:
-        recovered = newest({*recovered, *closed} - {*recent}, MAX_RECOVERED)
-    return (*recovered, *recent)
+        closed = newest(closed, None)
+        placed_last = set(newest({*recent.values(), *closed}, MAX_CLOSED))
+        recovered |= {order.order_id: order for order in closed if order not in placed_last}
+        closed = [order for order in closed if order in placed_last]
+    recent = _recent([*recent.values(), *closed])
+    older = [order for order in recovered.values() if order.order_id not in recent]
+    return (*older[-MAX_RECOVERED:], *recent.values())
+
+
+def _recent(by_closing: Sequence[OrderStatus]) -> dict[CommandId, OrderStatus]:
+    """Return the ``MAX_CLOSED`` orders that closed last and the ``MAX_CLOSED`` that were placed
+    last, in the given order. Of an order that is given twice, the later status counts.
+    """
+    by_id: dict[CommandId, OrderStatus] = {}
+    for order in reversed(by_closing):
+        by_id.setdefault(order.order_id, order)
+    kept = {order.order_id for order in newest(by_id.values(), MAX_CLOSED)}
+    kept.update(islice(by_id, MAX_CLOSED))
+    return {order_id: by_id[order_id] for order_id in reversed(by_id) if order_id in kept}
 
 
 def newest(orders: Iterable[OrderStatus], last: int | None) -> tuple[OrderStatus, ...]:

@@ -57,3 +57,92 @@ def test_newest_closed_orders_survive_pruning_and_state_sync(
     for market in ("ONE", "TWO"):
         of_market = [order for order in closed if order.order_id.market == market]
         assert peer.orders(market, closed=True) == of_market
+
+
+def misses(market: str, count: int) -> list[gb.LimitOrder]:
+    """Return orders that close at once, without a trade."""
+    return [gb.LimitOrder(market, "buy", price=1, quantity=1, time_in_force="ioc")] * count
+
+
+def two_peers() -> gb.sim.Cluster:
+    cluster = gb.sim.Cluster(GENESIS.changed(checkpoint_every=64), peers=2, witnesses=1)
+    cluster.run_for(1)
+    return cluster
+
+
+def prune_and_restart(cluster: gb.sim.Cluster) -> None:
+    """Prune the history of peer 1. If that peer is down, it returns through state sync."""
+    for _ in range(4):
+        cluster.peers[0].place(misses("TWO", 64))
+        cluster.run_for(0.5)
+    cluster.leave(1)
+    cluster.restart(1)
+    cluster.run_for(3)
+    assert cluster.peers[1].commands("ONE") == []
+
+
+SELL = gb.LimitOrder("ONE", "sell", price=9, quantity=1)
+BUY = gb.MarketOrder("ONE", "buy", quantity=1)
+
+
+@pytest.mark.parametrize("syncs", [False, True])
+@pytest.mark.parametrize(("market", "count"), [("ONE", 4), ("TWO", 4), ("ONE", 64)])
+def test_old_order_keeps_its_status_until_enough_others_have_closed_after_it(
+    market: str, count: int, syncs: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pruned, "MAX_CLOSED", 4)
+    cluster = two_peers()
+    witness, member = cluster.peers
+    old = member.place(SELL, client_id=1).order.order_id
+    newer = [result.order.order_id for result in member.place(misses(market, count))]
+    witness.place(BUY)
+    cluster.run_for(1)
+    if syncs:
+        cluster.leave(1)
+    prune_and_restart(cluster)
+    assert [order.order_id for order in member.orders(closed=True)] == [old, *newer[-4:]]
+
+    member.place(misses(market, 3))
+    prune_and_restart(cluster)
+    assert member.place(SELL, client_id=1).state == "filled"
+
+    member.place(misses(market, 1))
+    prune_and_restart(cluster)
+    assert member.order(old) is None
+    assert len(member.orders(closed=True)) == 4
+
+
+def test_recovered_order_is_evicted_only_by_one_that_is_recovered_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(pruned, "MAX_CLOSED", 2)
+    monkeypatch.setattr(pruned, "MAX_RECOVERED", 1)
+    cluster = two_peers()
+    witness, member = cluster.peers
+    asks = [gb.LimitOrder("ONE", "sell", price=price, quantity=1) for price in (9, 8, 7, 6, 5)]
+    member.place([*asks, *misses("TWO", 2)])
+    for is_online, fills, prices in ((False, 1, [5]), (True, 3, [8, 7, 5]), (False, 1, [9, 8, 7])):
+        if not is_online:
+            cluster.leave(1)
+        witness.place([BUY] * fills)
+        prune_and_restart(cluster)
+        assert [order.price for order in member.orders("ONE", closed=True)] == prices
+
+
+def test_tentatively_closed_orders_do_not_displace_final_ones_in_state_sync(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(pruned, "MAX_CLOSED", 2)
+    cluster = two_peers()
+    witness, member = cluster.peers
+    witness.place(SELL)
+    filled = member.place(BUY).order
+    cluster.partition([1])
+    cluster.submit(1, misses("ONE", 2))
+    assert len(member.orders(closed=True)) == 3
+    for _ in range(4):
+        witness.place(misses("TWO", 64))
+    cluster.heal()
+    cluster.run_until_converged()
+    assert member.trades("ONE") == []
+    assert member.order(filled.order_id) == filled
