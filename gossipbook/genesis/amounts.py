@@ -16,7 +16,7 @@ from gossipbook.errors import (
     InvalidGenesis,
 )
 from gossipbook.genesis.notation import digits, plain_repr
-from gossipbook.util.plain import plain as plain
+from gossipbook.util.plain import plain
 
 MAX_DECIMALS: Final = 18
 

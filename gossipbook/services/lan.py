@@ -44,6 +44,7 @@ from gossipbook.transport.address import (
     parse_ip,
     zone_of,
 )
+from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 try:
@@ -73,6 +74,7 @@ class Found(NamedTuple):
     address: str
 
 
+@plain_arguments
 @asynccontextmanager
 async def announce_and_find(
     peer: Peer, genesis: Genesis, *, interfaces: Sequence[str] | None = None

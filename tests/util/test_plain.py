@@ -40,7 +40,7 @@ EXEMPT = {
         Arrival ClusterReport PeerReport SentMessage NetworkCounters GossipStatistics Receipt
         Checkpoint ForkProof Seal StoredState""",
     "only the library calls these": "SimulatedPeer.now",
-    "it needs multicast, and its addresses are only compared and parsed": "announce_and_find",
+    "it converts, but needs multicast": "announce_and_find",
     "they do not convert yet": "open_peer Peer.subscribe",
 }
 
