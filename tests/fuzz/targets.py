@@ -26,7 +26,6 @@ from reference.authors import GENESIS
 from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Placement, decode_calls, encode_payload
-from gossipbook.cli.common.invitation import Invitation
 from gossipbook.continuation.last_word import LastWord
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import (
@@ -53,6 +52,7 @@ from gossipbook.log.entry import (
 )
 from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
+from gossipbook.peer.invitation import Invitation
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.listing import decode_listing
 from gossipbook.replica.names.directory import find_member

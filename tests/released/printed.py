@@ -24,9 +24,9 @@ from released.write import command, run
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.prompt.control_socket import answer_clients
-from gossipbook.cli.prompt.inviter import answer_guests
 from gossipbook.cli.prompt.pipe import Pipe
 from gossipbook.cli.prompt.session import Session
+from gossipbook.peer.inviter import answer_guests
 
 Keys = dict[str, str]
 """The type of the value at each path, such as ``trades[].price``."""

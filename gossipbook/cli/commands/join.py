@@ -15,9 +15,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.commands.peer import run_with_options
-from gossipbook.cli.commands.peer_options import PeerOptions, peer_options
-from gossipbook.cli.common.invitation import Invitation
-from gossipbook.cli.common.member_folder import MemberFolder, name_option, write_atomically
+from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_options
 from gossipbook.cli.common.output import Answer, Line, printable
 from gossipbook.cli.common.start_failure import (
     PermanentFailure,
@@ -25,6 +23,8 @@ from gossipbook.cli.common.start_failure import (
     report_start_failure,
 )
 from gossipbook.errors import ConnectionLost, RemoteError, Unreachable
+from gossipbook.folder.member_folder import MemberFolder, write_atomically
+from gossipbook.peer.invitation import Invitation
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.transport.join_exchange import ask_inviter
 from gossipbook.transport.join_frames import Refusal, Reply, Waiting, Welcome

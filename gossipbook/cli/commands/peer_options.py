@@ -1,6 +1,8 @@
 """The options that `gossipbook peer`, `start` and `join` share."""
 
+import getpass
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Literal
@@ -9,6 +11,8 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.prompt.arguments import read_duration
+from gossipbook.genesis.member_names import normalized_name
+from gossipbook.peer.invitation import ANY_NAME
 from gossipbook.transport.address import parse
 
 LEVEL = click.Choice(["debug", "info", "warning", "error"], case_sensitive=False)
@@ -155,3 +159,22 @@ class PeerOptions:
             parse(address)
         for address in filter(None, (self.web, self.metrics)):
             parse(address, port_zero=True)
+
+
+def _read_name(context: click.Context, param: click.Parameter, text: str | None) -> str:
+    if text == ANY_NAME:
+        raise click.UsageError(f"replace {ANY_NAME} with your own name, as in --as bob")
+    if text is not None:
+        return normalized_name(text)
+    with suppress(OSError, KeyError, ImportError, gb.UsageError):
+        return normalized_name("-".join(getpass.getuser().split()))
+    raise click.UsageError("your login name cannot be a member's name; give one with --as NAME")
+
+
+name_option = click.option(
+    "--as",
+    "name",
+    metavar="NAME",
+    callback=_read_name,
+    help="Your name in the market, and the folder for your files. Default: your login name.",
+)

@@ -17,13 +17,13 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.commands.peer import run_with_options
-from gossipbook.cli.commands.peer_options import PeerOptions, peer_options
-from gossipbook.cli.common.member_folder import MemberFolder, name_option, write_atomically
+from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_options
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.common.start_failure import report_start_failure
-from gossipbook.cli.common.watermark import Watermark, keep_watermark, mark_new, mark_stopped
 from gossipbook.cli.prompt.commands.invitations import describe_invitation
-from gossipbook.cli.prompt.inviter import inviter_of
+from gossipbook.folder.member_folder import MemberFolder, write_atomically
+from gossipbook.folder.watermark import Watermark, keep_watermark, mark_new, mark_stopped
+from gossipbook.peer.inviter import inviter_of
 from gossipbook.replica.stored import NEVER
 from gossipbook.storage.environment import condition_of
 from gossipbook.storage.offline_peer import open_ledger

@@ -8,5 +8,5 @@ Modules, in reading order::
     notifications                notifications.py, missed_orders.py
     the peer's status            status.py, reachability.py
     approving changes            members.py, listings.py, naming.py, upgrading.py
-    invitations and local names  inviter.py, invitation_table.py, names.py
+    local names                  names.py
 """

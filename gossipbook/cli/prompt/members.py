@@ -7,8 +7,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TypeAlias
 
-import trio
-
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
 from gossipbook.cli.common.terms import (
@@ -20,16 +18,13 @@ from gossipbook.cli.common.terms import (
 from gossipbook.encoding import encode
 from gossipbook.gossip.events import LAST_RESORT, LATE_FIRST_START, can_recover, is_merely_unlinked
 from gossipbook.merkle import hash_bytes
+from gossipbook.peer.approvals import name_to_admit, wait_until_sealed
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
 from gossipbook.replica.names.directory import find_member
 from gossipbook.replica.names.roster import RosterProposal
-from gossipbook.replica.names.statements import Kind
 from gossipbook.services.json_fields import Fields, pick, stall_fields
-
-SEALED_WITHIN_S = 3.0  # usually a fraction of a second
-POLL_S = 0.02
 
 NOT_FINAL_YET = "approved; the approval counts once it is final: see `members`"
 
@@ -212,17 +207,6 @@ def roster_proposals(peer: PeerView) -> list[RosterProposal]:
     return [proposal for proposal in proposals if proposal.change not in included]
 
 
-def name_to_admit(peer: PeerView, key: gb.PeerId) -> str | None:
-    """Return the name that a witness has given or proposed along with a key's admission."""
-    roster = peer.replica.roster
-    if held := roster.claim(Kind.NAME, key).value:
-        return held.decode()
-    for change, approved_by, _ in peer.membership.proposals:
-        if isinstance(change, gb.Admit) and change.key == key:
-            return roster.proposed_name(key, approved_by)
-    return None
-
-
 def common_names(peer: PeerView) -> Mapping[gb.PeerId, str]:
     """Return the names that all peers have: those of the genesis, and the shared ones."""
     return peer.replica.roster.directory.names(peer.genesis.names)
@@ -345,15 +329,3 @@ def _warn_if_all_needed(before: gb.Membership, after: gb.Membership) -> list[Lin
 def more_needed(missing: int, command: str) -> str:
     """Return the message that a change needs ``missing`` more approvals, and how to give them."""
     return f"approved; {missing} more needed, by witnesses who type `{command}`"
-
-
-async def wait_until_sealed(peer: gb.Peer) -> bool:
-    """Wait a few seconds for our own log to become final, and return whether it did."""
-    length = peer.replica.head(peer.peer_id).length
-    with trio.move_on_after(SEALED_WITHIN_S):
-        while True:
-            await trio.sleep(POLL_S)
-            log = peer.replica.logs[peer.peer_id]
-            if log.sealed_length >= length or log.is_closed:
-                return True
-    return False

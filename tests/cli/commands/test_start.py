@@ -16,8 +16,8 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import join, start
 from gossipbook.cli.commands.start import COPIED, LOST, doubt_about, found, make_market
-from gossipbook.cli.common.member_folder import MemberFolder
-from gossipbook.cli.common.watermark import Watermark
+from gossipbook.folder.member_folder import MemberFolder
+from gossipbook.folder.watermark import Watermark
 from gossipbook.transport.join_frames import Waiting, Welcome
 
 INVITATION = f"127.0.0.1:1/{'a' * 32}"

@@ -5,14 +5,14 @@ from datetime import timedelta
 import click
 
 import gossipbook as gb
-from gossipbook.cli.common.invitation import ANY_NAME, Invitation
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.prompt.arguments import Command, converter, read_duration
-from gossipbook.cli.prompt.invitation_table import Issued
-from gossipbook.cli.prompt.inviter import inviter_of
 from gossipbook.cli.prompt.members import find_key
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.genesis.member_names import normalized_name
+from gossipbook.peer.invitation import ANY_NAME, Invitation
+from gossipbook.peer.invitation_table import Issued
+from gossipbook.peer.inviter import inviter_of
 from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
 

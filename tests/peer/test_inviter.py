@@ -11,8 +11,8 @@ from support.trio_peers import keypair, until
 from trio.testing import MockClock
 
 import gossipbook as gb
-from gossipbook.cli.common.invitation import Invitation
-from gossipbook.cli.prompt.inviter import MAX_PENDING_GUESTS, Inviter, inviter_of
+from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.inviter import MAX_PENDING_GUESTS, Inviter, inviter_of
 from gossipbook.transport.join_frames import Refusal, Request, Waiting, Welcome
 
 TEA = gb.Market("TEA", funds=gb.Funds(quantity=10, cash=500))

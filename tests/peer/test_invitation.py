@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 import gossipbook as gb
-from gossipbook.cli.common.invitation import Invitation
+from gossipbook.peer.invitation import Invitation
 from gossipbook.transport.address import HostPort
 
 CODE = "aaaqeayeaudaocajbifqydiob4ibceqt"  # base32 of the bytes 0 to 19

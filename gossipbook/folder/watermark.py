@@ -15,8 +15,8 @@ from pathlib import Path
 
 import trio
 
-import gossipbook as gb
-from gossipbook.cli.common.member_folder import MemberFolder, write_atomically
+from gossipbook.folder.member_folder import MemberFolder, write_atomically
+from gossipbook.peer.peer import Peer
 from gossipbook.replica.stored import NEVER, StoredState
 
 UPDATE_S = 1.0
@@ -77,7 +77,7 @@ def mark_stopped(folder: MemberFolder) -> None:
 
 
 @asynccontextmanager
-async def keep_watermark(peer: gb.Peer, folder: MemberFolder) -> AsyncIterator[None]:
+async def keep_watermark(peer: Peer, folder: MemberFolder) -> AsyncIterator[None]:
     """Keep the watermark up to date while the peer runs. It confirms the store once the peer can
     sign and vote: from the start, or after its recovery.
     """

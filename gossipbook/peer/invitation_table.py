@@ -9,8 +9,9 @@ from datetime import datetime
 from hashlib import sha256
 from secrets import token_bytes
 
-import gossipbook as gb
+from gossipbook.errors import UsageError
 from gossipbook.genesis.member_names import name_key
+from gossipbook.identity import PeerId
 from gossipbook.transport.join_frames import SECRET_BYTES
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
@@ -31,8 +32,8 @@ class Issued:
     uses: int
     expires: datetime
     name: str | None
-    replaces: gb.PeerId | None
-    guests: set[gb.PeerId] = field(default_factory=set)
+    replaces: PeerId | None
+    guests: set[PeerId] = field(default_factory=set)
     is_revoked: bool = False
 
     @property
@@ -58,13 +59,13 @@ class InvitationTable:
         expires: datetime,
         now: datetime,
         name: str | None = None,
-        replaces: gb.PeerId | None = None,
+        replaces: PeerId | None = None,
     ) -> tuple[Issued, bytes]:
         """Return a new invitation and its secret. Raises UsageError if too many are open."""
         if len(self._issued) >= MAX_INVITATIONS:
             ended = [digest for digest, old in self._issued.items() if not old.is_open(now)]
             if not ended:
-                raise gb.UsageError(f"{MAX_INVITATIONS:,} invitations are open; `revoke` some")
+                raise UsageError(f"{MAX_INVITATIONS:,} invitations are open; `revoke` some")
             del self._issued[ended[0]]
         self._count += 1
         issued, secret = (
@@ -78,7 +79,7 @@ class InvitationTable:
         """Return the invitations that can still be used, oldest first."""
         return [issued for issued in self._issued.values() if issued.is_open(now)]
 
-    def replaces(self, secret: bytes, key: gb.PeerId, now: datetime) -> bool:
+    def replaces(self, secret: bytes, key: PeerId, now: datetime) -> bool:
         """Return whether this is the secret of an open invitation to replace ``key``."""
         issued = self._issued.get(sha256(secret).digest())
         return issued is not None and issued.replaces == key and issued.is_open(now)
@@ -89,30 +90,30 @@ class InvitationTable:
         """
         guesses = self._guesses.get(source) or TokenBucket(1, GUESSES_AT_ONCE * GUESS_INTERVAL_S)
         if guesses.is_empty(now_s * 1e6):
-            raise gb.UsageError(
+            raise UsageError(
                 "too many wrong invitations came from your address; try again in a minute"
             )
         if (issued := self._issued.get(sha256(secret).digest())) is None:
             guesses.take(GUESS_INTERVAL_S, now_s * 1e6)
             self._guesses[source] = guesses
             drop_oldest(self._guesses, MAX_SOURCES)
-            raise gb.UsageError(
+            raise UsageError(
                 "the invitation is unknown: it is mistyped, or the inviter has restarted since; "
                 f"check it, or {ASK_AGAIN}"
             )
         return issued
 
 
-def require_usable(issued: Issued, key: gb.PeerId, name: str, now: datetime) -> None:
+def require_usable(issued: Issued, key: PeerId, name: str, now: datetime) -> None:
     """Raise UsageError if this guest may not use the invitation. A key needs only one use."""
     if issued.is_revoked:
-        raise gb.UsageError(f"the invitation was revoked; {ASK_AGAIN}")
+        raise UsageError(f"the invitation was revoked; {ASK_AGAIN}")
     if not issued.uses_left and key not in issued.guests:
         guests = f"{issued.uses} guest{'s' * (issued.uses != 1)}"
-        raise gb.UsageError(f"the invitation is used up: it was for {guests}; {ASK_AGAIN}")
+        raise UsageError(f"the invitation is used up: it was for {guests}; {ASK_AGAIN}")
     if now >= issued.expires:
-        raise gb.UsageError(
+        raise UsageError(
             f"the invitation expired at {issued.expires:%Y-%m-%d %H:%M:%S} UTC; {ASK_AGAIN}"
         )
     if issued.name is not None and name_key(name) != name_key(issued.name):
-        raise gb.UsageError(f"the invitation is for {issued.name}; write --as {issued.name}")
+        raise UsageError(f"the invitation is for {issued.name}; write --as {issued.name}")

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 
-import gossipbook as gb
+from gossipbook.errors import UsageError
 from gossipbook.transport.address import HostPort, parse
 from gossipbook.transport.join_frames import PIN_BYTES, SECRET_BYTES
 
@@ -44,7 +44,7 @@ class Invitation:
         """Parse the result of ``text``. Raises UsageError, whose message omits the secret."""
         address, slash, code = text.strip().rpartition("/")
         if not slash or len(code) != CODE_LENGTH or "/" in address:
-            raise gb.UsageError(
+            raise UsageError(
                 f"the invitation is incomplete: it must be HOST:PORT, a slash and {CODE_LENGTH} "
                 "characters; copy it again from the inviter's `gossipbook join` line"
             )
@@ -53,7 +53,7 @@ class Invitation:
         except ValueError:
             data = b""
         if len(data) != PIN_BYTES + SECRET_BYTES:
-            raise gb.UsageError(
+            raise UsageError(
                 "the invitation is mistyped: after the slash come only letters and the digits 2 to "
                 "7; copy it again"
             )

@@ -13,15 +13,22 @@ from datetime import datetime, timedelta
 
 import trio
 
-import gossipbook as gb
-from gossipbook.cli.common.invitation import Invitation, address_for_guests
-from gossipbook.cli.common.output import Names
-from gossipbook.cli.prompt.invitation_table import InvitationTable, Issued, require_usable
-from gossipbook.cli.prompt.members import name_to_admit, wait_until_sealed
-from gossipbook.errors import EncodingError
+from gossipbook.errors import EncodingError, GossipbookError, PeerClosed, UsageError
 from gossipbook.genesis.member_names import name_key, normalized_name
-from gossipbook.identity import short
-from gossipbook.replica.membership import MAX_APPROVALS, MemberChange, decode_change, new_key
+from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.peer.approvals import name_to_admit, wait_until_sealed
+from gossipbook.peer.invitation import Invitation, address_for_guests
+from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
+from gossipbook.peer.peer import Peer
+from gossipbook.replica.membership import (
+    MAX_APPROVALS,
+    Admit,
+    MemberChange,
+    Replace,
+    decode_change,
+    new_key,
+)
+from gossipbook.replica.names.roster import Name
 from gossipbook.replica.names.statements import Kind, decode_statements
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import PIN_BYTES, Refusal, Reply, Request, Waiting, Welcome
@@ -34,7 +41,7 @@ log = logging.getLogger("gossipbook.peer")
 
 
 @asynccontextmanager
-async def answer_guests(peer: gb.Peer) -> AsyncIterator[None]:
+async def answer_guests(peer: Peer) -> AsyncIterator[None]:
     """Answer guests at the peer's port, if it has one and its network lists members."""
     endpoint = peer._driver.endpoint
     if isinstance(endpoint, TlsEndpoint) and peer.address and peer.membership.members is not None:
@@ -42,25 +49,25 @@ async def answer_guests(peer: gb.Peer) -> AsyncIterator[None]:
     yield
 
 
-def inviter_of(peer: gb.Peer) -> "Inviter":
+def inviter_of(peer: Peer) -> "Inviter":
     """Return the peer's inviter. Raises UsageError if the peer cannot invite."""
     if peer.membership.members is None:
-        raise gb.UsageError(
+        raise UsageError(
             "this network is open to every key, so it needs no invitation; `network FILE` writes "
             "the file that a newcomer needs"
         )
     if peer.peer_id not in peer.membership.witnesses:
-        raise gb.UsageError("only a witness can invite; `members` shows who is one")
+        raise UsageError("only a witness can invite; `members` shows who is one")
     inviter = getattr(peer._driver.endpoint, "guest_handler", None)
     if not isinstance(inviter, Inviter):
-        raise gb.UsageError("guests cannot dial this peer; restart it with --listen 0.0.0.0:7000")
+        raise UsageError("guests cannot dial this peer; restart it with --listen 0.0.0.0:7000")
     return inviter
 
 
 class Inviter:
     """Issues one peer's invitations, and replies to its guests."""
 
-    def __init__(self, peer: gb.Peer) -> None:
+    def __init__(self, peer: Peer) -> None:
         self._peer = peer
         self._table = InvitationTable()
         self._redeeming = trio.Lock()  # so that two guests cannot take one name
@@ -75,13 +82,13 @@ class Inviter:
         *,
         uses: int = 1,
         name: str | None = None,
-        replaces: gb.PeerId | None = None,
+        replaces: PeerId | None = None,
     ) -> tuple[Issued, Invitation]:
         """Issue an invitation. Raises UsageError if no guest could use it."""
         if replaces is not None:
             self._require_replaceable(replaces)
         elif name is not None and self._is_taken(name, None):
-            raise gb.UsageError(
+            raise UsageError(
                 f"{name} is a member's name; choose another, or write `invite {name} lost-key` to "
                 "replace that member's key"
             )
@@ -95,18 +102,18 @@ class Inviter:
     def open_invitations(self) -> list[Issued]:
         return self._table.open(self._now)
 
-    def _require_replaceable(self, old: gb.PeerId) -> None:
-        peer, who = self._peer, Names(self._peer).peer(old)
+    def _require_replaceable(self, old: PeerId) -> None:
+        peer, who = self._peer, self._name_of(old)
         if old == peer.peer_id:
-            raise gb.UsageError(f"{who} is this peer, whose key is not lost; name another member")
-        change = gb.Replace(old, gb.Keypair.generate().peer_id)
+            raise UsageError(f"{who} is this peer, whose key is not lost; name another member")
+        change = Replace(old, Keypair.generate().peer_id)
         if peer.membership.is_made(change, peer.replica.is_closed, peer.replica.has_endowment):
-            raise gb.UsageError(
+            raise UsageError(
                 f"the key of {who} is not a member's, so it cannot be replaced; "
                 "the guest needs another invitation"
             )
         if old in peer.membership.witnesses and peer.running.consensus.would_stall(change):
-            raise gb.UsageError(
+            raise UsageError(
                 f"{who} is a witness, and without it too few are linked to finalize a new key; "
                 "`members` shows what is needed"
             )
@@ -117,26 +124,26 @@ class Inviter:
         """Return the reply to a guest that has proven its key."""
         try:
             return await self._reply_to(request, source)
-        except gb.PeerClosed:
+        except PeerClosed:
             return Waiting("the inviter is stopping")
-        except gb.UsageError as error:
+        except UsageError as error:
             return Refusal(str(error))
-        except gb.GossipbookError as error:
+        except GossipbookError as error:
             return Waiting(f"the inviter could not sign: {error}")
 
     async def _reply_to(self, request: Request, source: str) -> Reply:
         peer, key = self._peer, request.key
         if request.network_id and not self._is_ours(request.network_id):
-            raise gb.UsageError(
+            raise UsageError(
                 "the invitation is to another market than the one that you have joined under this "
                 "name; run the command in another directory"
             )
         if peer.replica.is_closed(key):
-            raise gb.UsageError(
+            raise UsageError(
                 "your key is retired; move your folder away, and join with a new invitation"
             )
         if self._table.replaces(request.secret, key, self._now):
-            raise gb.UsageError(
+            raise UsageError(
                 "the invitation is to replace the very key that you have presented; move your "
                 "folder away, and repeat the command"
             )
@@ -156,25 +163,25 @@ class Inviter:
         genesis = self._peer.genesis
         return network_id == genesis.network_id or genesis.follows(network_id)
 
-    async def _redeem(self, issued: Issued, key: gb.PeerId, name: str) -> str | None:
+    async def _redeem(self, issued: Issued, key: PeerId, name: str) -> str | None:
         """Approve a guest, or return why that must wait. Raises UsageError to refuse it."""
         peer = self._peer
         if self._is_approved(key):  # by a concurrent request
             return None
         require_usable(issued, key, name, self._now)
-        changes: list[MemberChange | gb.Name]
+        changes: list[MemberChange | Name]
         if issued.replaces is not None:
             self._require_replaceable(issued.replaces)
-            changes = [gb.Replace(issued.replaces, key)]
+            changes = [Replace(issued.replaces, key)]
         elif self._is_taken(name, key):
-            raise gb.UsageError(
+            raise UsageError(
                 f"the name {name} is taken; choose another. If it is yours, repeat the command in "
                 f"the directory where you first ran it, or ask for `invite {name} lost-key`"
             )
         elif issued.name is None and re.fullmatch("[0-9a-f]{8,}", name_key(name)):
-            raise gb.UsageError(f"the name {name} could be taken for a key; choose another")
+            raise UsageError(f"the name {name} could be taken for a key; choose another")
         else:
-            changes = [gb.Name(key, issued.name or name), gb.Admit(key, witness=False)]
+            changes = [Name(key, issued.name or name), Admit(key, witness=False)]
         if not peer.can_submit:
             return "the inviter cannot sign yet; `status` at its prompt says why"
         if len(self._own_pending_changes()) >= MAX_PENDING_GUESTS:
@@ -188,24 +195,25 @@ class Inviter:
         log.info("%s uses invitation %d, as %s", short(key), issued.number, name)
         return None
 
-    def _is_harmless(self, change: MemberChange | gb.Name) -> bool:
+    def _is_harmless(self, change: MemberChange | Name) -> bool:
         """Return whether a change leaves the witnesses as they are, and so cannot cause a stall."""
-        return not (
-            isinstance(change, gb.Replace) and change.old in self._peer.membership.witnesses
-        )
+        return not (isinstance(change, Replace) and change.old in self._peer.membership.witnesses)
 
-    def _describe_pending(self, key: gb.PeerId) -> str:
-        membership, names = self._peer.membership, Names(self._peer)
+    def _describe_pending(self, key: PeerId) -> str:
+        membership = self._peer.membership
         for change, approved_by, missing in membership.proposals:
             if new_key(change) == key and self._peer.peer_id in approved_by:
-                lost = [change.old] if isinstance(change, gb.Replace) else []
-                others = sorted(map(names.peer, {*membership.witnesses} - {*approved_by, *lost}))
+                lost = [change.old] if isinstance(change, Replace) else []
+                others = sorted(map(self._name_of, {*membership.witnesses} - {*approved_by, *lost}))
                 return f"{missing} more of these witnesses must approve: {', '.join(others)}"
         return "the inviter has approved, but that is not final yet; are enough witnesses online?"
 
+    def _name_of(self, key: PeerId) -> str:
+        return self._peer.all_names.get(key, key.hex()[:8])
+
     # ---------------------------------------------------------------- what has been signed
 
-    def _is_approved(self, key: gb.PeerId) -> bool:
+    def _is_approved(self, key: PeerId) -> bool:
         """Return whether a key is a member, or this witness's approval of it is pending."""
         is_member = self._peer.replica.may_write(key)
         return is_member or key in map(new_key, self._own_pending_changes())
@@ -223,12 +231,12 @@ class Inviter:
                 changes.append(decode_change(payload))
         return changes
 
-    def _is_taken(self, name: str, guest: gb.PeerId | None) -> bool:
+    def _is_taken(self, name: str, guest: PeerId | None) -> bool:
         """Return whether another key than ``guest`` has this name, or is about to get it."""
         peer = self._peer
         names = [*peer.all_names.items()]
         for change, _, _ in peer.membership.proposals:
-            if isinstance(change, gb.Admit) and (proposed := name_to_admit(peer, change.key)):
+            if isinstance(change, Admit) and (proposed := name_to_admit(peer, change.key)):
                 names.append((change.key, proposed))
         for payload in peer.running.own.unsealed_approvals:
             for kind, key, claim in decode_statements(payload):

@@ -1,16 +1,11 @@
 """The folder in which `start` and `join` keep one member's files. It has the member's name."""
 
-import getpass
 import os
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-import click
-
-import gossipbook as gb
-from gossipbook.cli.common.invitation import ANY_NAME
-from gossipbook.genesis.member_names import normalized_name
+from gossipbook.errors import UsageError
 from gossipbook.util.disk import sync_descriptor, sync_folder
 
 
@@ -62,11 +57,11 @@ class MemberFolder:
     def require_unused(self, if_key_is_lost: str) -> None:
         """Raise UsageError if a folder without a key holds anything else."""
         if self.store.exists() or self.network.exists():
-            raise gb.UsageError(
+            raise UsageError(
                 f"the key {self.key} is missing; restore it. If it is lost, {if_key_is_lost}"
             )
         if self.path.is_file() or any(file.name != ".gitignore" for file in self.path.glob("*")):
-            raise gb.UsageError(
+            raise UsageError(
                 f"{self.path} exists, and is not a member's folder; run the command in another "
                 "directory, or choose another name with --as"
             )
@@ -81,22 +76,3 @@ def write_atomically(path: Path, text: str) -> None:
         sync_descriptor(file.fileno())
     os.replace(temporary, path)
     sync_folder(path.parent)
-
-
-def _read_name(context: click.Context, param: click.Parameter, text: str | None) -> str:
-    if text == ANY_NAME:
-        raise click.UsageError(f"replace {ANY_NAME} with your own name, as in --as bob")
-    if text is not None:
-        return normalized_name(text)
-    with suppress(OSError, KeyError, ImportError, gb.UsageError):
-        return normalized_name("-".join(getpass.getuser().split()))
-    raise click.UsageError("your login name cannot be a member's name; give one with --as NAME")
-
-
-name_option = click.option(
-    "--as",
-    "name",
-    metavar="NAME",
-    callback=_read_name,
-    help="Your name in the market, and the folder for your files. Default: your login name.",
-)

@@ -1,0 +1,34 @@
+"""Follows a witness's approvals on their way to a seal, for the inviter and the prompt."""
+
+import trio
+
+from gossipbook.identity import PeerId
+from gossipbook.peer_view import PeerView
+from gossipbook.replica.membership import Admit
+from gossipbook.replica.names.statements import Kind
+
+SEALED_WITHIN_S = 3.0  # usually a fraction of a second
+POLL_S = 0.02
+
+
+async def wait_until_sealed(peer: PeerView) -> bool:
+    """Wait a few seconds for our own log to become final, and return whether it did."""
+    length = peer.replica.head(peer.peer_id).length
+    with trio.move_on_after(SEALED_WITHIN_S):
+        while True:
+            await trio.sleep(POLL_S)
+            log = peer.replica.logs[peer.peer_id]
+            if log.sealed_length >= length or log.is_closed:
+                return True
+    return False
+
+
+def name_to_admit(peer: PeerView, key: PeerId) -> str | None:
+    """Return the name that a witness has given or proposed along with a key's admission."""
+    roster = peer.replica.roster
+    if held := roster.claim(Kind.NAME, key).value:
+        return held.decode()
+    for change, approved_by, _ in peer.membership.proposals:
+        if isinstance(change, Admit) and change.key == key:
+            return roster.proposed_name(key, approved_by)
+    return None
