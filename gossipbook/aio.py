@@ -456,6 +456,8 @@ class Peer:
     cancel_orders = _awaited(on_trio.Peer.cancel_orders)
     ledger = _awaited(on_trio.Peer.ledger)
     approve = _awaited(on_trio.Peer.approve)
+    invite = _awaited(on_trio.Peer.invite)
+    revoke = _awaited(on_trio.Peer.revoke)
     subscribe = _subscribed(on_trio.Peer.subscribe)
     events = _subscribed(on_trio.Peer.events)
     wait_until_caught_up = _awaited(on_trio.Peer.wait_until_caught_up)

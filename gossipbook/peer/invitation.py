@@ -42,6 +42,10 @@ class Invitation:
     @classmethod
     def parse(cls, text: str) -> "Invitation":
         """Parse the result of ``text``. Raises UsageError, whose message omits the secret."""
+        if not isinstance(text, str):
+            raise UsageError(
+                f"an invitation is a string, HOST:PORT/CODE; got {type(text).__name__}"
+            )
         address, slash, code = text.strip().rpartition("/")
         if not slash or len(code) != CODE_LENGTH or "/" in address:
             raise UsageError(
@@ -70,8 +74,13 @@ def _lan_host() -> str:
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect(_ELSEWHERE)  # only looks up the route; nothing is sent
         return str(probe.getsockname()[0])
-    import ifaddr  # lazy: only a LAN without a router needs it
-
+    try:
+        import ifaddr  # optional: only a LAN without a router needs it
+    except ImportError:
+        raise UsageError(
+            "this machine has no default route, so the address that guests should dial is unknown; "
+            'listen at a specific address, or pass advertise="HOST:PORT"'
+        ) from None
     hosts = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
     addresses = [ip_address(host) for host in hosts if isinstance(host, str)]
     ranked = sorted(addresses, key=lambda address: (address.is_loopback, address.is_link_local))

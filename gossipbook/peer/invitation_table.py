@@ -79,9 +79,13 @@ class InvitationTable:
         """Return the invitations that can still be used, oldest first."""
         return [issued for issued in self._issued.values() if issued.is_open(now)]
 
+    def get(self, secret: bytes) -> Issued | None:
+        """Return the invitation with this secret, whether it is open or has ended."""
+        return self._issued.get(sha256(secret).digest())
+
     def replaces(self, secret: bytes, key: PeerId, now: datetime) -> bool:
         """Return whether this is the secret of an open invitation to replace ``key``."""
-        issued = self._issued.get(sha256(secret).digest())
+        issued = self.get(secret)
         return issued is not None and issued.replaces == key and issued.is_open(now)
 
     def find(self, secret: bytes, *, source: str, now_s: float) -> Issued:
@@ -93,7 +97,7 @@ class InvitationTable:
             raise UsageError(
                 "too many wrong invitations came from your address; try again in a minute"
             )
-        if (issued := self._issued.get(sha256(secret).digest())) is None:
+        if (issued := self.get(secret)) is None:
             guesses.take(GUESS_INTERVAL_S, now_s * 1e6)
             self._guesses[source] = guesses
             drop_oldest(self._guesses, MAX_SOURCES)
@@ -116,4 +120,6 @@ def require_usable(issued: Issued, key: PeerId, name: str, now: datetime) -> Non
             f"the invitation expired at {issued.expires:%Y-%m-%d %H:%M:%S} UTC; {ASK_AGAIN}"
         )
     if issued.name is not None and name_key(name) != name_key(issued.name):
-        raise UsageError(f"the invitation is for {issued.name}; write --as {issued.name}")
+        raise UsageError(
+            f"the invitation is for {issued.name}; write --as {issued.name} (name={issued.name!r})"
+        )

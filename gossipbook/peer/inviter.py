@@ -7,19 +7,27 @@ guest repeats its request until it is a member, and only then gets the network f
 
 import logging
 import re
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from datetime import datetime, timedelta
+from numbers import Integral
 
 import trio
 
-from gossipbook.errors import EncodingError, GossipbookError, PeerClosed, UsageError
+from gossipbook.errors import (
+    EncodingError,
+    GossipbookError,
+    NoFinality,
+    NotAMember,
+    PeerClosed,
+    UsageError,
+)
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.peer.approvals import name_to_admit, wait_until_sealed
+from gossipbook.peer.driver import Driver
 from gossipbook.peer.invitation import Invitation, address_for_guests
 from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
-from gossipbook.peer.peer import Peer
+from gossipbook.peer_view import PeerView
 from gossipbook.replica.membership import (
     MAX_APPROVALS,
     Admit,
@@ -32,7 +40,9 @@ from gossipbook.replica.names.roster import Name
 from gossipbook.replica.names.statements import Kind, decode_statements
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import PIN_BYTES, Refusal, Reply, Request, Waiting, Welcome
-from gossipbook.transport.tls import TlsEndpoint
+
+MAX_USES = 1_000
+MAX_LIFETIME = timedelta(days=365)
 
 MAX_PENDING_GUESTS = MAX_APPROVALS // 2
 """Further guests wait, or their approvals would displace those that the operator has typed."""
@@ -40,41 +50,22 @@ MAX_PENDING_GUESTS = MAX_APPROVALS // 2
 log = logging.getLogger("gossipbook.peer")
 
 
-@asynccontextmanager
-async def answer_guests(peer: Peer) -> AsyncIterator[None]:
-    """Answer guests at the peer's port, if it has one and its network lists members."""
-    endpoint = peer._driver.endpoint
-    if isinstance(endpoint, TlsEndpoint) and peer.address and peer.membership.members is not None:
-        endpoint.guest_handler = Inviter(peer)
-    yield
-
-
-def inviter_of(peer: Peer) -> "Inviter":
-    """Return the peer's inviter. Raises UsageError if the peer cannot invite."""
-    if peer.membership.members is None:
-        raise UsageError(
-            "this network is open to every key, so it needs no invitation; `network FILE` writes "
-            "the file that a newcomer needs"
-        )
-    if peer.peer_id not in peer.membership.witnesses:
-        raise UsageError("only a witness can invite; `members` shows who is one")
-    inviter = getattr(peer._driver.endpoint, "guest_handler", None)
-    if not isinstance(inviter, Inviter):
-        raise UsageError("guests cannot dial this peer; restart it with --listen 0.0.0.0:7000")
-    return inviter
-
-
 class Inviter:
     """Issues one peer's invitations, and replies to its guests."""
 
-    def __init__(self, peer: Peer) -> None:
+    def __init__(self, peer: PeerView, driver: Driver) -> None:
         self._peer = peer
+        self._driver = driver
         self._table = InvitationTable()
         self._redeeming = trio.Lock()  # so that two guests cannot take one name
+        self._address: str | None = None  # at which guests are answered
+        endpoint, has_members = driver.endpoint, peer.membership.members is not None
+        if has_members and endpoint and endpoint.address and hasattr(endpoint, "guest_handler"):
+            endpoint.guest_handler, self._address = self, endpoint.address.decode()
 
     @property
     def _now(self) -> datetime:
-        return self._peer._driver.local_time()  # unlike trio's clock, it runs while a laptop sleeps
+        return self._driver.local_time()  # unlike trio's clock, it runs while a laptop sleeps
 
     def invite(
         self,
@@ -85,6 +76,8 @@ class Inviter:
         replaces: PeerId | None = None,
     ) -> tuple[Issued, Invitation]:
         """Issue an invitation. Raises UsageError if no guest could use it."""
+        self.require_able()
+        _check_limits(uses, lifetime)
         if replaces is not None:
             self._require_replaceable(replaces)
         elif name is not None and self._is_taken(name, None):
@@ -92,12 +85,45 @@ class Inviter:
                 f"{name} is a member's name; choose another, or write `invite {name} lost-key` to "
                 "replace that member's key"
             )
-        now = self._now
+        address, now = address_for_guests(parse(self._address)), self._now
         issued, secret = self._table.issue(
-            uses=uses, expires=now + lifetime, now=now, name=name, replaces=replaces
+            uses=int(uses), expires=now + lifetime, now=now, name=name, replaces=replaces
         )
-        address = address_for_guests(parse(self._peer.address))
         return issued, Invitation(address, self._peer.peer_id[:PIN_BYTES], secret)
+
+    def revoke(self, invitation: Invitation) -> None:
+        """End an invitation. Raises UsageError if it is not one of this inviter's."""
+        if (issued := self._table.get(invitation.secret)) is None:
+            self.require_able()
+            raise UsageError(
+                "this peer has not issued that invitation since it started; pass the result of its "
+                "invite(). Invitations end by themselves when their peer stops"
+            )
+        issued.is_revoked = True
+
+    def require_able(self) -> None:
+        """Raise UsageError if this peer cannot invite."""
+        membership = self._peer.membership
+        if membership.members is None:
+            raise UsageError(
+                "this network is open to every key, so it needs no invitation; give a newcomer the "
+                "network file, which `network FILE` (Genesis.save) writes"
+            )
+        if not membership.witnesses:
+            raise NoFinality(
+                "this network has no witnesses, so its members never change; make a new network "
+                "that lists the newcomer"
+            )
+        if self._peer.replica.is_closed(self._peer.peer_id):
+            raise NotAMember("this peer's key is retired, so it cannot invite; ask a witness")
+        if self._peer.peer_id not in membership.witnesses:
+            witnesses = ", ".join(sorted(map(self._name_of, membership.witnesses)))
+            raise UsageError(f"only a witness can invite; ask one of these: {witnesses}")
+        if self._address is None:
+            raise UsageError(
+                "guests cannot dial this peer, since it does not listen for TLS; restart it with "
+                '--listen 0.0.0.0:7000 (listen="0.0.0.0:7000")'
+            )
 
     def open_invitations(self) -> list[Issued]:
         return self._table.open(self._now)
@@ -191,7 +217,8 @@ class Inviter:
         issued.guests.add(key)
         with trio.CancelScope(shield=True):  # the guest may hang up
             for change in changes:
-                await peer.approve(change, force=self._is_harmless(change))
+                approval = peer._approval(change, force=self._is_harmless(change))
+                await self._driver.submit((), approval)
         log.info("%s uses invitation %d, as %s", short(key), issued.number, name)
         return None
 
@@ -243,3 +270,14 @@ class Inviter:
                 if kind.held is Kind.NAME:
                     names.append((key, claim.value.decode()))
         return any(key != guest and name_key(known) == name_key(name) for key, known in names)
+
+
+def _check_limits(uses: object, lifetime: object) -> None:
+    if isinstance(uses, bool) or not (isinstance(uses, Integral) and 1 <= int(uses) <= MAX_USES):
+        raise UsageError(f"cannot invite {uses!r:.20} guests; give 1 to {MAX_USES}")
+    if not isinstance(lifetime, timedelta) or lifetime <= timedelta(0):
+        raise UsageError(
+            f"invalid lifetime={lifetime!r}: give a positive duration, such as timedelta(hours=1)"
+        )
+    if lifetime > MAX_LIFETIME:
+        raise UsageError(f"an invitation lasts at most {MAX_LIFETIME.days}d; give less")

@@ -12,7 +12,7 @@ from trio.testing import MockClock
 
 import gossipbook as gb
 from gossipbook.peer.invitation import Invitation
-from gossipbook.peer.inviter import MAX_PENDING_GUESTS, Inviter, inviter_of
+from gossipbook.peer.inviter import MAX_PENDING_GUESTS
 from gossipbook.transport.join_frames import Refusal, Request, Waiting, Welcome
 
 TEA = gb.Market("TEA", funds=gb.Funds(quantity=10, cash=500))
@@ -26,8 +26,7 @@ class Door:
     def __init__(self, desks):
         self.desk, *self.others = desks
         self.peer = self.desk.peer
-        self.peer.address = "127.0.0.1:7000"
-        self.peer._driver.endpoint.guest_handler = Inviter(self.peer)
+        self.peer._inviter._address = "127.0.0.1:7000"
 
     async def invite(self, words=""):
         return Invitation.parse((await self.desk.do(f"invite {words}")).fields["invitation"]).secret
@@ -35,7 +34,7 @@ class Door:
     async def ask(self, guest, secret, name=None, *, source="here", network_id=b""):
         key = keypair(guest).peer_id
         request = Request(key, secret, name or f"guest{guest}", network_id, bytes(64))
-        return await inviter_of(self.peer).answer(request, source)
+        return await self.peer._inviter.answer(request, source)
 
     async def ask_at_once(self, requests):
         replies = []

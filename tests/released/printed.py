@@ -26,7 +26,6 @@ from gossipbook.cli.app import gossipbook
 from gossipbook.cli.prompt.control_socket import answer_clients
 from gossipbook.cli.prompt.pipe import Pipe
 from gossipbook.cli.prompt.session import Session
-from gossipbook.peer.inviter import answer_guests
 
 Keys = dict[str, str]
 """The type of the value at each path, such as ``trades[].price``."""
@@ -195,7 +194,6 @@ async def _invite() -> list[dict[str, Any]]:
     """Return the answers of a witness that guests could dial. It listens, so time is real."""
     async with (
         gb.open_peer(GENESIS, ALICE, transport=gb.TlsTransport("127.0.0.1:0")) as alice,
-        answer_guests(alice),
     ):
         return await _answers({"alice": Session(alice)}, INVITATIONS)
 

@@ -23,7 +23,6 @@ from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.cli.prompt.commands.invitations import describe_invitation
 from gossipbook.folder.member_folder import MemberFolder, write_atomically
 from gossipbook.folder.watermark import Watermark, keep_watermark, mark_new, mark_stopped
-from gossipbook.peer.inviter import inviter_of
 from gossipbook.replica.stored import NEVER
 from gossipbook.storage.environment import condition_of
 from gossipbook.storage.offline_peer import open_ledger
@@ -205,7 +204,7 @@ async def greet(
     has_guests = peer.membership.members != (peer.peer_id,)
     if is_stdout_journal() or (is_service and has_guests):  # nobody awaits it, and stdout is kept
         return Answer([*lines, Line(f"invite   gossipbook ask {folder.store} invite")], {})
-    invited = describe_invitation(*inviter_of(peer).invite(LIFETIME, uses=GUESTS))
+    invited = describe_invitation(*peer._inviter.invite(LIFETIME, uses=GUESTS))
     return Answer([*lines, *invited.lines], {"command": "invite", **invited.fields})
 
 

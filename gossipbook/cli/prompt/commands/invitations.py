@@ -12,12 +12,9 @@ from gossipbook.cli.prompt.state import SessionState
 from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer.invitation import ANY_NAME, Invitation
 from gossipbook.peer.invitation_table import Issued
-from gossipbook.peer.inviter import inviter_of
+from gossipbook.peer.inviter import MAX_USES
 from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
-
-MAX_GUESTS = 1_000
-MAX_LIFETIME = timedelta(days=365)
 
 
 @click.command(cls=Command)
@@ -42,9 +39,8 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
     invite 25 for 10m       for 25 guests, who choose their names
     invite eve lost-key     the guest gets eve's name, funds and role
     """
-    peer, inviter = session.peer, inviter_of(session.peer)
-    if lifetime > MAX_LIFETIME:
-        raise gb.UsageError(f"an invitation lasts at most {MAX_LIFETIME.days}d; give less")
+    peer, inviter = session.peer, session.peer._inviter
+    inviter.require_able()
     if who == ANY_NAME or who.lower() == "lost-key":
         raise gb.UsageError("write a person's name, as in `invite fay` or `invite eve lost-key`")
     if lost_key:
@@ -53,8 +49,8 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
         return describe_invitation(*inviter.invite(lifetime, name=name, replaces=old))
     if not who.isdecimal():
         return describe_invitation(*inviter.invite(lifetime, name=normalized_name(who)))
-    if len(who) > 9 or not 1 <= int(who) <= MAX_GUESTS:
-        raise gb.UsageError(f"cannot invite {who[:20]} guests; give 1 to {MAX_GUESTS}, or a name")
+    if len(who) > 9:
+        raise gb.UsageError(f"cannot invite {who[:20]} guests; give 1 to {MAX_USES}, or a name")
     return describe_invitation(*inviter.invite(lifetime, uses=int(who)))
 
 
@@ -65,7 +61,8 @@ async def revoke(session: SessionState, which: str | None) -> Answer:
 
     Guests that have used it stay members, or stay pending; `remove` ends a membership.
     """
-    still_open = inviter_of(session.peer).open_invitations()
+    session.peer._inviter.require_able()
+    still_open = session.peer._inviter.open_invitations()
     if which is None:
         lines = [Line(summarize(issued)) for issued in still_open]
         fields = {"invitations": [*map(invitation_fields, still_open)]}
