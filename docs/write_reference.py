@@ -149,6 +149,8 @@ def code_of(obj: griffe.Object) -> str:
         code = signature_of(obj).replace("draw: st.DrawFn, ", "")  # Hypothesis passes it
         if any("contextmanager" in str(decorator.value) for decorator in obj.decorators):
             code = "async with " + re.sub(r"AsyncIterator\[(.*)\]$", r"\1", code)
+        elif context := re.fullmatch(r"(.*)AbstractAsyncContextManager\[(.*)\]", code):
+            code = f"async with {context[1]}{context[2]}"
         elif "async" in obj.labels:
             code = "await " + code
     constants = importlib.import_module(obj.module.path)

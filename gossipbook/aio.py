@@ -35,6 +35,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar, ove
 import trio
 
 from gossipbook.errors import GossipbookError, PeerClosed, UsageError, WriteUndecided
+from gossipbook.folder import opening as in_folder
 from gossipbook.identity import short
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.peer import peer as on_trio
@@ -58,7 +59,15 @@ if [*map(int, trio.__version__.split(".")[:2])] < [0, 32]:  # with an older one,
         "a checkout of gossipbook, run: pip install '.[asyncio]'"
     )
 
-__all__ = ["Peer", "Subscription", "open_peer", "open_peers", "wait_until_equal"]
+__all__ = [
+    "Peer",
+    "Subscription",
+    "join_market",
+    "open_peer",
+    "open_peers",
+    "start_market",
+    "wait_until_equal",
+]
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -97,8 +106,7 @@ def _arguments_of(original: Callable[P, Any]) -> Callable[[Callable[..., T]], Ca
 
 
 @_arguments_of(open_trio_peer)
-@asynccontextmanager
-async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
+def open_peer(*arguments: Any, **options: Any) -> AbstractAsyncContextManager[Peer]:
     """Run a peer from asyncio, with the same arguments as ``gossipbook.open_peer``::
 
         async with aio.open_peer(genesis, keypair, store="peer.db") as peer:
@@ -115,8 +123,35 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
     subscriptions, and all later calls in the ``async with`` block, raise the cause in an
     ExceptionGroup. If no call has raised the cause, it is raised when the block ends.
     """
-    _require_asyncio("async with gossipbook.open_peer(...)")
-    opening = open_trio_peer(*arguments, **options)
+    return _open_with(open_trio_peer, arguments, options)
+
+
+@_arguments_of(in_folder.start_market)
+def start_market(*arguments: Any, **options: Any) -> AbstractAsyncContextManager[Peer]:
+    """Start a market from asyncio, with the same arguments as ``gossipbook.start_market``.
+
+    Cancellation and failures are as for ``open_peer``.
+    """
+    return _open_with(in_folder.start_market, arguments, options)
+
+
+@_arguments_of(in_folder.join_market)
+def join_market(*arguments: Any, **options: Any) -> AbstractAsyncContextManager[Peer]:
+    """Join a market from asyncio, with the same arguments as ``gossipbook.join_market``.
+
+    Cancellation and failures are as for ``open_peer``.
+    """
+    return _open_with(in_folder.join_market, arguments, options)
+
+
+@asynccontextmanager
+async def _open_with(
+    opener: Callable[..., AbstractAsyncContextManager[on_trio.Peer]],
+    arguments: tuple[Any, ...],
+    options: dict[str, Any],
+) -> AsyncIterator[Peer]:
+    _require_asyncio(f"async with gossipbook.{opener.__name__}(...)")
+    opening = opener(*arguments, **options)
     async with _BlockingContext(TRIO) as portal:
         supervisor = _Supervisor(portal, opening)
         async with _BlockingContext(supervisor, on_cancel=supervisor.cancel_opening) as peer:

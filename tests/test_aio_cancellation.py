@@ -22,7 +22,7 @@ from gossipbook.market_data import Depth
 from gossipbook.replica.listing import Listing
 
 OWN = keypair(1)
-GENESIS = replace(CO_OP, witnesses=(OWN.peer_id,))
+GENESIS = replace(CO_OP, members=(OWN.peer_id,), witnesses=(OWN.peer_id,))
 
 METHODS = {name: method for name, method in vars(aio.Peer).items() if not name.startswith("_")}
 CALLS = {name for name, method in METHODS.items() if inspect.iscoroutinefunction(method)}
@@ -38,7 +38,7 @@ every_way = pytest.mark.parametrize(
 
 
 def test_every_awaitable_of_the_module_is_covered():
-    functions = {"open_peer", "open_peers", "wait_until_equal"}
+    functions = {"join_market", "open_peer", "open_peers", "start_market", "wait_until_equal"}
     assert set(aio.__all__) == {*functions, "Peer", "Subscription"}
     assert METHODS.keys() - CALLS == {"subscribe", "events"}
     awaited = inspect.getmembers(aio.Subscription, inspect.iscoroutinefunction)
@@ -56,6 +56,7 @@ class Bench:
 
     async def arguments(self):
         """Return a value for each required parameter of the calls, by its name."""
+        self.peer._peer._inviter._address = "127.0.0.1:7000"  # as if it listened for TLS
         receipt = await self.finish(self.peer.submit(tea("buy", "1", 1), client_id=1))
         await self.finish(self.peer.wait_until_final(receipt))
         return {
@@ -63,6 +64,7 @@ class Bench:
             "client_id": 1,
             "command_id": receipt.order_id,
             "function": lambda peer: peer.wait_until_caught_up(),
+            "invitation": await self.finish(self.peer.invite()),
             "key": OWN.peer_id,
             "listing": Listing(FINER_TEA, (), 1),
             "market": "TEA",
@@ -131,7 +133,7 @@ def test_cancelled_read_leaves_nothing_and_can_be_repeated(run):
             expected = await bench.finish(call())
             async for task in bench.each_step(call):
                 result = await bench.finish(call()) if task.cancelled() else task.result()
-                assert result == expected or name == "statistics", name
+                assert result == expected or name in ("invite", "statistics"), name
             await bench.check_nothing_is_left()
 
 

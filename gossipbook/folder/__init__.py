@@ -2,6 +2,8 @@
 
 Modules, in reading order::
 
-    the files                  member_folder.py
+    the public API             opening.py
+    the two kinds of member    founder.py, guest.py
+    the files                  member_folder.py, saved_address.py
     an out-of-date store       watermark.py, held_store.py
 """

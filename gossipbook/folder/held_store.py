@@ -20,22 +20,16 @@ from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
 
 
 class HeldStore(SqliteStore):
-    """An ``SqliteStore`` that writes nothing until ``on_start`` is called.
-
-    With ``recover_to``, the store may be out of date. Its peer then recovers its votes as after a
-    loss, and signs nothing until its own log has that length.
-    """
+    """An ``SqliteStore`` that writes nothing until ``on_start`` is called."""
 
     def __init__(
-        self,
-        path: str,
-        *,
-        keep: Literal["recent", "all"],
-        checkpoint: str | None,
-        recover_to: int | None = None,
+        self, path: str, *, keep: Literal["recent", "all"], checkpoint: str | None
     ) -> None:
         super().__init__(path, keep=keep, checkpoint=checkpoint)
-        self._recover_to = recover_to
+        self.recover_to: int | None = None
+        """If set, the store may be out of date. Its peer then recovers its votes as after a loss,
+        and signs nothing until its own log has this length.
+        """
         self._decided = trio.Event()
         self._has_started = False
 
@@ -43,8 +37,8 @@ class HeldStore(SqliteStore):
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenSqliteStore]:
         async with super().open(genesis, peer_id) as opened:
             opened.before_write = self._wait_for_start
-            if self._recover_to is not None:
-                opened.stored.own_length = max(opened.stored.own_length, self._recover_to)
+            if self.recover_to is not None:
+                opened.stored.own_length = max(opened.stored.own_length, self.recover_to)
                 opened.stored.votes_from = NEVER
             yield opened
 

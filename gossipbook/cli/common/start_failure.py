@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import click
 
-from gossipbook.errors import StoreError, UsageError
+from gossipbook.errors import StoreError, Unreachable, UsageError
 from gossipbook.storage.environment import is_transient
 
 
@@ -32,5 +32,7 @@ def report_start_failure() -> Iterator[None]:
     except StoreError as error:
         failure = TransientFailure if is_transient(error) else PermanentFailure
         raise failure(str(error)) from None
+    except Unreachable as error:
+        raise TransientFailure(str(error)) from None
     except UsageError as error:
         raise PermanentFailure(str(error)) from None

@@ -9,13 +9,16 @@ import time
 from dataclasses import replace
 
 import pytest
+import trio
 from click.testing import CliRunner
 from support.programs import ROOT, run_python
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import join, start
-from gossipbook.cli.commands.start import COPIED, LOST, doubt_about, found, make_market
+from gossipbook.cli.commands.start import make_market
+from gossipbook.folder import guest
+from gossipbook.folder.founder import COPIED, LOST, doubt_about, found
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.watermark import Watermark
 from gossipbook.transport.join_frames import Waiting, Welcome
@@ -28,7 +31,7 @@ START = "-m", "gossipbook", "start", "--as", "ann", "--listen", "127.0.0.1:0"
 def ann(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     folder = MemberFolder(tmp_path / "ann")
-    found(folder, "ann", make_market("HONEY", ("10", "6000")))
+    trio.run(found, folder, make_market("HONEY", ("10", "6000")), "ann")
     return folder
 
 
@@ -89,7 +92,9 @@ def test_double_sign_check_is_skipped_only_with_the_files_of_the_last_run(
     ann, monkeypatch, restored
 ):
     started = []
-    monkeypatch.setattr(start, "run_with_options", lambda options, **_: started.append(options))
+    monkeypatch.setattr(
+        start, "run_with_options", lambda _, open_peer, **__: started.append(open_peer.__self__)
+    )
     shutil.copytree("ann", "copy")
     time.sleep(0.02)  # file times advance in ticks of up to 10 ms
     if restored == "folder":
@@ -156,8 +161,8 @@ def test_guest_runs_its_peer_with_the_checkpoint_of_the_inviter(ann, monkeypatch
     async def ask_inviter(*_, **__):
         return replies.pop(0)
 
-    monkeypatch.setattr(join, "ask_inviter", ask_inviter)
-    monkeypatch.setattr(join, "FIRST_PAUSE_S", 0)
+    monkeypatch.setattr(guest, "ask_inviter", ask_inviter)
+    monkeypatch.setattr(guest, "FIRST_PAUSE_S", 0)
     monkeypatch.setattr(join, "run_with_options", lambda options, **_: started.append(options))
     assert error_of(f"join {INVITATION} --as bob", status=0) == r"waiting: ben\x1b[2J must approve"
     replies.append(Waiting("the first run ended before it had caught up"))

@@ -1,0 +1,220 @@
+"""``start_market``, ``join_market`` and invitations, over TLS on the loopback interface."""
+
+import asyncio
+import os
+import shutil
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+import trio
+from support.programs import run_python
+
+import gossipbook as gb
+from gossipbook import aio
+from gossipbook.folder import guest, opening
+
+KWH = gb.Market("KWH", funds=gb.Funds(quantity=10, cash=500))
+BUY, SELL = (gb.LimitOrder("KWH", side, price=50, quantity=3) for side in ("buy", "sell"))
+HERE = "127.0.0.1:0"
+NOWHERE = f"127.0.0.1:1/{'a' * 32}"
+
+
+@pytest.fixture(autouse=True)
+def in_empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def start(folder="ann", market=KWH, listen=HERE, **options):
+    return gb.start_market(folder, market, listen=listen, **options)
+
+
+async def key_of(call):
+    async with call as peer:
+        assert peer.can_submit
+        return peer.peer_id
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_repeated_calls_resume_the_market_at_the_same_port(caplog):
+    invitation = None
+    for name in "Robert", "eve":
+        async with start() as ann:
+            invitation = invitation or ann.invite()
+            await ann.place(SELL, client_id=1)
+            async with gb.join_market(invitation, "bots/1", name=name, keep="all") as bob:
+                assert bob.caught_up and bob.can_submit
+                await bob.place(BUY, client_id=1)
+                assert bob.position("KWH", final=True).cash == -150
+                assert sorted(bob.all_names.values()) == ["Robert", "ann"]
+    assert caplog.text.count("this folder's member is") == 1 and "Robert, not eve" in caplog.text
+
+
+@pytest.mark.long
+def test_asyncio_program_starts_invites_revokes_and_joins():
+    async def main():
+        async with aio.start_market("ann", KWH, listen=HERE) as ann:
+            invitation = await ann.invite(uses=2)
+            async with aio.join_market(invitation, "bob") as bob:
+                assert (await bob.place(BUY)).state == "open"
+            for _ in range(2):
+                await ann.revoke(invitation)
+            with pytest.raises(gb.UsageError, match="revoked"):
+                await key_of(aio.join_market(invitation, "eve"))
+        with pytest.raises(gb.UsageError, match=r"use gossipbook\.aio\.start_market"):
+            await key_of(start())
+
+    asyncio.run(main())
+    assert sorted(os.listdir()) == ["ann", "bob"]
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_program_resumes_the_folders_of_the_command_line_and_the_reverse():
+    def output_of(*words):
+        done = run_python("-m", "gossipbook", *words, cwd=Path.cwd())
+        assert done.returncode == 0 and "recover " not in done.stdout, done.stderr
+        return done.stdout + done.stderr
+
+    printed = output_of("start", "--as", "ann", "--listen", HERE)
+    async with start(market=None) as ann:
+        assert ann.can_submit and ann.peer_id.hex()[:8] in printed
+        invitation = ann.invite()
+        bob = await key_of(gb.join_market(invitation, "bob"))
+        words = "join", invitation, "--as", "BOB"
+        assert bob.hex()[:8] in await trio.to_thread.run_sync(output_of, *words)
+        assert await key_of(gb.join_market(invitation, "bob")) == bob
+    assert Path("ann/address").exists()
+    assert f"join {ann.address}/" in output_of("start", "--as", "ann")
+
+
+WITHOUT_EXTRAS = """
+import sys
+sys.modules.update(dict.fromkeys(["anyio", "click", "ifaddr", "msgspec", "rich", "gossipbook.cli"]))
+import trio, gossipbook as gb
+
+async def main():
+    async with gb.start_market("ann", listen="127.0.0.1:0") as ann:
+        async with gb.join_market(ann.invite(), "bob") as bob:
+            print(bob.genesis.name)
+
+trio.run(main)
+"""
+
+
+@pytest.mark.long
+def test_no_extra_is_needed(tmp_path):
+    done = run_python("-c", WITHOUT_EXTRAS, cwd=tmp_path)
+    assert (done.stdout, done.stderr) == ("DEMO\n", "")
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("call", "error"),
+    [
+        (lambda: start(market="KWH"), "pass one Market"),
+        (lambda: start(KWH, None), "pass a path"),
+        (lambda: start(""), "pass a path"),
+        (lambda: start("my market"), "pass another as name="),
+        (lambda: start(name="Mary Ann"), "is not allowed"),
+        (lambda: start(listen=None), "invalid address"),
+        (lambda: start(advertise="nonsense"), "not HOST:PORT"),
+        (lambda: start(store="ann.db"), "takes no store="),
+        (lambda: gb.join_market("bob", NOWHERE), "incomplete"),
+        (lambda: gb.join_market(NOWHERE.encode(), "bob"), "got bytes"),
+        (lambda: gb.join_market(NOWHERE, "my bot"), "pass another as name="),
+        (lambda: gb.join_market(NOWHERE, "bob", alone=True), "takes no alone="),
+        (lambda: gb.join_market(NOWHERE, "bob", bootstrap="a:1"), "give a list"),
+    ],
+)
+async def test_invalid_call_creates_nothing(call, error):
+    with pytest.raises(gb.UsageError, match=error) as raised:
+        await key_of(call())
+    assert not os.listdir() and NOWHERE[-12:] not in str(raised.value)
+
+
+@pytest.mark.trio
+async def test_failed_starts_leave_the_folder_usable():
+    with pytest.raises(KeyError):
+        async with start() as ann:
+            watermark = Path("ann/watermark").read_text()
+            with pytest.raises(gb.StoreError, match="in use"):
+                await key_of(start())
+            assert Path("ann/watermark").read_text() == watermark
+            with pytest.raises(gb.UsageError, match="cannot listen"):
+                await key_of(start("eve", listen=ann.address))
+            raise KeyError
+    with pytest.raises(gb.UsageError, match="began with other terms"):
+        await key_of(start(market=gb.Market("KWH")))
+    assert await key_of(start()) == ann.peer_id != await key_of(start("eve"))
+
+
+@pytest.mark.trio
+async def test_founder_signs_nothing_from_a_copy_or_a_lost_store(caplog):
+    await key_of(start())
+    await trio.sleep(0.02)  # file times advance in ticks of up to 10 ms
+    shutil.copytree("ann", "copy")
+    os.remove("ann/me.db")
+    for folder, warning in [("copy", "was copied"), ("ann", "is lost")] * 2:
+        async with start(folder) as ann:
+            assert not ann.can_submit and warning in caplog.text
+    assert await key_of(start("copy", alone=True)) == ann.peer_id
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_member_follows_a_host_that_has_moved_with_a_new_invitation(monkeypatch, caplog):
+    async with start() as ann:
+        old = ann.invite()
+        bob = await key_of(gb.join_market(old, "bob"))
+    with monkeypatch.context() as patch:
+        patch.setattr(guest, "RETURN_S", 0.05)
+        patch.setattr(opening, "UNLINKED_S", 1)
+        for folder in "bob", "newcomer":
+            with pytest.raises(gb.Unreachable, match="join with a new invitation"):
+                await key_of(gb.join_market(old, folder))
+    os.remove("ann/address")
+    async with start() as ann:
+        assert await key_of(gb.join_market(ann.invite(), "bob")) == bob
+
+
+ANN, BOB = gb.Keypair.from_seed(bytes(32)), gb.Keypair.from_seed(bytes(range(32)))
+MEMBERS = {"ann": ANN.peer_id, "bob": BOB.peer_id}
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("members", "witnesses", "transport", "error"),
+    [
+        (MEMBERS, [BOB.peer_id], gb.TlsTransport(HERE), "only a witness can invite.*: bob"),
+        (MEMBERS, [], gb.TlsTransport(HERE), "has no witnesses"),
+        (None, [ANN.peer_id], gb.TlsTransport(HERE), "open to every key"),
+        (MEMBERS, [ANN.peer_id], gb.TlsTransport(), "does not listen"),
+        (MEMBERS, [ANN.peer_id], gb.MemoryNetwork().transport(), "does not listen"),
+        (MEMBERS, [ANN.peer_id], None, "does not listen"),
+    ],
+)
+async def test_peer_that_cannot_invite_says_why(members, witnesses, transport, error):
+    genesis = gb.Genesis("club", [gb.Market("KWH")], members, witnesses=witnesses)
+    async with gb.open_peer(genesis, ANN, transport=transport) as ann:
+        calls = ann.invite, lambda: ann.revoke(NOWHERE)
+        for call in calls:
+            with pytest.raises(gb.UsageError, match=error):
+                call()
+    for call in calls:
+        with pytest.raises(gb.PeerClosed):
+            call()
+
+
+@pytest.mark.trio
+async def test_invalid_limits_and_foreign_invitations_are_refused():
+    async with start() as ann:
+        for uses in 0, 1_001, True, 1.5, "2":
+            with pytest.raises(gb.UsageError, match="give 1 to 1000"):
+                ann.invite(uses=uses)
+        for lifetime in 60, timedelta(0), timedelta.max:
+            with pytest.raises(gb.UsageError, match=r"positive duration|at most 365d"):
+                ann.invite(lifetime=lifetime)
+        with pytest.raises(gb.UsageError, match="has not issued"):
+            ann.revoke(NOWHERE)
