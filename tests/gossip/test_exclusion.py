@@ -34,7 +34,10 @@ def refuse(listener, member):
 async def test_linked_member_commits_its_removal_and_knows_it_after_a_restart(change):
     async with open_club(2) as cluster:
         witness, member = cluster.peers
+        cluster.partition({1})  # so briefly that the link survives, but the pushes are lost
         await witness.approve(change(member.peer_id))
+        await until(lambda: witness.replica.is_closed(member.peer_id), "the removal is final")
+        cluster.heal()
         await trio.sleep(1)
         assert witness.running._peering.member_links() == [], "its word no longer counts"
         await trio.sleep(2)
@@ -93,6 +96,7 @@ async def test_peer_that_is_catching_up_does_not_link_to_a_removed_key():
         assert witness.peers() == []
 
 
+@pytest.mark.long
 async def test_refusals_need_enough_witnesses_and_time_and_end_with_any_link():
     async with open_club(5, witnesses=4) as cluster:
         member = cluster.peers[4]
@@ -112,15 +116,13 @@ async def test_refusals_need_enough_witnesses_and_time_and_end_with_any_link():
 
 
 async def test_sole_witness_is_not_stopped_by_refusals():
-    async with open_club(2) as cluster:
-        refuse(cluster.peers[1], cluster.peers[0])
-        cluster.peers[0].join(cluster.peers[1].address)
-        await cluster.peers[0].place(limit())
-        cluster.partition({0})
-        await trio.sleep(10)
-        cluster.heal()
-        await trio.sleep(30)
-        assert cluster.peers[0].peers() == [] and cluster.peers[0].can_submit
+    at = partial(at_address, gb.MemoryNetwork(), genesis=club(2))
+    async with at(1, "witness", "liar", alone=True) as witness:
+        await trio.sleep(0.1)
+        async with at(2, "liar") as liar:
+            refuse(liar, witness)
+            await trio.sleep(30)
+            assert witness.peers() == [] and witness.can_submit
 
 
 async def test_refused_key_keeps_waiting_for_its_admission():
