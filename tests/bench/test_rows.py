@@ -36,7 +36,7 @@ with LocalCluster(n_workers=1, threads_per_worker=2, processes=False, protocol="
     print(cluster.scheduler_address, flush=True)
     sys.stdin.read()
 """
-PREVIOUS_RELEASE = "9066402d"
+PREVIOUS_RELEASE = "fc74fae8"
 HAS_HISTORY = (rows.ROOT / ".git").exists()
 
 

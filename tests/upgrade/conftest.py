@@ -8,13 +8,13 @@ from types import ModuleType
 
 import pytest
 from e2e.machines import TODAY
-from upgrade.mixed_network import RELEASE_0_3, RELEASE_0_4, import_release
+from upgrade.mixed_network import RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, import_release
 
 
 @pytest.fixture(scope="session", autouse=True)
 def history() -> None:
     """Skip the tests if the releases cannot be extracted."""
-    for commit in (RELEASE_0_3, RELEASE_0_4):
+    for commit in (RELEASE_0_3, RELEASE_0_4, RELEASE_0_5):
         exists = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
         if not shutil.which("git") or subprocess.run(exists, cwd=TODAY, check=False).returncode:
             pytest.skip(f"the release {commit} needs git and the project's history")

@@ -27,6 +27,7 @@ import gossipbook.errors
 
 RELEASE_0_3 = "0339918"
 RELEASE_0_4 = "9066402d"
+RELEASE_0_5 = "fc74fae8"
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}
 CHECKPOINT_EVERY = 32

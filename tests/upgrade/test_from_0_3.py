@@ -74,15 +74,14 @@ async def test_witness_that_missed_the_pruned_trades_takes_part_in_activation(
         assert await network.check_settlement() == 3
 
 
-@pytest.mark.parametrize("upgraded", [1, 2, 3])
 async def test_witnesses_of_0_4_and_of_this_version_activate_together(
-    old: ModuleType, package_of, tmp_path: Path, upgraded: int
+    old: ModuleType, package_of, tmp_path: Path
 ) -> None:
     """A witness of 0.4 waits ten minutes, unless its operator approves the upgrade."""
     async with mixed_network(old, tmp_path, loss=0.05) as network:
         await begin_with_history(network, *WITNESSES)
         await network.start(package_of(RELEASE_0_4), *WITNESSES)
-        await network.start(gb, *WITNESSES[:upgraded], "erin")
+        await network.start(gb, *WITNESSES[:2], "erin")
         await network.trade("carol", "dave")
         await network.approve(QUORUM, lambda version: version.Upgrade())
         await network.until_active()

@@ -9,22 +9,31 @@ import trio
 from e2e.club import LEDGER_PAGE, Club, open_club
 from e2e.incidents import approve, units_refined
 from e2e.machines import TODAY, Machine, source_of
+from released.members import Members
 from support.trio_peers import until
 from support.virtual_time import real_time
-from upgrade.mixed_network import RELEASE_0_3, RELEASE_0_4
+from upgrade.mixed_network import RELEASE_0_3, RELEASE_0_5
 
 import gossipbook as gb
 from gossipbook.gossip.capabilities import TOO_OLD
 
-pytestmark = [pytest.mark.long, real_time]
+pytestmark = pytest.mark.long
 
 
-async def test_rolling_upgrade_from_0_4_keeps_trading_and_the_whole_ledger(tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source folder of the previous release."""
+    return source_of(RELEASE_0_5, tmp_path_factory.mktemp("source") / RELEASE_0_5)
+
+
+@real_time
+async def test_rolling_upgrade_from_0_5_keeps_trading_and_the_whole_ledger(
+    previous: Path, tmp_path: Path
+) -> None:
     """Trades are final and pruned before, and each upgraded witness is needed for a quorum."""
-    software = source_of(RELEASE_0_4, tmp_path / RELEASE_0_4)
-    async with open_club(tmp_path, software, orders_per_s=2.0, checkpoint_every=32) as club:
+    async with open_club(tmp_path, previous, orders_per_s=4.0, checkpoint_every=32) as club:
         first = club.machines[0]
-        assert (await first.command("--version")).endswith(" 0.4.0")
+        assert (await first.command("--version")).endswith(" 0.5.0")
         await until_more_trades(club, first)
         await until(lambda: any(first.disk.glob("*.ledger")), "a checkpoint", within_s=60)
         await first.stop()
@@ -42,6 +51,32 @@ async def test_rolling_upgrade_from_0_4_keeps_trading_and_the_whole_ledger(tmp_p
     check_no_bans(tmp_path)
 
 
+def test_each_version_admits_a_guest_of_the_other_and_resumes_its_folders(
+    previous: Path, tmp_path: Path
+) -> None:
+    """Ann changes her version while no member is online, so only her folder vouches for her log."""
+    with Members(tmp_path) as members:
+        first = members.host("ann", "--listen", "127.0.0.1:0", software=previous)
+        listen = "--listen", first.partition("/")[0]
+        members.run("bob", "join", first, software=TODAY)
+        members.trade("ann", "bob", final_count=1)
+        members.stop("ann", "bob")
+
+        second = members.host("ann", *listen, software=TODAY)
+        members.run("José", "join", second, software=previous)
+        members.trade("ann", "José", final_count=2)
+        members.stop("ann", "José")
+
+        members.host("ann", *listen, software=previous)
+        members.run("bob", "join", first, software=previous)
+        members.run("José", "join", second, software=TODAY)
+        members.trade("José", "bob", final_count=3)
+        for name in members.running:
+            assert members.positions(name) == {"ann": -2, "bob": 2, "José": 0}
+    check_no_bans(tmp_path)
+
+
+@real_time
 async def test_upgrade_from_0_3_begins_with_a_quorum_and_ends_with_equal_ledgers(
     tmp_path: Path,
 ) -> None:
