@@ -222,7 +222,9 @@ def test_store_stays_locked_against_other_processes_after_archiving(
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdin is not None and holder.stdout is not None
         assert holder.stdout.readline() == b"copied\n"
-        with pytest.raises(StoreError, match=rf"in use by another peer \(process {holder.pid}\)"):
+        with pytest.raises(
+            StoreError, match=rf"in use by another peer \(process {holder.pid}\); stop"
+        ):
             open_file(path)
         with (
             closing(sqlite3.connect(path, timeout=0)) as reader,
@@ -253,7 +255,7 @@ def test_second_open_is_refused_with_and_without_the_lock_file(
 ) -> None:
     with closing(open_file(path)) as file:
         file.load()
-        with pytest.raises(StoreError, match=f"in use by another peer .process {os.getpid()}"):
+        with pytest.raises(StoreError, match=f"process {os.getpid()}.*close the earlier peer"):
             open_file(path)
         monkeypatch.setattr(files, "lock_descriptor", lambda _: None)  # leaves SQLite's own lock
         with pytest.raises(StoreError, match="in use by another process"):

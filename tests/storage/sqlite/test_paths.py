@@ -1,5 +1,6 @@
 """A store's path always names the same file, despite SQLite's special names, links and chdir."""
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from support.store_files import OWNER, FilledStore, checkpoint_after, opened, wr
 import gossipbook as gb
 from gossipbook.replica.stored import Write
 from gossipbook.storage.offline_peer import read_store
+from gossipbook.storage.sqlite.files import connect
 
 
 @pytest.mark.parametrize("name", ["file:a.db", "file:b.db?mode=memory", ":memory:"])
@@ -60,3 +62,12 @@ def test_symbolic_link_shares_lock_and_write_ahead_log_with_its_target(tmp_path:
         opened(tmp_path / "to_running.db")
     store.close()
     assert len(read_store(tmp_path / "to_crashed.db").loaded.entries) == 3
+
+
+def test_file_on_a_windows_share_can_be_read(tmp_path, monkeypatch):
+    """Here, //tmp/x is /tmp/x. On Windows its URI is file://tmp/x, with a server's name."""
+    with closing(connect(tmp_path / "a.db")) as connection:
+        connection.execute("PRAGMA user_version = 7")
+    monkeypatch.setattr(Path, "as_uri", lambda path: f"file:{path}")
+    with closing(connect(Path(f"/{tmp_path}/a.db"), access="read")) as connection:
+        assert connection.execute("PRAGMA user_version").fetchone() == (7,)
