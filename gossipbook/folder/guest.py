@@ -9,10 +9,11 @@ from collections.abc import Callable
 
 import trio
 
-from gossipbook.errors import ConnectionLost, RemoteError, Unreachable, UsageError
+from gossipbook.errors import ConnectionLost, NotAMember, RemoteError, Unreachable, UsageError
 from gossipbook.folder.member_folder import MemberFolder, write_atomically
 from gossipbook.genesis import Genesis
 from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.inviter import RETIRED
 from gossipbook.peer.peer import Peer
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.transport.join_exchange import ask_inviter
@@ -94,7 +95,7 @@ class Guest:
         if isinstance(reply, Refusal):
             if self._is_key_unused:
                 self._folder.key.unlink()
-            raise UsageError(f"refused: {_reason_of(reply)}")
+            raise _refused(reply)
         self._save_checkpoint(reply)
         received = self._folder.path / "received.network"
         write_atomically(received, reply.network_file)
@@ -116,7 +117,7 @@ class Guest:
             self._report(f"{self._invitation.address}: {error}")
             return
         if isinstance(reply, Refusal):
-            raise UsageError(f"refused: {_reason_of(reply)}")
+            raise _refused(reply)
         if isinstance(reply, Welcome) and not self._folder.store.exists():
             self._save_checkpoint(reply)
 
@@ -160,6 +161,11 @@ class Guest:
             name=self._name,
             network_id=network_id,
         )
+
+
+def _refused(refusal: Refusal) -> UsageError:
+    error = NotAMember if refusal.reason.startswith(RETIRED) else UsageError
+    return error(f"refused: {_reason_of(refusal)}")
 
 
 def _reason_of(reply: Waiting | Refusal) -> str:

@@ -25,6 +25,7 @@ from gossipbook.peer.opening import open_peer
 from gossipbook.peer.peer import Peer, parse_addresses
 from gossipbook.transport.address import parse
 from gossipbook.transport.tls import TlsTransport
+from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 
 UNLINKED_S = 20.0
@@ -33,6 +34,7 @@ UNLINKED_S = 20.0
 log = logging.getLogger("gossipbook.peer")
 
 
+@plain_arguments
 @asynccontextmanager
 async def start_market(
     folder: str | os.PathLike[str],
@@ -85,6 +87,7 @@ async def start_market(
         yield peer
 
 
+@plain_arguments
 @asynccontextmanager
 async def join_market(
     invitation: str,
@@ -111,9 +114,9 @@ async def join_market(
     The block begins once the peer is admitted, has caught up and can submit. Admission may need
     other witnesses, so use a timeout; the reason for a wait is logged as a warning.
 
-    Raises UsageError if the inviter refuses. Raises Unreachable if the inviter does not answer a
-    new guest, or if no peer answers a member for 20 s; the call can then be repeated. Other errors
-    and closing are as for ``open_peer``.
+    Raises UsageError if the inviter refuses, and NotAMember if the folder's key is retired. Raises
+    Unreachable if the inviter does not answer a new guest, or if no peer answers a member for 20 s;
+    the call can then be repeated. Other errors and closing are as for ``open_peer``.
     """
     _check_call("join_market", peer_options, fixed={"store", "transport", "alone", "rejoin"})
     parsed, transport = Invitation.parse(invitation), TlsTransport(listen)
@@ -175,9 +178,9 @@ async def _wait_until_ready(peer: Peer, folder: MemberFolder, invitation: Invita
     linked_s, logged = trio.current_time(), ""
     while not await catch_up(peer, folder, limit_s=RETURN_S):
         obstacle = peer.running.submit_obstacle()
-        if obstacle and (
-            peer.replica.is_closed(peer.peer_id) or isinstance(obstacle, IdentityForked)
-        ):
+        if excluded := peer.running.own.guard.exclusion_error():
+            raise excluded
+        if isinstance(obstacle, IdentityForked):
             raise obstacle
         reason = f"no peer of the market answers at {invitation.address}"
         if peer.peers():

@@ -3,12 +3,14 @@
 The code is base32 for the first bytes of the inviter's key (the pin), followed by the secret.
 """
 
+import re
 import shlex
 import socket
 from base64 import b32decode, b32encode
 from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address
+from unicodedata import category
 
 from gossipbook.errors import UsageError
 from gossipbook.transport.address import HostPort, parse
@@ -18,6 +20,11 @@ CODE_LENGTH = (PIN_BYTES + SECRET_BYTES) * 8 // 5
 ANY_NAME = "NAME"
 """The placeholder in a printed command, for the guest to replace."""
 
+_PUNCTUATION = " .,;!?'\"`*<>()‘’‚“”„«»。"
+_BEFORE_ADDRESS = re.compile(
+    rf"^(.*gossipbook join ?)?(https?://|[{_PUNCTUATION}])*", re.IGNORECASE
+)
+_WITH_SECRET = re.compile(rf":\d+/\w{{{PIN_BYTES * 8 // 5 + 1}}}")
 _LOOK_ALIKES = str.maketrans("018", "olb")  # base32 lacks these digits, so they are misreadings
 _ELSEWHERE = ("192.0.2.1", 9)  # reserved for documentation, so it has no route of its own
 
@@ -41,16 +48,19 @@ class Invitation:
 
     @classmethod
     def parse(cls, text: str) -> "Invitation":
-        """Parse the result of ``text``. Raises UsageError, whose message omits the secret."""
+        """Parse the result of ``text`` or ``command``, as it is pasted from a mail or chat. Raises
+        UsageError, whose message omits the secret.
+        """
         if not isinstance(text, str):
             raise UsageError(
                 f"an invitation is a string, HOST:PORT/CODE; got {type(text).__name__}"
             )
-        address, slash, code = text.strip().rpartition("/")
+        address, slash, code = _without_strays(text).rpartition("/")
+        code = code.replace(" ", "")
         if not slash or len(code) != CODE_LENGTH or "/" in address:
             raise UsageError(
                 f"the invitation is incomplete: it must be HOST:PORT, a slash and {CODE_LENGTH} "
-                "characters; copy it again from the inviter's `gossipbook join` line"
+                "characters; copy it again"
             )
         try:
             data = b32decode(code.translate(_LOOK_ALIKES), casefold=True)
@@ -61,12 +71,30 @@ class Invitation:
                 "the invitation is mistyped: after the slash come only letters and the digits 2 to "
                 "7; copy it again"
             )
-        return cls(parse(address), data[:PIN_BYTES], data[PIN_BYTES:])
+        with suppress(UsageError):
+            return cls(parse(address.strip()), data[:PIN_BYTES], data[PIN_BYTES:])
+        raise UsageError(
+            "the invitation must begin with HOST:PORT; copy it again, and nothing else"
+        )
+
+
+def reject_invitation(text: object, remedy: str) -> None:
+    """Raise UsageError for a misplaced invitation, before another error can quote its secret."""
+    if isinstance(text, str) and _WITH_SECRET.search(text):
+        raise UsageError(f"an invitation does not belong here; {remedy}")
 
 
 def address_for_guests(advertised: HostPort) -> HostPort:
     """Return the advertised address, with this machine's LAN address in place of a wildcard."""
     return HostPort(_lan_host(), advertised.port) if advertised.is_wildcard else advertised
+
+
+def _without_strays(text: str) -> str:
+    """Remove invisible characters, line breaks, and the punctuation or command around the text."""
+    visible = "".join(character for character in text if category(character) != "Cf")
+    line = "".join(part.strip().lstrip("> ") for part in visible.splitlines())
+    spaced = " ".join(line.split()).partition(" --as ")[0]
+    return _BEFORE_ADDRESS.sub("", spaced).rstrip(f"{_PUNCTUATION}/")
 
 
 def _lan_host() -> str:

@@ -9,7 +9,6 @@ import logging
 import re
 from contextlib import suppress
 from datetime import datetime, timedelta
-from numbers import Integral
 
 import trio
 
@@ -40,6 +39,9 @@ from gossipbook.replica.names.roster import Name
 from gossipbook.replica.names.statements import Kind, decode_statements
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import PIN_BYTES, Refusal, Reply, Request, Waiting, Welcome
+
+RETIRED = "your key is retired"
+"""The beginning of a refusal by which a guest recognizes that its membership has ended."""
 
 MAX_USES = 1_000
 MAX_LIFETIME = timedelta(days=365)
@@ -87,7 +89,7 @@ class Inviter:
             )
         address, now = address_for_guests(parse(self._address)), self._now
         issued, secret = self._table.issue(
-            uses=int(uses), expires=now + lifetime, now=now, name=name, replaces=replaces
+            uses=uses, expires=now + lifetime, now=now, name=name, replaces=replaces
         )
         return issued, Invitation(address, self._peer.peer_id[:PIN_BYTES], secret)
 
@@ -162,16 +164,14 @@ class Inviter:
         if request.network_id and not self._is_ours(request.network_id):
             raise UsageError(
                 "the invitation is to another market than the one that you have joined under this "
-                "name; run the command in another directory"
+                "name; use another name or directory"
             )
         if peer.replica.is_closed(key):
-            raise UsageError(
-                "your key is retired; move your folder away, and join with a new invitation"
-            )
+            raise UsageError(self._describe_retired(key))
         if self._table.replaces(request.secret, key, self._now):
             raise UsageError(
                 "the invitation is to replace the very key that you have presented; move your "
-                "folder away, and repeat the command"
+                "folder away, and try again"
             )
         if request.network_id and not peer.replica.may_write(key):
             return Waiting("the inviter has not caught up with your admission")
@@ -201,15 +201,15 @@ class Inviter:
             changes = [Replace(issued.replaces, key)]
         elif self._is_taken(name, key):
             raise UsageError(
-                f"the name {name} is taken; choose another. If it is yours, repeat the command in "
-                f"the directory where you first ran it, or ask for `invite {name} lost-key`"
+                f"the name {name} is taken; choose another. If it is yours, use the folder with "
+                f"which you first joined, or ask for `invite {name} lost-key`"
             )
         elif issued.name is None and re.fullmatch("[0-9a-f]{8,}", name_key(name)):
             raise UsageError(f"the name {name} could be taken for a key; choose another")
         else:
             changes = [Name(key, issued.name or name), Admit(key, witness=False)]
         if not peer.can_submit:
-            return "the inviter cannot sign yet; `status` at its prompt says why"
+            return "the inviter cannot sign yet; its `status` (Peer.submit_obstacle) says why"
         if len(self._own_pending_changes()) >= MAX_PENDING_GUESTS:
             return "too many earlier guests await the other witnesses"
         for change in changes:
@@ -225,6 +225,18 @@ class Inviter:
     def _is_harmless(self, change: MemberChange | Name) -> bool:
         """Return whether a change leaves the witnesses as they are, and so cannot cause a stall."""
         return not (isinstance(change, Replace) and change.old in self._peer.membership.witnesses)
+
+    def _describe_retired(self, key: PeerId) -> str:
+        latest = self._peer.keys_of(key)[0]
+        if self._peer.replica.is_closed(latest):
+            return (
+                f"{RETIRED}: the witnesses have removed it, or its log has forked. To return, move "
+                "your folder away, and join with a new invitation under another name"
+            )
+        return (
+            f"{RETIRED}: a newer one has replaced it, so use the folder that has that key. If it "
+            f"is lost, move this one away, and ask for `invite {self._name_of(latest)} lost-key`"
+        )
 
     def _describe_pending(self, key: PeerId) -> str:
         membership = self._peer.membership
@@ -273,7 +285,7 @@ class Inviter:
 
 
 def _check_limits(uses: object, lifetime: object) -> None:
-    if isinstance(uses, bool) or not (isinstance(uses, Integral) and 1 <= int(uses) <= MAX_USES):
+    if type(uses) is not int or not 1 <= uses <= MAX_USES:
         raise UsageError(f"cannot invite {uses!r:.20} guests; give 1 to {MAX_USES}")
     if not isinstance(lifetime, timedelta) or lifetime <= timedelta(0):
         raise UsageError(

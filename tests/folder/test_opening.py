@@ -3,12 +3,14 @@
 import asyncio
 import os
 import shutil
+import socket
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 import trio
 from support.programs import run_python
+from support.trio_peers import until
 
 import gossipbook as gb
 from gossipbook import aio
@@ -89,6 +91,17 @@ async def test_program_resumes_the_folders_of_the_command_line_and_the_reverse()
     assert f"join {ann.address}/" in output_of("start", "--as", "ann")
 
 
+def test_asyncio_timeout_ends_the_wait_for_the_inviter_and_unlocks_the_folder():
+    async def main(invitation):
+        async with asyncio.timeout(0.1):
+            await key_of(aio.join_market(invitation, "bob"))
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        for _ in range(2):
+            with pytest.raises(TimeoutError):
+                asyncio.run(main(f"127.0.0.1:{silent.getsockname()[1]}/{'a' * 32}"))
+
+
 WITHOUT_EXTRAS = """
 import sys
 sys.modules.update(dict.fromkeys(["anyio", "click", "ifaddr", "msgspec", "rich", "gossipbook.cli"]))
@@ -126,6 +139,7 @@ def test_no_extra_is_needed(tmp_path):
         (lambda: gb.join_market(NOWHERE, "my bot"), "pass another as name="),
         (lambda: gb.join_market(NOWHERE, "bob", alone=True), "takes no alone="),
         (lambda: gb.join_market(NOWHERE, "bob", bootstrap="a:1"), "give a list"),
+        (lambda: gb.join_market(NOWHERE, "bob", bootstrap=[NOWHERE]), "only its HOST:PORT"),
     ],
 )
 async def test_invalid_call_creates_nothing(call, error):
@@ -164,7 +178,7 @@ async def test_founder_signs_nothing_from_a_copy_or_a_lost_store(caplog):
 
 @pytest.mark.long
 @pytest.mark.trio
-async def test_member_follows_a_host_that_has_moved_with_a_new_invitation(monkeypatch, caplog):
+async def test_member_follows_a_host_that_has_moved_with_a_new_invitation(monkeypatch):
     async with start() as ann:
         old = ann.invite()
         bob = await key_of(gb.join_market(old, "bob"))
@@ -177,6 +191,21 @@ async def test_member_follows_a_host_that_has_moved_with_a_new_invitation(monkey
     os.remove("ann/address")
     async with start() as ann:
         assert await key_of(gb.join_market(ann.invite(), "bob")) == bob
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_removed_member_is_told_so_by_the_inviter_or_a_witness(monkeypatch):
+    async with start() as ann:
+        invitation = ann.invite()
+        await ann.approve(gb.Remove(await key_of(gb.join_market(invitation, "bob"))))
+        await until(lambda: len(ann.membership.members) == 1, "bob is removed")
+        with pytest.raises(gb.NotAMember, match="have removed it"):
+            await key_of(gb.join_market(invitation, "bob"))
+        monkeypatch.setattr(guest, "RETURN_S", 0.05)
+        monkeypatch.setattr("gossipbook.gossip.exclusion.REFUSED_FOR_US", 0)
+        with pytest.raises(gb.NotAMember):
+            await key_of(gb.join_market(NOWHERE, "bob", bootstrap=[ann.address]))
 
 
 ANN, BOB = gb.Keypair.from_seed(bytes(32)), gb.Keypair.from_seed(bytes(range(32)))

@@ -27,7 +27,8 @@ def test_copy_from_a_blackboard_or_a_mail_is_read(code):
     [
         CODE,
         f"host:7000/{CODE[:-1]}",
-        f"host:7000/{CODE}.",
+        f"{CODE} host:7000/{CODE}",
+        f"please use host:7000/{CODE}",
         f"host:7000/{CODE[:-1]}9",
         f"host:7000/{CODE[:-1]}é",
         f"host:7000/{CODE[:-1]}=",
@@ -39,6 +40,23 @@ def test_damaged_invitation_is_refused_without_repeating_its_code(text):
     with pytest.raises(gb.UsageError) as refused:
         Invitation.parse(text)
     assert CODE[-12:-1] not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "{address}/{head}{tail}.",
+        "<http://{address}/{head}{tail}/>",
+        "(“{address}/{head}{tail}”),",
+        "> {address}/{head}\r\n> {tail}",
+        "\ufeff{address}\u200b/{head}\xad{tail}\xa0",
+        "{address}/{head} {tail}",
+        'invite   gossipbook join "{address}/{head}{tail}" --as NAME',
+    ],
+)
+def test_stray_characters_are_ignored(form):
+    text = form.format(address=INVITATION.address, head=CODE[:9], tail=CODE[9:])
+    assert Invitation.parse(text) == INVITATION
 
 
 def test_command_quotes_an_ipv6_address_for_the_shell():

@@ -127,7 +127,30 @@ async def test_lost_key_invitation_passes_name_and_funds_once(autojump_clock):
         assert (await ann.desk.output("funds bob"))[1].split() == ["TEA", "bob", "10", "900"]
         assert is_refused(await ann.ask(11, secret, "bob"), "used up")
         assert is_refused(await ann.ask(11, spare, "bob"), "cannot be replaced")
-        assert is_refused(await ann.ask(2, await ann.invite(), "again"), "retired")
+        assert is_refused(
+            await ann.ask(2, await ann.invite(), "again"), "a newer one has replaced it"
+        )
+
+
+@pytest.mark.trio
+async def test_removal_warns_of_open_invitations(autojump_clock):
+    async with door() as ann:
+        assert await ann.desk.output("remove carol") == ["approved, and done"]
+        secret = await ann.invite("5")
+        _, warning, listed = await ann.desk.output("remove bob")
+        assert "`revoke all`" in warning and "invitation 1 is for 5 guests" in listed
+        assert is_refused(await ann.ask(2, secret), "the witnesses have removed it")
+
+
+@pytest.mark.trio
+async def test_pasted_invitation_is_dialled_or_refused_but_never_repeated(autojump_clock):
+    async with door() as ann:
+        text = ann.peer.invite()
+        assert (await ann.desk.do(f"join {text}.")).fields["addresses"] == ("127.0.0.1:7000",)
+        for line in text, f"join {text[:-1]}", f"admit {text}", f"gossipbook join {text} --as bob":
+            with pytest.raises(gb.UsageError, match="invitation") as raised:
+                await ann.desk.do(line)
+            assert text[-12:-1] not in str(raised.value)
 
 
 @pytest.mark.trio

@@ -8,6 +8,7 @@ from gossipbook.cli.common.output import Answer
 from gossipbook.cli.prompt.arguments import as_options, join_times, without_dashes
 from gossipbook.cli.prompt.commands import ALIASES, prompt
 from gossipbook.cli.prompt.state import SessionState
+from gossipbook.peer.invitation import reject_invitation
 
 MAX_LINE_BYTES = 65_536
 """The maximum length of a command from a pipe or the control socket, without its line break."""
@@ -31,6 +32,8 @@ class Session(SessionState):
         if not words or words[0].startswith("#"):
             return Answer([], {})
         self.verb = ALIASES.get(words[0].lower(), words[0].lower())
+        if self.verb != "join":
+            reject_invitation(line, "to dial its inviter, type `join INVITATION`")
         try:
             for word in words:
                 if word.startswith("--") and words.count(word) > 1:

@@ -141,12 +141,18 @@ def test_unrelated_folder_is_left_alone(ann, tmp_path, command):
         (f"join {INVITATION[:-1]} --as bob", "incomplete"),
         ("start --as bob --listen 127.0.0.1:99999", "outside 1 to 65535"),
         (f"join {INVITATION} --as bob --web nonsense", "not HOST:PORT"),
-        (f"join {INVITATION} {INVITATION} --as bob", "unexpected argument '127.0.0.1:1';"),
+        (f"join {INVITATION} {INVITATION} --as bob", "give exactly one"),
+        (f"join {INVITATION} --as Mary Ann", "--as Mary-Ann"),
+        (f"join {INVITATION[:-12]} {INVITATION[-12:]} --as bob", "an invitation has no spaces"),
+        (f"join bob --as {INVITATION}", "does not belong here"),
+        (f"start --as bob --join {INVITATION}", "run `gossipbook join INVITATION`"),
+        ("start bob", "a name follows --as"),
         ("peer", "run `gossipbook start`"),
     ],
 )
 def test_invalid_command_creates_nothing(ann, line, error):
-    assert error in error_of(line)
+    message = error_of(line)
+    assert error in message and INVITATION[-12:] not in message
     assert os.listdir() == ["ann"]
 
 

@@ -92,6 +92,13 @@ def describe_invitation(issued: Issued, invitation: Invitation) -> Answer:
     return Answer(lines, {"invitation": invitation.text(), **invitation_fields(issued)})
 
 
+def warn_of_open_invitations(peer: gb.Peer) -> list[Line]:
+    """Return the invitations with which a removed member could return, if there are any."""
+    lines = [Line(summarize(issued), "dim") for issued in peer._inviter.open_invitations()]
+    text = "whoever has an open invitation can join again, with new funds; `revoke all` ends these:"
+    return [Line(text, "bad"), *lines] if lines else []
+
+
 def summarize(issued: Issued) -> str:
     guests = issued.name or f"{issued.uses_left} guest{'s' * (issued.uses_left != 1)}"
     if issued.replaces is not None:

@@ -7,6 +7,7 @@ from gossipbook.cli.common.output import Answer, Line, table
 from gossipbook.cli.prompt.arguments import Command
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.cli.prompt.status import answer_status
+from gossipbook.peer.invitation import Invitation
 from gossipbook.services.health import problems, warnings
 from gossipbook.services.json_fields import link_fields, peer_fields
 
@@ -58,8 +59,11 @@ async def join(session: SessionState, addresses: tuple[str, ...]) -> Answer:
     """Dial these peers, now and whenever the link is lost.
 
     The join option of `gossipbook peer` does the same at startup. `peers` shows whether they are
-    linked.
+    linked. An invitation stands for its address: paste a new one if the inviter has moved.
     """
+    addresses = tuple(
+        str(Invitation.parse(text).address) if "/" in text else text for text in addresses
+    )
     for address in addresses:
         session.peer.join(address)
     text = f"dialling {', '.join(addresses)}; `peers` shows who is linked"
