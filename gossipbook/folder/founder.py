@@ -12,13 +12,7 @@ from gossipbook.errors import StoreError, UsageError
 from gossipbook.folder.held_store import HeldStore
 from gossipbook.folder.member_folder import MemberFolder, write_atomically
 from gossipbook.folder.saved_address import save_address
-from gossipbook.folder.watermark import (
-    Watermark,
-    keep_watermark,
-    mark_new,
-    mark_starting,
-    mark_stopped,
-)
+from gossipbook.folder.watermark import Watermark, keep_watermark, mark_new, mark_stopped
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.peer.opening import open_peer
@@ -109,7 +103,6 @@ class Founder:
         options.update(alone=self.alone, rejoin=self.rejoin)
         if self.advice:
             store.recover_to = Watermark.read(self.folder).log_length
-        mark_starting(self.folder)
         try:
             async with (
                 open_peer(genesis, keypair, store=store, **options) as peer,

@@ -70,12 +70,6 @@ def mark_new(folder: MemberFolder) -> None:
     Watermark(_times_of(folder.key), _times_of(folder.store)).write(folder)
 
 
-def mark_starting(folder: MemberFolder) -> None:
-    """Forget the times of the store before its peer changes them, in case the peer is killed."""
-    with suppress(OSError):  # a full disk must not stop the peer
-        replace(Watermark.read(folder), store_times=None).write(folder)
-
-
 def mark_stopped(folder: MemberFolder) -> None:
     """Record the times of the store after its peer has closed it."""
     with suppress(OSError):  # the next start then takes this stop for a crash
@@ -88,7 +82,6 @@ async def keep_watermark(peer: Peer, folder: MemberFolder) -> AsyncIterator[None
     sign and vote: from the start, or after its recovery.
     """
     was_linked = False
-    seal_number = peer.replica.sealed.number  # lags by one update, since seals are stored later
 
     def update() -> None:
         old = Watermark.read(folder)
@@ -96,15 +89,15 @@ async def keep_watermark(peer: Peer, folder: MemberFolder) -> AsyncIterator[None
         protocol = peer.running
         if protocol.own.is_recovered and protocol.consensus.voting.votes_from != NEVER:
             length = peer.replica.head(peer.peer_id).length if was_linked else old.log_length
-            new = Watermark(_times_of(folder.key), None, length, seal_number)
+            new = Watermark(_times_of(folder.key), None, length, peer.replica.sealed.number)
         if new != old:
             with suppress(OSError):  # a full disk must not stop the peer; the next update retries
                 new.write(folder)
 
     async def keep_updating() -> None:
-        nonlocal was_linked, seal_number
+        nonlocal was_linked
         while True:
-            was_linked, seal_number = bool(peer.peers()), peer.replica.sealed.number
+            was_linked = bool(peer.peers())
             await trio.sleep(UPDATE_S)
             was_linked |= bool(peer.peers())
             update()
