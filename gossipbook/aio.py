@@ -23,7 +23,6 @@ from contextlib import (
     AbstractContextManager,
     AsyncExitStack,
     ExitStack,
-    asynccontextmanager,
     suppress,
 )
 from datetime import datetime
@@ -43,6 +42,7 @@ from gossipbook.peer.open_peers import open_peers as open_trio_peers
 from gossipbook.peer.opening import open_peer as open_trio_peer
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
 from gossipbook.replica.market import Update
+from gossipbook.util.contexts import single_use_context
 
 try:
     import anyio.from_thread
@@ -144,7 +144,7 @@ def join_market(*arguments: Any, **options: Any) -> AbstractAsyncContextManager[
     return _open_with(in_folder.join_market, arguments, options)
 
 
-@asynccontextmanager
+@single_use_context
 async def _open_with(
     opener: Callable[..., AbstractAsyncContextManager[on_trio.Peer]],
     arguments: tuple[Any, ...],
@@ -159,7 +159,7 @@ async def _open_with(
 
 
 @_arguments_of(open_trio_peers)
-@asynccontextmanager
+@single_use_context
 async def open_peers(*arguments: Any, **options: Any) -> AsyncIterator[list[Peer]]:
     """Run linked test peers from asyncio, with the same arguments as ``gossipbook.open_peers``::
 
@@ -182,7 +182,7 @@ async def wait_until_equal(peers: Iterable[Peer]) -> None:
     """Wait until all these asyncio peers have the same entries and the same books.
 
     The call waits forever if a peer is partitioned, so use a timeout such as ``async with
-    asyncio.timeout(10)``. Raises PeerClosed if the peers differ and all are closed, the failure of
+    asyncio.timeout(10)``. Raises PeerClosed if a closed peer would have to change, the failure of
     any of them, and UsageError. Cancellation has no side effects.
     """
     _require_asyncio("await gossipbook.wait_until_equal(peers)")
@@ -212,7 +212,7 @@ async def _call_supervised(function: Callable[[on_trio.Peer], Any], peers: list[
     supervisors = {peer._supervisor: peer._peer for peer in peers if peer._supervisor is not None}
     for supervisor, peer in supervisors.items():
         function = partial(supervisor.call, function, peer)
-    call = _Call(function)
+    call = _Call(function, peers[0]._starting)
     try:
         result = await peers[0]._call_unsupervised(call.run)
         if call.error is not None:
@@ -400,18 +400,36 @@ async def _in_worker(
 
 
 class _Call:
-    """One call from asyncio, which runs in trio's thread."""
+    """One call from asyncio, which runs in trio's thread.
 
-    def __init__(self, function: Callable[[on_trio.Peer], Any]) -> None:
+    The portal starts a task for each call, and trio runs new tasks in any order. So a peer's calls
+    join a queue, ``starting``, and each task waits until its call is the first.
+    """
+
+    def __init__(self, function: Callable[[on_trio.Peer], Any], starting: deque[_Call]) -> None:
         self._function = function
+        self._starting = starting
+        self._turn = trio.Event()
         self.error: Exception | None = None
         """The ordinary error, if any. The portal would raise it in place of a cancellation."""
         self.has_caller = True
-        """Whether the caller still waits. Otherwise the call must not start: trio starts tasks in
-        any order, so it could take effect after the caller's next call.
-        """
+        """Whether the caller still waits. Otherwise the call is skipped."""
+        starting.append(self)
+
+    def _wake_first(self) -> None:
+        while self._starting and not self._starting[0].has_caller:
+            self._starting.popleft()._turn.set()
+        if self._starting:
+            self._starting[0]._turn.set()
 
     async def run(self, peer: on_trio.Peer) -> Any:
+        self._wake_first()
+        if not self._turn.is_set():
+            with trio.CancelScope(shield=True):
+                await self._turn.wait()
+        if self._starting and self._starting[0] is self:
+            self._starting.popleft()
+            self._wake_first()  # it runs once this task waits
         if not self.has_caller:
             return None
         try:
@@ -465,7 +483,8 @@ class Peer:
 
     It has the methods and properties of ``gossipbook.Peer``. Except for ``subscribe`` and
     ``events``, each is an async method: ``await peer.submit(order)``, ``await peer.root()``. A
-    closed peer can still be read.
+    closed peer can still be read. Calls start in the order in which they are made, as by
+    ``asyncio.gather``.
 
     Cancelling an asyncio task also cancels its pending call in trio's thread. The task then waits
     for that call to finish. A second cancellation ends that wait. A cancelled ``submit`` may still
@@ -480,6 +499,7 @@ class Peer:
     ) -> None:
         self._peer, self._portal = peer, portal
         self._supervisor = supervisor
+        self._starting: deque[_Call] = deque()
         self.peer_id = peer.peer_id
         """The public key that identifies this peer and verifies its orders."""
         self.address = peer.address
@@ -497,6 +517,8 @@ class Peer:
     events = _subscribed(on_trio.Peer.events)
     wait_until_caught_up = _awaited(on_trio.Peer.wait_until_caught_up)
     wait_until_final = _awaited(on_trio.Peer.wait_until_final)
+    wait_until_closed = _awaited(on_trio.Peer.wait_until_closed)
+    now = _awaited(on_trio.Peer.now)
     join = _awaited(on_trio.Peer.join)
 
     book = _awaited(on_trio.Peer.book)
@@ -598,6 +620,8 @@ class Subscription(Generic[T]):
         """
 
     async def __aenter__(self) -> Subscription[T]:
+        if self._feed.is_over:
+            raise UsageError("this subscription has ended; call subscribe or events again")
         try:
             await self._peer.call(self._feed.begin)
         except BaseException:
@@ -643,7 +667,7 @@ class _Feed(Generic[T]):
         self._may_wait = may_wait
         self._lock = trio.Lock()
         self._items: TrioSubscription[T] | None = None
-        self._is_over = False
+        self.is_over = False
         self._trio_token: trio.lowlevel.TrioToken | None = None
 
     async def begin(self, _: object = None) -> TrioSubscription[T]:
@@ -657,7 +681,7 @@ class _Feed(Generic[T]):
             async with self._lock:
                 if self._items is None:
                     self._items = await self._stack.enter_async_context(self._subscribing())
-        if self._is_over:  # the reader is gone
+        if self.is_over:  # the reader is gone
             await self._stack.aclose()
         assert self._items is not None
         return self._items
@@ -674,7 +698,7 @@ class _Feed(Generic[T]):
                 item = None if isinstance(item, partial) else items.read_nowait()
 
     async def end(self, _: object = None) -> None:
-        self._is_over = True
+        self.is_over = True
         await self._stack.aclose()
 
     def end_soon(self) -> None:
@@ -688,7 +712,7 @@ class _Feed(Generic[T]):
             with suppress(RuntimeError):  # trio is ending, and the subscription with it
                 trio.lowlevel.spawn_system_task(end_quietly)
 
-        self._is_over = True
+        self.is_over = True
         if self._trio_token is not None:
             with suppress(trio.RunFinishedError):
                 self._trio_token.run_sync_soon(spawn)

@@ -801,3 +801,18 @@ def test_import_with_a_trio_too_old_for_anyio_names_both_versions(
     monkeypatch.setattr(trio, "__version__", "0.31.0")
     with pytest.raises(ImportError, match=r"needs trio 0\.32 or newer.*found 0\.31\.0"):
         import_module("gossipbook.aio")
+
+
+def test_calls_start_in_the_order_in_which_they_were_made():
+    async def main():
+        started = []
+        async with aio.open_peers(gb.Genesis("order", [gb.Market("TEA")]), 1) as (peer,):
+            functions = [lambda _, number=number: started.append(number) for number in range(40)]
+            for _ in range(20):
+                tasks = [asyncio.create_task(peer.call(function)) for function in functions]
+                await asyncio.sleep(0)
+                tasks[7].cancel()
+                await asyncio.wait(tasks)
+        return [number for number in started if number != 7]
+
+    assert asyncio.run(main()) == [*range(7), *range(8, 40)] * 20

@@ -26,6 +26,7 @@ GENESIS = replace(CO_OP, members=(OWN.peer_id,), witnesses=(OWN.peer_id,))
 
 METHODS = {name: method for name, method in vars(aio.Peer).items() if not name.startswith("_")}
 CALLS = {name for name, method in METHODS.items() if inspect.iscoroutinefunction(method)}
+CALLS -= {"wait_until_closed"}  # this market never closes; see peer/test_states.py
 WRITES = {"submit", "place", "cancel_orders", "approve"}
 
 every_way = pytest.mark.parametrize(
@@ -40,7 +41,7 @@ every_way = pytest.mark.parametrize(
 def test_every_awaitable_of_the_module_is_covered():
     functions = {"join_market", "open_peer", "open_peers", "start_market", "wait_until_equal"}
     assert set(aio.__all__) == {*functions, "Peer", "Subscription"}
-    assert METHODS.keys() - CALLS == {"subscribe", "events"}
+    assert METHODS.keys() - CALLS == {"subscribe", "events", "wait_until_closed"}
     awaited = inspect.getmembers(aio.Subscription, inspect.iscoroutinefunction)
     assert {name for name, _ in awaited} == {"__aenter__", "__aexit__", "__anext__"}
 
@@ -87,7 +88,7 @@ class Bench:
         await self.settle()
         driver = self.peer._peer._runner
         assert not [task for task in self._lockstep.tasks if "call_async" in task.name]
-        assert (len(driver.updates), len(driver.events), len(driver._submits)) == (0, 0, 0)
+        assert (len(driver.updates), len(driver.events), len(driver.submissions)) == (0, 0, 0)
         assert not self.peer._supervisor._calls and aio.TRIO._leases == 1
         assert asyncio.all_tasks() == {asyncio.current_task()}
 
@@ -133,7 +134,7 @@ def test_cancelled_read_leaves_nothing_and_can_be_repeated(run):
             expected = await bench.finish(call())
             async for task in bench.each_step(call):
                 result = await bench.finish(call()) if task.cancelled() else task.result()
-                assert result == expected or name in ("invite", "statistics"), name
+                assert result == expected or name in ("invite", "now", "statistics"), name
             await bench.check_nothing_is_left()
 
 

@@ -7,7 +7,7 @@ Modules, in reading order::
 
     inputs and outputs    interface.py, events.py, outbox.py
     push                  push.py, mesh.py
-    pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py
+    pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py, departure.py
     detecting faults      forks.py, divergence.py, claims.py, duplicate_key.py, exclusion.py
     the overlay           peering.py, dialling.py, link.py, capabilities.py, clock_sync.py
     addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py

@@ -42,6 +42,7 @@ from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.push import PushGossip
+from gossipbook.identity import PeerId
 from gossipbook.log.frontier import ALL_PARTS, PARTS, Head, pack_heads
 from gossipbook.randomness import SeededRandom, jittered
 from gossipbook.replica.divergence.cuts import Cut
@@ -215,9 +216,14 @@ class AntiEntropy:
             link.has_sent_frontier = False
             self.request_heads(link)
 
-    def request_heads(self, link: Link) -> None:
-        """Request the heads of all logs that may differ from ours."""
-        self._outbox.send(link.id, GetHeads(b"".join(map(self._part_hash, range(PARTS)))))
+    def request_heads(self, link: Link, *, including: Iterable[PeerId] = ()) -> None:
+        """Request the heads of all logs that may differ from ours. Those of the authors in
+        ``including`` are requested in any case, with a hash that no part has.
+        """
+        hashes = [*map(self._part_hash, range(PARTS))]
+        for author in including:
+            hashes[author[0]] = b"\xff" * PART_HASH_BYTES
+        self._outbox.send(link.id, GetHeads(b"".join(hashes)))
 
     def _part_hash(self, part: int) -> bytes:
         return self._replica.frontier.part_root(part)[:PART_HASH_BYTES]

@@ -134,6 +134,7 @@ class Connections:
             while self._flushing:
                 await trio.sleep(FLUSH_POLL_S)
 
+    @trio.lowlevel.enable_ki_protection
     async def run_link(
         self,
         connection: Connection,
@@ -183,6 +184,7 @@ class Connections:
         except ConnectionLost:
             pass
 
+    @trio.lowlevel.enable_ki_protection
     async def _receive_frames(self, link_id: LinkId, link: _Link, scope: trio.CancelScope) -> None:
         try:
             while not link.closing:

@@ -57,6 +57,7 @@ class Dialer:
         self._unreachable: set[Address] = set()  # bootstrap addresses already logged
         self._dials: dict[Address, list[trio.CancelScope]] = {}  # oldest first
 
+    @trio.lowlevel.enable_ki_protection
     async def dial(self, dial: gossip.Dial) -> None:
         address, where, is_reported = dial.address, gossip.shown(dial.address), False
         timeout_s = self._protocol.config.dial_timeout_us / 1e6
@@ -70,6 +71,7 @@ class Dialer:
                 is_reported = True
                 self._give(gossip.DialFailed(address, problem))
 
+        @trio.lowlevel.enable_ki_protection
         async def time_out() -> None:
             await trio.sleep(timeout_s)
             self._log_unreachable(address, f"nobody answers at {where}")
@@ -109,6 +111,7 @@ class Dialer:
                 self._give(gossip.NotAdmitted(dial.address))
             return f"no link to {gossip.shown(dial.address)}: {error}"
 
+    @trio.lowlevel.enable_ki_protection
     async def open_tunnel(self, tunnel: gossip.OpenTunnel) -> None:
         assert isinstance(self._endpoint, TunnelEndpoint), "this transport cannot open tunnels"
         witness, relay, address, timeout_us = tunnel

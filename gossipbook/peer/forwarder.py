@@ -43,12 +43,14 @@ class Forwarder:
         self.relayed_bytes = 0
         self._give = give
 
+    @trio.lowlevel.enable_ki_protection
     async def run(self, endpoint: TunnelEndpoint) -> None:
         """Serve the connections that witnesses open to this relay for tunnels, until cancelled."""
         async with trio.open_nursery() as nursery:
             while True:
                 nursery.start_soon(self._serve, _ServedLeg(await endpoint.accept_leg()))
 
+    @trio.lowlevel.enable_ki_protection
     async def _serve(self, leg: _ServedLeg) -> None:
         try:
             if reason := self.junction.refusal_reason(leg):
@@ -75,6 +77,7 @@ class Forwarder:
             leg.connection.begin(leg.other.connection)
             leg.other.connection.begin(leg.connection)
 
+    @trio.lowlevel.enable_ki_protection
     async def _call(self, leg: _ServedLeg) -> None:
         """Ask the target witness to connect, until it has."""
         while leg.other is None:

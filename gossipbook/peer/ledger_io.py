@@ -64,6 +64,7 @@ class LedgerIo:
         while self._loads:
             self._loads.popitem()[1].done.set()
 
+    @trio.lowlevel.enable_ki_protection
     async def read(self, read: gossip.ReadBlock) -> None:
         data = None
         try:
@@ -79,6 +80,7 @@ class LedgerIo:
         self._give(gossip.BlockRead(read.id, data))
         self._notice_repairs()
 
+    @trio.lowlevel.enable_ki_protection
     async def write(self, write: gossip.WriteBlocks) -> None:
         try:
             await self._store.put(write.blocks, drop_before_ms=write.horizon_ms)

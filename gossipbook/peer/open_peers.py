@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from typing import Any
 
 import trio
@@ -20,6 +20,7 @@ from gossipbook.peer.peer import POLL_S, Peer
 from gossipbook.stand_ins import dependence_on_keys, joined_by
 from gossipbook.transport.link_model import Links
 from gossipbook.transport.memory import MemoryNetwork
+from gossipbook.util.contexts import single_use_context
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 
@@ -30,7 +31,7 @@ log = logging.getLogger("gossipbook.peer")
 
 
 @plain_arguments
-@asynccontextmanager
+@single_use_context
 async def open_peers(
     genesis: Genesis,
     count: int,

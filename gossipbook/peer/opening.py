@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from datetime import timedelta
 from typing import Literal
 
@@ -35,9 +35,12 @@ from gossipbook.storage.memory import MemoryStore
 from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.transport.interface import Endpoint, Transport, TunnelEndpoint
 from gossipbook.util.clocks import default_clock
+from gossipbook.util.contexts import single_use_context
+from gossipbook.util.plain import plain_arguments
 
 
-@asynccontextmanager
+@plain_arguments
+@single_use_context
 async def open_peer(
     genesis: Genesis,
     keypair: Keypair,
@@ -85,11 +88,12 @@ async def open_peer(
     - ``verifier`` can be shared by the peers of one process, so that each signature is verified
       only once.
 
-    When the block ends, the peer sends a goodbye to its linked peers and closes, within about a
-    second. If the body raises or is cancelled, the peer closes without a goodbye, and the exception
+    However the block ends, the peer sends its entries to the linked peers, and closes once they
+    have confirmed them. That takes a round trip, or a few seconds if a link does not answer. A
+    warning names the commands that no peer has confirmed; a file store sends them at the next
+    start. If the body raises or is cancelled, the peer sends no goodbye, and the exception
     propagates unwrapped. The peer runs until the body has finished, so a cancelled body can still
-    submit inside a shielded scope, for example to cancel its orders. In both cases, everything that
-    was submitted is in the store.
+    submit inside a shielded scope, for example to cancel its orders.
 
     In a network with witnesses (validators), membership can change: a key that the genesis does not
     list can open a peer, and can submit once it is admitted.

@@ -40,6 +40,7 @@ class Writer:
         self._queue.append(write)
         self._wake.unpark_all()
 
+    @trio.lowlevel.enable_ki_protection
     async def run(self) -> None:
         """Commit all queued writes in one transaction, and repeat until ``drain`` is called."""
         while True:

@@ -115,12 +115,11 @@ class Counterparties:
         peer: Peer,
         submit: Callable[..., Awaitable[Any]],
         command: Any,
-        *,
-        client_id: int | None = None,
+        **options: Any,
     ) -> Any:
         if peer in self._cluster.members:  # the cleanup after a crash must have no effect
             self._race(command if isinstance(command, list | tuple) else [command])
-        return await submit(command, client_id=client_id)
+        return await submit(command, **options)
 
     def _race(self, commands: Sequence[object]) -> None:
         """Note the commands that a program is about to submit, and play a pending race."""

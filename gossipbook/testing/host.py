@@ -111,6 +111,7 @@ class Host:
         if self._order_trace is not None:
             self._order_trace.detach(self.peer)
         self.disk.cut_power()
+        self.peer._driver.cut_off()
         self._process.nursery.cancel_scope.cancel()
 
     async def stop(self) -> None:

@@ -31,13 +31,13 @@ def trace_submits(peer: Peer, timeline: Timeline, index: int, *, runs_program: b
     """Log the commands and outcome of each ``Peer.submit``, which all trading methods call."""
     submit = peer.submit
 
-    async def traced(command: Any, *, client_id: int | None = None) -> Any:
+    async def traced(command: Any, *, client_id: int | None = None, retry: bool = False) -> Any:
         is_list = isinstance(command, list | tuple) and len(command) > 0
         commands = list(command) if is_list else [command]
         shown = commands if runs_program else commands[:SHOWN_WITHOUT_PROGRAM]
         outcomes = ["cancelled"] * len(shown)
         try:
-            result = await submit(command, client_id=client_id)
+            result = await submit(command, client_id=client_id, retry=retry)
             receipts = result if isinstance(result, list) else [result]
             outcomes = [f"stored as {_label(receipt.command_id)}" for receipt in receipts]
             return result

@@ -10,6 +10,7 @@ from __future__ import annotations
 from itertools import product
 from math import inf
 
+from blackbox.endings import check_closes
 from blackbox.funds_checks import FundsChecker
 from blackbox.history import Attempt, History, Intent, Sample, require
 from blackbox.ledger_checks import LedgerChecker
@@ -39,6 +40,7 @@ class Checker:
             self._check_intent(intent)
         if self.reference.genesis.witnesses:
             self._check_cancels()
+            check_closes(self._history, self.reference)
             self._check_deliveries()
             self._check_polls()
             self._check_samples()

@@ -33,6 +33,7 @@ class Attempt:
     """One call of ``submit`` or ``place``. The outcome stays unknown if the peer crashes
     meanwhile."""
 
+    retries: bool
     outcome: Outcome = "unknown"
     ended_s: float | None = None
     receipt: gb.Receipt | None = None
@@ -67,6 +68,14 @@ class CancelAll:
     market: str | None
     ended_s: float
     seal: int
+
+
+class Close(NamedTuple):
+    """What a peer showed when ``wait_until_closed`` returned."""
+
+    market: gb.Market
+    seal: int
+    cursor: int
 
 
 @dataclass
@@ -154,6 +163,7 @@ class History:
     started_s: float | None = None
     intents: list[Intent] = field(default_factory=list)
     cancels: list[CancelAll] = field(default_factory=list)
+    closes: list[Close] = field(default_factory=list)
     deliveries: dict[tuple[int, str], list[Delivery]] = field(default_factory=dict)
     """The deliveries by peer index and market, across restarts."""
     polls: list[Poll] = field(default_factory=list)

@@ -15,9 +15,11 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
+from unittest.mock import patch
 
 import trio
 from blackbox.checks import Checker
+from blackbox.endings import Endings, watch_closes
 from blackbox.history import History
 from blackbox.readers import Recorder, ledger_reader, subscribers
 from blackbox.reference import Reference
@@ -214,12 +216,17 @@ def check_case(case: Case) -> Counter[str]:
 
     async def check(peers: list[gb.Peer]) -> None:
         await wait_for_grants(history, tap, peers)
+        endings.check()
         checker = Checker(history, tap, peers)
         await checker.check_all(listings)
         counts.update(_counts(history, checker.reference))
         counts["tunnels"] = sum(peer.statistics().relayed_tunnels for peer in peers)
 
-    with TemporaryDirectory() as folder:
+    endings = Endings(counts, case.seed)
+    with (
+        TemporaryDirectory() as folder,
+        patch("gossipbook.testing.cluster.open_peer", endings.open),
+    ):
         paths = (Path(folder, f"{number}.db") for number in count())
         is_on_disk = case.store == "sqlite"
         tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
@@ -260,6 +267,8 @@ async def _program(case: Case, history: History, index: int, peer: gb.Peer) -> N
             nursery.start_soon(subscribers, peer, history, index)
             nursery.start_soon(ledger_reader, peer, history)
             nursery.start_soon(treasurer, peer, history, index)
+            for market in case.markets:
+                nursery.start_soon(watch_closes, peer, history, market.symbol)
         nursery.start_soon(lower_funds, peer, history, case.lowerings_s)
         nursery.start_soon(grant_funds, peer, history, case.grants_s)
         await Trader(peer, history).run()
@@ -275,6 +284,7 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         "refusals": sum(attempt.outcome == "not placed" for attempt in attempts),
         "unknown outcomes": sum(attempt.outcome == "unknown" for attempt in attempts),
         "cancel_orders": len(history.cancels),
+        "closes": len(history.closes),
         "gaps": sum(delivery.gap is not None for delivery in deliveries),
         "trades in gaps": sum(len(delivery.recovered) for delivery in deliveries),
         "ledger pages": len(history.pages),

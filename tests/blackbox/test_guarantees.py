@@ -1,11 +1,14 @@
 """Real peers keep their guarantees under generated faults, as seen through the public API."""
 
+from itertools import chain
+
 import pytest
 from blackbox.run import case_of, cases, cases_with_funds, check_case, check_cases
+from support.endings import ENDINGS
 from support.repetition import repeated
 
 import gossipbook as gb
-from gossipbook.testing import Absence, Begin, Crash, End, MarketListing, Partition, RunFor
+from gossipbook.testing import Absence, Begin, Crash, End, Leave, MarketListing, Partition, RunFor
 
 LIST_JAM = Begin(MarketListing(gb.Market("JAM")))
 FINER_JAM = Begin(MarketListing(gb.Market("JAM", "0.5", "0.2")))
@@ -43,6 +46,14 @@ def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect, dr
 
 
 @pytest.mark.long
+def test_guarantees_hold_however_programs_stop():
+    stops = [(RunFor(700), Begin(Leave(1)), RunFor(100), End(number)) for number in range(5)]
+    counts = check_case(case_of(*chain(*stops), peers=3, witnesses=1))
+    assert all(counts[f"stops by {ending}"] for ending in ENDINGS), counts
+    assert not counts["warnings at stops"]
+
+
+@pytest.mark.long
 def test_subscribers_lose_no_trade_at_a_listing():
     counts = check_cases(cases(("listing",)), draws=6, draw_seed=4)
     assert counts["new symbols"] and counts["finer units"] and counts["orders in later revisions"]
@@ -65,5 +76,5 @@ def test_member_recovers_its_trades_after_being_offline_during_listings():
 @pytest.mark.long
 def test_guarantees_hold_with_funds_and_hours():
     counts = check_cases(cases_with_funds(), draws=12, draw_seed=7)
-    effects = "trades", "insufficient-funds", "market-closed", "changes of hours"
+    effects = "trades", "insufficient-funds", "market-closed", "changes of hours", "closes"
     assert all(counts[effect] for effect in effects), counts

@@ -15,12 +15,14 @@ import gossipbook as gb
 from gossipbook.book.balances import Balances
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import decode_payload
+from gossipbook.gossip.departure import Departure
 from gossipbook.ledger import query
 from gossipbook.ledger.query import Reading
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block
 from gossipbook.market_data import Position
 from gossipbook.peer.driver import Driver
+from gossipbook.peer.submissions import Submissions
 from gossipbook.peer.subscriptions import Subscription
 from gossipbook.replica.checkpointer import Checkpointer
 from gossipbook.replica.history.missed_orders import MissedOrders
@@ -37,6 +39,7 @@ from gossipbook.testing import (
     Absence,
     Begin,
     Crash,
+    DiskFull,
     End,
     Join,
     KeyLoss,
@@ -50,8 +53,8 @@ from gossipbook.testing import (
 def acknowledge_wrong_seq(patch):
     submit = Driver.submit
 
-    async def sabotaged(self, instructions, approval=b"", client_id=0):
-        answer = await submit(self, instructions, approval, client_id)
+    async def sabotaged(self, instructions, approval=b"", client_id=0, **options):
+        answer = await submit(self, instructions, approval, client_id, **options)
         return answer._replace(seq=answer.seq + 1) if client_id % 7 == 3 else answer
 
     patch(Driver, "submit", sabotaged)
@@ -72,8 +75,8 @@ def refuse_every_retry(patch):
 def raise_after_submitting(patch):
     submit = Driver.submit
 
-    async def sabotaged(self, instructions, approval=b"", client_id=0):
-        answer = await submit(self, instructions, approval, client_id)
+    async def sabotaged(self, instructions, approval=b"", client_id=0, **options):
+        answer = await submit(self, instructions, approval, client_id, **options)
         if client_id % 7 == 3:
             raise gb.WriteRolledBack("false report of a rollback")
         return answer
@@ -344,7 +347,32 @@ RETURN = case_of(
 )
 NEWCOMER = case_of(RunFor(5000), Begin(Join()), peers=3, witnesses=1, checkpoint_every=12)
 
+
+def stop_silently(patch):
+    patch(Departure, "unconfirmed", lambda _: range(0))
+
+
+def give_up_retrying(patch):
+    patch(Submissions, "_is_temporary", lambda *_: False)
+
+
+def close_by_the_clock(patch):
+    def sabotaged(self, market):
+        return not self.genesis.market(market).is_open(self.now())
+
+    patch(gb.Peer, "_is_closed_finally", sabotaged)
+
+
+CUT_OFF = RunFor(1000), Begin(Partition((1,))), RunFor(1500)
+STOP = case_of(*CUT_OFF, Begin(Leave(1)), End(1), End(0), peers=3, witnesses=1)
+FULL_DISK = case_of(Begin(DiskFull(1)), RunFor(3000), End(0), peers=3, witnesses=1)
+CLOSING = tuple(replace(market, closes=at(2.5)) for market in MARKETS)
+CLOSE = case_of(*CUT_OFF, End(0), peers=3, witnesses=1, markets=CLOSING)
+
 SABOTAGES_IN_CASES = [
+    (stop_silently, STOP, "a peer that stops sends its commands, or warns"),
+    (give_up_retrying, FULL_DISK, "retry=True keeps trying"),
+    (close_by_the_clock, CLOSE, "no trade follows wait_until_closed"),
     (leave_resting_orders_in_the_old_units, LISTINGS, "books equal the replay"),
     (list_finer_units_twice, LISTINGS, "each listing takes effect once"),
     (show_the_original_markets, LISTINGS, "markets equal the replay at each seal"),

@@ -30,6 +30,14 @@ class Trader:
         self._history = history
 
     async def run(self) -> None:
+        try:
+            await self._trade()
+        finally:
+            if self._history.elapsed_s() < self._history.trading_ends_s and random.random() < 0.7:
+                with trio.move_on_after(1, shield=True), suppress(gb.WriteUndecided):
+                    await self._cancel_all()
+
+    async def _trade(self) -> None:
         await self._recover()
         actions = {
             self._submit_new: 6,
@@ -40,6 +48,7 @@ class Trader:
             self._reuse_id: 1,
             self._ask_for_receipts: 1,
             self._cancel_all: 1,
+            self._cancel_during_a_write: 1,
         }
         while self._history.elapsed_s() < self._history.trading_ends_s:
             (action,) = random.choices(list(actions), list(actions.values()))
@@ -142,25 +151,34 @@ class Trader:
             call = CancelAll(self._peer.peer_id, market, trio.current_time(), seal)
             self._history.cancels.append(call)
 
+    async def _cancel_during_a_write(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._submit_new)
+            await trio.sleep(0.0001)
+            await self._cancel_all()
+
     # ---------------------------------------------------------------- calls
 
     async def _submit(self, intent: Intent) -> None:
         with self._attempt(intent) as attempt:
             with trio.move_on_after(random.choice((0.001, 1, 10))):
                 attempt.receipt = await self._peer.submit(
-                    intent.command, client_id=intent.client_id
+                    intent.command, client_id=intent.client_id, retry=attempt.retries
                 )
             attempt.outcome = "stored" if attempt.receipt else "not placed"
 
     async def _place(self, intent: Intent) -> None:
         with self._attempt(intent) as attempt, trio.move_on_after(2):
-            attempt.result = await self._peer.place(intent.command, client_id=intent.client_id)
+            attempt.result = await self._peer.place(
+                intent.command, client_id=intent.client_id, retry=attempt.retries
+            )
             attempt.receipt, attempt.outcome = attempt.result.receipt, "stored"
             self._history.record_outcomes([attempt.result.order])
 
     @contextmanager
     def _attempt(self, intent: Intent) -> Iterator[Attempt]:
-        intent.attempts.append(attempt := Attempt())
+        attempt = Attempt(retries=intent.client_id is not None and random.random() < 0.5)
+        intent.attempts.append(attempt)
         # A restarted peer may have lost the seal of a listing.
         is_behind = len(self._peer.genesis.revisions) < intent.revision_count
         try:
@@ -174,6 +192,8 @@ class Trader:
                 "a true retry is accepted",
                 f"{intent.command}: {error}",
             )
+            is_temporary = isinstance(error, gb.RETRYABLE_ERRORS) and "restart it" not in str(error)
+            require(not (attempt.retries and is_temporary), "retry=True keeps trying", str(error))
             attempt.outcome, attempt.error = "not placed", error
         attempt.ended_s = trio.current_time()
 

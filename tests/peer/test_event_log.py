@@ -49,8 +49,14 @@ def messages(records: list[logging.LogRecord]) -> list[str]:
 async def test_opening_and_closing_are_logged(lines: pytest.LogCaptureFixture) -> None:
     async with linked_peers(1) as (alice,):
         await alice.submit(limit())
+    unsent = (
+        f"{short(ALICE)} is closing, but no other peer has confirmed 1 order in ONE. Orders can "
+        "trade until their cancels arrive. To send these commands, start this peer again with the "
+        "same store"
+    )
     assert messages(records_of(lines, "peer")) == [
         f"{short(ALICE)} is open on {GENESIS.name!r} at 0, with 0 entries of 0 authors",
+        unsent,
         f"{short(ALICE)} is closed, with 1 entry of 1 author",
     ]
 

@@ -336,15 +336,18 @@ async def test_dialled_non_member_receives_no_orders() -> None:
 # ------------------------------------------------------------------ waiting, and time
 
 
-async def test_wait_until_equal_raises_once_all_peers_are_closed() -> None:
+async def test_wait_until_equal_raises_if_a_closed_peer_would_have_to_change() -> None:
     async with peer_alone() as alice:
         async with gb.open_peer(GENESIS, keypair(2)) as bob:
             await alice.submit(limit())
             with trio.testing.assert_checkpoints():
                 await gb.wait_until_equal(iter([alice]))
         await gb.wait_until_equal([])
-        with trio.move_on_after(60) as waiting:  # alice is still open
+        with pytest.raises(gb.PeerClosed, match="closed> is behind and cannot catch up"):
             await gb.wait_until_equal([alice, bob])
+    async with gb.open_peer(GENESIS, keypair(3)) as cy:
+        with trio.move_on_after(60) as waiting:  # cy could still get alice's order
+            await gb.wait_until_equal([alice, cy])
         assert waiting.cancelled_caught
     with pytest.raises(gb.PeerClosed, match="closed before their entries and books converged"):
         await gb.wait_until_equal([alice, bob])

@@ -18,6 +18,7 @@ NO_RELAY = gb.GossipConfig(relay_tunnels=0)
 async def start_all(group, servers, homes):
     for server in servers:
         await group.start(server, *servers[: servers.index(server)])
+    await group.until_meshed(servers)  # so that the first one knows their addresses
     for home in homes:
         await group.start(home, servers[0])
     await group.until_meshed(homes)

@@ -87,7 +87,7 @@ def situation_of(peer: gb.Peer) -> str:
     """Return the stage of the latest ``submit`` call: not started, waiting, being written, or
     answered.
     """
-    own, pending = peer.running.own, list(peer._driver._submits)
+    own, pending = peer.running.own, list(peer._driver.submissions._calls)
     if not pending:
         return "answered" if OURS in prices_at(peer) else "outside"
     if own.is_queued(pending[-1]):
@@ -107,7 +107,7 @@ async def check_submit(harness: Harness, attempt: Attempt[gb.Receipt], others: i
         others += 1
     with trio.fail_after(10):
         await gb.wait_until_equal([alice, bob])
-    assert alice._driver._submits == {}
+    assert alice._driver.submissions._calls == {}
     assert alice.running.own.in_flight is None
     expected = [OTHERS] * others + [OURS] * (attempt.result is not None)
     assert prices_at(alice) == prices_at(bob) == prices_in(harness.store) == expected
@@ -125,6 +125,7 @@ async def cancel_submit_at_every_step(
     """
     outcomes: dict[object, set[str]] = {}
     for step_count in itertools.count():
+        trio._core._run._r.seed(0)  # or a shorter run could end the sweep early
         async with new_harness(linked=linked) as harness:
             await prepare(harness)
             attempt = await cancelled_after(
@@ -384,7 +385,7 @@ async def check_restart(
     """Assert that the peer restarts at once on the same store and address, and resumes its log."""
     submitted = run.receipt is not None
     if run.peer is not None:
-        assert run.peer._driver.closed and run.peer._driver._submits == {}
+        assert run.peer._driver.closed and run.peer._driver.submissions._calls == {}
         with pytest.raises(gb.PeerClosed):
             await run.peer.submit(limit(price=OURS))
     async with gb.open_peer(

@@ -157,7 +157,7 @@ async def test_real_peer_withdraws_a_blocked_order_when_its_call_is_cancelled(au
             await trio.sleep(0.05)
             assert peer.statistics().queued_submits == 1
             assert peer.can_submit and problems(peer) == {}
-            assert len(await peer.cancel_orders()) == 1
             nursery.cancel_scope.cancel()
+        assert len(await peer.cancel_orders()) == 1
         await trio.sleep(2)
         assert peer.orders() == []

@@ -107,7 +107,8 @@ class PeerTasks:
         await self._tasks[name].ended.wait()
 
     async def crash(self, name: str) -> None:
-        """Cancel the peer without a goodbye message."""
+        """Cancel the peer without a last message."""
+        self.running[name]._driver.cut_off()
         self._tasks[name].scope.cancel()
         await self._tasks[name].ended.wait()
 

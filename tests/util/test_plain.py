@@ -41,7 +41,6 @@ EXEMPT = {
         Checkpoint ForkProof Seal StoredState""",
     "only the library calls these": "SimulatedPeer.now",
     "it converts, but needs multicast": "announce_and_find",
-    "they do not convert yet": "open_peer Peer.subscribe",
 }
 
 # ---------------------------------------------------------------- scripts
@@ -204,9 +203,13 @@ async def peers(call):
             call(read, "TEA")
         for read in (peer.position, peer.position_since, peer.final_position):
             call(read, "TEA")
+        async with call(peer.subscribe, "TEA", buffer=9, since=0) as updates:
+            call.note(await anext(updates))
         async with call(peer.events, buffer=9) as events:
             call.note(events)
         await call(peer.cancel_orders, "TEA")
+        await peer.approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
+        await call(peer.wait_until_closed, "TEA")
         call(peer.join, "elsewhere")
 
 
@@ -217,8 +220,12 @@ async def stores_and_transports(call):
     call(network.partition, ["ann"], ["ben"])
     call(call(gb.TlsTransport, "127.0.0.1:0", advertise="127.0.0.1:1").parse_address, "[::1]:1")
     call(gb.MemoryStore, write_s=1)
-    call(gb.SqliteStore, "store", keep="all", checkpoint=f"1:{bytes(32).hex()}")
-    async with gb.open_peer(CLUB, KEYPAIR, store="store", keep="all", seed=1) as peer:
+    checkpoint = f"1:{bytes(32).hex()}"
+    call(gb.SqliteStore, "store", keep="all", checkpoint=checkpoint)
+    joining = {"transport": network.transport(), "bootstrap": ["ben"], "checkpoint": checkpoint}
+    async with call(gb.open_peer, CLUB, KEYPAIR, **joining) as peer:
+        call.note(peer)
+    async with call(gb.open_peer, CLUB, KEYPAIR, store="store", keep="all", seed=1) as peer:
         await peer.place(BUY)
     call(gb.continue_network, "store", "next", words=[call(gb.last_word, "store", KEYPAIR)])
     call.note(sorted(Path().iterdir()))

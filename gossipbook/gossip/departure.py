@@ -1,0 +1,105 @@
+"""Departure: hands a peer's entries over to its links before it stops.
+
+A push reaches only some links, and may be lost. Anti-entropy repairs that, but only while a peer
+that has the entries is running. So a departing peer runs it at once, with each link that may lack
+an entry::
+
+    departing peer                    linked peer
+    pending pushes, GetHeads  ----->
+                              <-----  AllHeads       confirms what it holds
+    News (what it lacks)      ----->                 it fetches those entries
+
+This covers the entries of other authors too, since our entries and seals depend on them. A link can
+refuse to confirm, so the driver limits the wait.
+"""
+
+from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.fetching import Fetching, News
+from gossipbook.gossip.flow_control import slowest_round_trip_us
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.push import PushGossip
+from gossipbook.identity import PeerId
+from gossipbook.replica.replica import Replica
+
+RETRY_US = 50_000
+"""The pause between two requests for confirmation, in addition to a round trip."""
+
+
+class Departure:
+    """Tracks which of this peer's entries its links still lack, and sends them."""
+
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        outbox: Outbox,
+        peering: Peering,
+        fetching: Fetching,
+        push: PushGossip,
+        anti_entropy: AntiEntropy,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._outbox = outbox
+        self._peering = peering
+        self._fetching = fetching
+        self._push = push
+        self._anti_entropy = anti_entropy
+        self._lengths: dict[PeerId, int] = {}  # of all logs, when the departure began
+        self._confirmed_length = replica.head(own_id).length  # earlier runs have reported theirs
+        outbox.add_timer("depart", self._hand_over)
+        peering.link_lost_callbacks.append(self._keep_confirmation)
+
+    def begin(self) -> None:
+        """Start to hand over the present entries, and our own that are still being written."""
+        self._lengths = {head.author: head.length for head in self._replica.frontier.heads()}
+        for link in self._peering.member_links():
+            if link.peer_id in self._lengths:  # it cannot ask us at its own departure
+                self._outbox.send(link.id, News((), (self._replica.head(link.peer_id),)))
+        self._hand_over()
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every linked member has the entries."""
+        return not any(map(self._lacking_authors, self._peering.member_links()))
+
+    def unconfirmed(self) -> range:
+        """Return the sequence numbers of the entries that this process has signed, and that neither
+        a seal nor a link has confirmed.
+        """
+        for link in self._peering.member_links():
+            self._keep_confirmation(link)
+        log = self._replica.logs.get(self._own_id)
+        if log is None or self._has_ended(self._own_id):
+            return range(0)
+        return range(max(self._confirmed_length, log.sealed_length), log.length)
+
+    def _hand_over(self) -> None:
+        self._push.push_before_leaving()
+        links = self._peering.member_links()
+        for link in links:
+            if authors := self._lacking_authors(link):
+                self._anti_entropy.request_heads(link, including=authors)
+        self._outbox.after("depart", RETRY_US + slowest_round_trip_us(links))
+
+    def _lacking_authors(self, link: Link) -> list[PeerId]:
+        """Return the authors whose entries the link may lack. Ours count until it reports them."""
+        authors = [
+            author for author, length in self._lengths.items() if link.known_length(author) < length
+        ]
+        if self._fetching.reported_own_length[link] < self._replica.head(self._own_id).length:
+            authors.append(self._own_id)
+        return [author for author in authors if not self._has_ended(author)]
+
+    def _has_ended(self, author: PeerId) -> bool:
+        return self._replica.is_closed(author) or self._replica.head(author).forked_at is not None
+
+    def _keep_confirmation(self, link: Link) -> None:
+        # Capped, so that a false claim does not cover later entries.
+        held = min(
+            self._fetching.reported_own_length[link], self._replica.head(self._own_id).length
+        )
+        self._confirmed_length = max(self._confirmed_length, held)
