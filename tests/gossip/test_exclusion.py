@@ -47,7 +47,7 @@ async def test_linked_member_commits_its_removal_and_knows_it_after_a_restart(ch
                 with pytest.raises(gb.NotAMember, match="have removed the key"):
                     await member.place(limit())
                 with pytest.raises(gb.NotAMember, match="have removed the key"):
-                    await member._driver.sealed.wait_for_next()
+                    await member.wait_until_caught_up()
             await cluster.crash(1)
             member = await cluster.restart(1)
 
@@ -68,9 +68,10 @@ async def test_member_that_was_offline_infers_its_removal_also_after_a_restart(s
 
         await cluster.crash(1)
         member = await cluster.restart(1, store)
-        await trio.sleep(30)
-        with pytest.raises(gb.NotAMember, match="probably been removed"):
-            await member.cancel_orders()
+        wait_until_equal = partial(gb.wait_until_equal, cluster.peers)
+        for call in (member.wait_until_caught_up, member.cancel_orders, wait_until_equal):
+            with trio.fail_after(30), pytest.raises(gb.NotAMember, match="probably been removed"):
+                await call()
 
 
 async def test_brief_inbound_links_do_not_erase_refusals():

@@ -1,6 +1,7 @@
 """`gossipbook peer --bot random`: submits random orders at a given rate until it is stopped."""
 
 import logging
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from random import Random
@@ -36,7 +37,8 @@ async def trade_randomly(
         if not (alone or peer.caught_up):
             obstacle = "alone"
             log.info("the bot waits until the peer has caught up")
-            await peer.wait_until_caught_up()
+            with suppress(gb.NotAMember):  # the first order reports it
+                await peer.wait_until_caught_up()
         due_s = trio.current_time()
         while True:
             due_s = max(due_s + pauses.expovariate(rate_per_s), trio.current_time())

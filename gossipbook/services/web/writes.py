@@ -150,7 +150,7 @@ class Writes:
                     await self._peer.wait_until_final(receipt)
         except gb.OrderVoided:
             raise
-        except gb.PeerClosed:
+        except (gb.PeerClosed, gb.NotAMember):
             pass
         except Exception:
             log.exception("waiting for the finality of %s has failed", receipts[0].command_id)
