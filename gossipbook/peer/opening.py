@@ -24,6 +24,7 @@ from gossipbook.log.verification import Verifier
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.legacy_stores import ends_at_legacy_listing, follow_legacy_listing
 from gossipbook.peer.peer import Peer, parse_addresses
+from gossipbook.peer.reused_keys import check_reused_key, recording_use
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.randomness import SeededRandom
@@ -72,6 +73,8 @@ async def open_peer(
       and the store file has no entries of this key, because the disk may have been replaced.
       ``alone=True`` skips the check, for the very first start of a network. ``alone=False`` forces
       it, for when other peers will be found later (``join``, LAN discovery) or will dial this one.
+      If the default skips the check for a key that may have signed before, such as one from a file,
+      the start waits up to 2 s for a peer to dial in, and otherwise warns.
     - ``rejoin=True`` states that the network has run before, so an empty store is a lost one. It
       implies ``alone=False``, and a witness then never takes the network for new. Members that the
       empty store does not know can dial in to restore it. Pass it after a lost store, or at every
@@ -177,7 +180,10 @@ async def open_peer(
             if checkpoint is not None and protocol.is_trust_unchecked:
                 driver.log.trust_unchecked(checkpoint)
             try:
-                yield peer
+                if alone is None:
+                    await check_reused_key(driver, keypair)
+                with recording_use(protocol.replica, keypair.peer_id):
+                    yield peer
             except BaseException as error:  # raised below, outside the nursery, which would wrap it
                 failure = error
             with trio.CancelScope(shield=True):

@@ -1,0 +1,64 @@
+"""A key that is reopened without its store continues its log, or gets a warning before it signs."""
+
+import logging
+
+import pytest
+import trio
+from support.scenario import GENESIS, limit
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.peer import reused_keys
+
+pytestmark = virtual_time
+
+
+@pytest.mark.parametrize("witness_count", [0, 1, 2])
+@pytest.mark.parametrize("is_new_process", [False, True])
+async def test_reopened_key_continues_its_log(witness_count, is_new_process, tmp_path, monkeypatch):
+    key = gb.Keypair.load_or_create(tmp_path / "key")
+    members = [key.peer_id, keypair(2).peer_id]
+    genesis = GENESIS.changed(members=members, witnesses=members[:witness_count])
+    network = gb.MemoryNetwork(link=gb.Link(latency=(0.02, 0.02)))
+    at_alice, at_bob = network.transport("alice"), network.transport("bob")
+    async with gb.open_peer(genesis, keypair(2), transport=at_bob, bootstrap=["alice"]) as bob:
+        for seq in range(2):
+            async with gb.open_peer(genesis, key, transport=at_alice) as alice:
+                receipt = await alice.submit(limit())
+                assert receipt.command_id.seq == seq
+                await bob.submit(limit())
+                await trio.sleep(5)
+                assert alice.root == bob.root
+                if witness_count:
+                    assert len(bob.book("ONE", final=True).orders) == 2 * (seq + 1)
+            if is_new_process:
+                key = gb.Keypair.load_or_create(tmp_path / "key")
+                monkeypatch.setattr(reused_keys, "_running", set())
+
+
+@pytest.mark.parametrize(
+    ("is_loaded", "options", "wait_s", "warns"),
+    [
+        (False, {}, 0, True),
+        (True, {}, 2, True),
+        (True, {"alone": True}, 0, False),
+        (True, {"transport": None}, 0, False),
+        (True, {"store": gb.MemoryStore()}, 0, False),
+    ],
+)
+async def test_unanswered_start_warns_even_without_logging(
+    is_loaded, options, wait_s, warns, tmp_path, monkeypatch, capsys
+):
+    monkeypatch.setattr(logging.root, "handlers", [])
+    monkeypatch.setattr(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()])
+    key = gb.Keypair.load_or_create(tmp_path / "key")
+    options = {"transport": gb.MemoryNetwork().transport(), **options}
+    async with gb.open_peer(GENESIS, key, **options) as peer:
+        await peer.submit(limit())
+    assert capsys.readouterr().err == ""
+    key, start_s = gb.Keypair.load(tmp_path / "key") if is_loaded else key, trio.current_time()
+    async with gb.open_peer(GENESIS, key, **options) as peer:
+        assert trio.current_time() - start_s == pytest.approx(wait_s)
+        assert ("rejoin=True" in capsys.readouterr().err) == warns
+        assert peer.can_submit
