@@ -84,6 +84,9 @@ class PeerClosed(UsageError):
     """The peer is closed: its ``async with`` block has ended. Its state can still be read."""
 
 
+CLOSED = "this peer is closed; its `async with` block has ended"
+
+
 class IdentityForked(GossipbookError):
     """This key has signed two different entries with the same sequence number (equivocation).
 

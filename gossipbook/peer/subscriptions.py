@@ -15,7 +15,7 @@ from typing import Any, Generic, TypeVar
 
 import trio
 
-from gossipbook.errors import SubscriberLagged, UsageError
+from gossipbook.errors import NotAMember, SubscriberLagged, UsageError
 from gossipbook.util.plain import plain
 
 T = TypeVar("T")
@@ -25,7 +25,8 @@ class Subscription(Generic[T]):
     """A stream of items for one reader: ``async for item in subscription``.
 
     Iteration ends when the ``async with`` block ends or the peer is closed, and raises
-    SubscriberLagged if the reader was too slow. Cancelling a read loses no items. Only one task may
+    SubscriberLagged if the reader was too slow. A read of market updates raises NotAMember instead
+    of waiting at a peer whose key was removed. Cancelling a read loses no items. Only one task may
     read.
     """
 
@@ -55,6 +56,7 @@ class Subscription(Generic[T]):
         self._items: deque[Any] = deque()
         self._ended = False
         self._lagged = False
+        self._exclusion_error: Callable[[], Exception | None] = lambda: None
         self.final_position: int | None = None
         """A cursor into final history, pointing just past the last update that was read. Save it
         with your results, and resume with ``subscribe(..., since=...)``. None before the first
@@ -75,6 +77,8 @@ class Subscription(Generic[T]):
                 )
             if self._ended:
                 raise StopAsyncIteration
+            if isinstance(error := self._exclusion_error(), NotAMember):
+                raise error
             with trio.move_on_after(self._wait_s()):
                 await self._reader.park()
         return result
@@ -106,10 +110,20 @@ class Subscription(Generic[T]):
         self._reader.unpark_all()
 
 
+async def next_despite_exclusion(subscription: Subscription[T]) -> T | None:
+    """Return the next item, or None at the end. For front ends, which outlast a removal."""
+    while True:
+        try:
+            return await anext(subscription, None)
+        except NotAMember:
+            await trio.sleep(1)
+
+
 class Subscribers(Generic[T]):
     """All subscriptions to one of a peer's streams: market updates, or peer events."""
 
-    def __init__(self) -> None:
+    def __init__(self, exclusion_error: Callable[[], Exception | None] = lambda: None) -> None:
+        self._exclusion_error = exclusion_error
         self._readers: dict[Subscription[T], None] = {}
         self.tap: Callable[[T], None] | None = None
         """A function that is called with every item, but does not count as a subscriber."""
@@ -119,6 +133,12 @@ class Subscribers(Generic[T]):
 
     def add(self, reader: Subscription[T]) -> None:
         self._readers[reader] = None
+        reader._exclusion_error = self._exclusion_error
+
+    def wake(self) -> None:
+        """Make the waiting readers check whether the network excludes this peer."""
+        for reader in self._readers:
+            reader._reader.unpark_all()
 
     def remove(self, reader: Subscription[T]) -> None:
         """End one reader's subscription."""

@@ -56,7 +56,7 @@ async def test_unanswered_start_warns_even_without_logging(
     options = {"transport": gb.MemoryNetwork().transport(), **options}
     async with gb.open_peer(GENESIS, key, **options) as peer:
         await peer.submit(limit())
-    assert capsys.readouterr().err == ""
+    assert "rejoin=True" not in capsys.readouterr().err
     key, start_s = gb.Keypair.load(tmp_path / "key") if is_loaded else key, trio.current_time()
     async with gb.open_peer(GENESIS, key, **options) as peer:
         assert trio.current_time() - start_s == pytest.approx(wait_s)

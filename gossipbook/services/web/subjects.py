@@ -13,6 +13,7 @@ from gossipbook.genesis import Market
 from gossipbook.gossip.events import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
+from gossipbook.peer.subscriptions import next_despite_exclusion
 from gossipbook.services.json_fields import (
     Fields,
     exact,
@@ -82,14 +83,14 @@ class MarketSubject(Subject):
             self.publish_snapshot()
             while True:
                 with trio.move_on_after(self._poll_s()):
-                    if (update := await anext(updates, None)) is None:
+                    if (update := await next_despite_exclusion(updates)) is None:
                         return
                     feed.note(update)
                 if (changes := feed.changes()) is None:
                     continue
                 self._publish(changes, False)
                 with trio.move_on_after(PAUSE_S):
-                    async for update in updates:
+                    while (update := await next_despite_exclusion(updates)) is not None:
                         feed.note(update)
 
 
