@@ -25,7 +25,7 @@ SIZE, LIMIT = 10, 40
 LIFETIME = timedelta(seconds=30)
 
 
-async def quote(maker: gb.Peer, value: float) -> None:
+async def quote(maker: gb.Peer, value: float, *, client_id: int) -> None:
     """Replace the maker's quotes with a bid and an ask around ``value``."""
     await maker.wait_until_caught_up()
     exposure, held = maker.exposure("TEA"), maker.position("TEA", final=True).quantity
@@ -38,7 +38,7 @@ async def quote(maker: gb.Peer, value: float) -> None:
             terms = {"price": price, "quantity": size, "post_only": True, "expires": LIFETIME}
             quotes.append(gb.LimitOrder("TEA", side, **terms))
     if cancels or quotes:
-        await maker.submit(cancels + quotes)
+        await maker.submit(cancels + quotes, client_id=client_id, retry=True)
     shown = ", ".join(f"{order.side} {order.quantity} at {order.price}" for order in quotes)
     print(f"worth {value:5.2f}, {held:3} held: {shown}")
 
@@ -50,11 +50,8 @@ async def main() -> None:
         gb.open_peer(GENESIS, MAKER, transport=at_maker) as maker,
         gb.open_peer(GENESIS, CUSTOMER, transport=at_customer, bootstrap=["maker"]) as customer,
     ):
-        for _ in range(10):
-            try:
-                await quote(maker, value)
-            except gb.RETRYABLE_ERRORS as error:  # nothing was placed; the next round tries again
-                print(f"no new quotes: {error}")
+        for round_number in range(1, 11):
+            await quote(maker, value, client_id=round_number)
             await gb.wait_until_equal([maker, customer])
             side, quantity = rng.choice(["buy", "sell"]), rng.randint(1, 10)
             result = await customer.place(gb.MarketOrder("TEA", side, quantity=quantity))
