@@ -3,7 +3,7 @@
 import logging
 import os
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from inspect import signature
 from pathlib import Path
@@ -25,6 +25,7 @@ from gossipbook.peer.opening import open_peer
 from gossipbook.peer.peer import Peer, parse_addresses
 from gossipbook.transport.address import parse
 from gossipbook.transport.tls import TlsTransport
+from gossipbook.util.contexts import single_use_context
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 
@@ -35,7 +36,7 @@ log = logging.getLogger("gossipbook.peer")
 
 
 @plain_arguments
-@asynccontextmanager
+@single_use_context
 async def start_market(
     folder: str | os.PathLike[str],
     market: Market | None = None,
@@ -88,7 +89,7 @@ async def start_market(
 
 
 @plain_arguments
-@asynccontextmanager
+@single_use_context
 async def join_market(
     invitation: str,
     folder: str | os.PathLike[str],
