@@ -143,6 +143,19 @@ def plain(value: Any) -> Any:
     return value
 
 
+def member_differences(expected: dict, found: dict) -> list[str]:
+    """Compare two answers of `gossipbook members`, which sorts by name. Until 0.5 it omitted the
+    names of the network file, so a member may have gained one.
+    """
+    old, new = (
+        {row["peer_id"]: dict(row) for row in answer["members"]} for answer in (expected, found)
+    )
+    for key in old.keys() & new.keys():
+        old[key]["name"] = old[key].get("name") or new[key]["name"]
+    rows = [[members[key] for key in sorted(members)] for members in (old, new)]
+    return differences(expected | {"members": rows[0]}, found | {"members": rows[1]})
+
+
 def differences(expected: Any, found: Any, where: str = "") -> list[str]:
     """Return one line per difference between two JSON values. Additional object keys in ``found``
     are allowed, but additional list items are not.

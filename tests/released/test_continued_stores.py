@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from released.contents import contents, differences, holdings
+from released.contents import contents, differences, holdings, member_differences
 from released.stores import CONTINUED_STORES, HERE, command, load_store, named, unpack
 from released.write import KEYS, READ_AT_S, clock_from, limit
 from released.write_continued import NEW_MARKET, WITNESSES
@@ -53,7 +53,7 @@ def test_audit_and_replay_reproduce_the_results_of_the_old_release(
     for key in ("sound", "problems", "network_id", "peer_id", "frontier_root", "book_root"):
         assert audit[key] == recorded["audit"][key], key
     members = json.loads(command("members", released.store, "--json"))
-    assert differences(recorded["members"], members) == []
+    assert member_differences(recorded["members"], members) == []
 
     replayed, trades = record_and_replay(released.store)
     assert replayed["ok"] and replayed["book_root"] == recorded["replay"]["book_root"]

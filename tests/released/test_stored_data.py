@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from released.contents import contents, described, differences, placed
+from released.contents import contents, described, differences, member_differences, placed
 from released.stores import CONTINUED_STORES, RELEASES, STORES, Released, command, load_store, named
 from released.write import LONG, READ_AT_S, limit
 from support.trio_peers import drain_events
@@ -107,7 +107,7 @@ def test_offline_commands_read_a_released_store(released: Released, tmp_path: Pa
         differences(recorded["audit"], json.loads(command("audit", released.store, "--json"))) == []
     )
     members = json.loads(command("members", released.store, "--json"))
-    assert differences(recorded["members"], members) == []
+    assert member_differences(recorded["members"], members) == []
     stored = read_store(released.store)
     assert stored.root.hex() == recorded["peer"]["book_root"]
     command("record", released.store, "--output", tmp_path / "new.tape")

@@ -20,10 +20,13 @@ from gossipbook.cli.common.store_report import (
 )
 from gossipbook.cli.ledger.audit import audit_ledger
 from gossipbook.cli.prompt.members import answer_members
+from gossipbook.cli.prompt.names import load_names
 from gossipbook.storage.audit import audit_store, is_complete
 from gossipbook.storage.backup import CorruptStore, back_up
 from gossipbook.storage.environment import explain
+from gossipbook.storage.member_names import load_member_names
 from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_store, read_store
+from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.tape import write_tape
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
@@ -73,7 +76,10 @@ def members(store: str, as_json: bool) -> None:
 
     The store is not modified. It may be read-only, and its peer may be running.
     """
-    lines, fields = answer_members(read_store(store))
+    peer = read_store(store)
+    peer.names.update(load_member_names(absolute(Path(store))))
+    load_names(peer, store)
+    lines, fields = answer_members(peer)
     if as_json:
         click.echo(json.dumps({"store": store, **fields}))
     else:

@@ -156,6 +156,11 @@ def test_invalid_command_creates_nothing(ann, line, error):
     assert os.listdir() == ["ann"]
 
 
+def test_members_of_a_store_have_the_names_of_the_network_file(ann):
+    (member,) = json.loads(error_of("members ann/me.db --json", status=0))["members"]
+    assert member["name"] == "ann"
+
+
 def test_absent_inviter_is_a_temporary_failure(ann):
     assert "nobody answers at 127.0.0.1:1" in error_of(f"join {INVITATION} --as bob", status=75)
 
