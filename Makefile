@@ -75,8 +75,8 @@ lowest:  ## the tests with the lowest versions that pyproject.toml allows, in .v
 	$(LOWEST) --editable .
 	.venv-lowest/bin/python tests/support/floors.py cli lan metrics testing
 	.venv-lowest/bin/python -m pytest -q -n 3 --dist worksteal -m "not long" \
-	  tests/peer tests/transport tests/storage tests/testing tests/services/test_lan.py \
-	  tests/cli/prompt/test_control_socket.py tests/cli/prompt/test_pipe.py tests/cli/prompt/test_line_editor.py
+	  tests/unit/peer tests/unit/transport tests/unit/storage tests/unit/testing tests/unit/services/test_lan.py \
+	  tests/unit/cli/prompt/test_control_socket.py tests/unit/cli/prompt/test_pipe.py tests/unit/cli/prompt/test_line_editor.py
 
 constraints: $(STAMP)  ## write the newest release of everything into constraints.txt
 	$(PIP) uv
@@ -110,16 +110,16 @@ soak-tests: $(STAMP)  ## the further seeds and statistical tests for which CI ha
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m soak
 
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
-	$(BIN)/python -m tests.crash.soak --kills $(or $(CRASH_KILLS),1000) $(if $(CRASH_SCRIPTS),--scripts)
+	$(BIN)/python -m tests.campaigns.crash.soak --kills $(or $(CRASH_KILLS),1000) $(if $(CRASH_SCRIPTS),--scripts)
 
 soak-network: $(STAMP)  ## five peer processes trade while links fail and processes are killed (NETWORK_MINUTES=10)
-	$(BIN)/python -m tests.e2e.year --network --rate 10 --minutes $(or $(NETWORK_MINUTES),10)
+	$(BIN)/python -m tests.campaigns.e2e.year --network --rate 10 --minutes $(or $(NETWORK_MINUTES),10)
 
 soak-year: $(STAMP)  ## peers trade while disks, keys and clocks fail, and are repaired as their errors advise (YEAR_MINUTES=60)
-	$(BIN)/python -m tests.e2e.year --minutes $(or $(YEAR_MINUTES),60)
+	$(BIN)/python -m tests.campaigns.e2e.year --minutes $(or $(YEAR_MINUTES),60)
 
 fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000)
-	$(BIN)/python -m tests.fuzz --target $(or $(FUZZ_TARGET),all) --inputs $(or $(FUZZ_INPUTS),1000000) --corpus .fuzz
+	$(BIN)/python -m tests.campaigns.fuzz --target $(or $(FUZZ_TARGET),all) --inputs $(or $(FUZZ_INPUTS),1000000) --corpus .fuzz
 
 $(VENV)/.fuzz-installed: $(STAMP)
 	@$(PIP) --editable '.[fuzz]'

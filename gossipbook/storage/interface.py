@@ -7,7 +7,7 @@ transaction at a time.
 If ``write`` returns, the whole write survives a crash. If it raises ``WriteRolledBack``, nothing
 was stored. After an ambiguous error, the store checks whether the data was stored, and raises
 ``WriteUndecided`` if that check fails. Every store passes the conformance suite in
-``tests/storage/suite.py``.
+``tests/unit/storage/suite.py``.
 """
 
 from collections.abc import Sequence

@@ -8,7 +8,7 @@ connection breaks instead); the gossip protocol recovers from that.
 
 Every blocking call can be cancelled. A cancelled ``send`` may have sent some of its frames, a
 cancelled ``receive`` loses none, and a cancelled ``dial`` leaves no connection. Every transport
-passes the conformance suite in ``tests/transport/suite.py``.
+passes the conformance suite in ``tests/unit/transport/suite.py``.
 """
 
 from collections.abc import Sequence

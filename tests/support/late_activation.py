@@ -1,5 +1,6 @@
 """Clusters in which the upgrade seal comes late, as on the stores of a release without a ledger.
-Tests with real stores and released code are in ``tests/released/`` and ``tests/upgrade/``."""
+Tests with real stores and released code are in ``tests/compatibility/released/`` and
+``tests/compatibility/upgrade/``."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The shapes of the API's responses, for the OpenAPI document.
 
-services/json_fields.py builds the responses; tests/services/web/test_openapi.py checks that both
-agree.
+services/json_fields.py builds the responses; tests/unit/services/web/test_openapi.py checks that
+both agree.
 """
 
 from datetime import datetime

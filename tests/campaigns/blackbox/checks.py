@@ -1,0 +1,317 @@
+"""Checks the library's guarantees by comparing a recorded history with the reference replay.
+
+One exception applies throughout. A peer that lost its store recovers its own log from other peers,
+so it may be unaware of an entry that some peer lacked at the time of the loss
+(``_may_have_lost_entry``).
+"""
+
+from __future__ import annotations
+
+from itertools import product
+from math import inf
+
+from campaigns.blackbox.endings import check_closes
+from campaigns.blackbox.funds_checks import FundsChecker
+from campaigns.blackbox.history import Attempt, History, Intent, Sample, require
+from campaigns.blackbox.ledger_checks import LedgerChecker
+from campaigns.blackbox.readers import book_rows
+from campaigns.blackbox.reference import Logged, Reference
+from campaigns.blackbox.settlement import SettlementChecker
+from campaigns.blackbox.tap import Tap
+
+import gossipbook as gb
+from gossipbook.book.payload import Placement, Replacement, dated, to_instructions
+from gossipbook.genesis import ms_at
+
+
+class Checker:
+    def __init__(self, history: History, tap: Tap, peers: list[gb.Peer]) -> None:
+        self._history = history
+        self._tap = tap
+        self._peers = peers
+        self.reference = Reference(tap, peers[0], {sample.seal for sample in history.samples})
+
+    async def check_all(self, listings: list[gb.Market]) -> None:
+        self._check_markets(listings)
+        FundsChecker(self._history, self._peers, self.reference).check_all()
+        self._check_end_state()
+        self._check_forks()
+        for intent in self._history.intents:
+            self._check_intent(intent)
+        if self.reference.genesis.witnesses:
+            self._check_cancels()
+            check_closes(self._history, self.reference)
+            self._check_deliveries()
+            self._check_polls()
+            self._check_samples()
+            self._check_exposures()
+            self._check_retention()
+            await LedgerChecker(self._history, self._tap, self._peers, self.reference).check_all()
+            await SettlementChecker(
+                self._history, self._tap, self._peers, self.reference
+            ).check_all()
+
+    # ---------------------------------------------------------------- final state
+
+    def _check_end_state(self) -> None:
+        for peer in self._peers:
+            for market, naive in self.reference.markets.items():
+                rows = book_rows(peer.book(market))
+                require(rows == naive.orders(), "books equal the replay", f"{peer!r} in {market}")
+                for author in list(self.reference.commands):
+                    shown = peer.position(market, author)
+                    summed = self.reference.position(market, author)
+                    require(
+                        shown == summed,
+                        "positions equal the sum of fills",
+                        f"{peer!r} shows {shown} in {market}, not {summed}",
+                    )
+
+    def _check_markets(self, listings: list[gb.Market]) -> None:
+        proposed = (*self.reference.genesis.markets, *listings)
+        if any(market.has_terms for market in proposed):  # some changes of terms have no effect
+            proposed = self.reference.revisions
+        for revisions in (
+            self.reference.revisions,
+            *[peer.genesis.revisions for peer in self._peers],
+        ):
+            require(revisions == proposed, "each listing takes effect once", f"{revisions}")
+        for sample in self._history.samples:
+            require(
+                sample.markets == self.reference.seals[sample.seal].markets,
+                "markets equal the replay at each seal",
+                f"{sample.markets} at {sample.time_s:.3f} s",
+            )
+
+    def _check_retention(self) -> None:
+        """Check that cursors and client ids stay valid in a run with too few commands for
+        pruning."""
+        if not self.reference.is_short:
+            return
+        errors = [
+            str(attempt.error)
+            for intent in self._history.intents
+            for attempt in intent.attempts
+            if isinstance(attempt.error, gb.HistoryForgotten | gb.ClientIdTooOld)
+        ]
+        gaps = [
+            f"peer {index} missed {delivery.gap} in {market}"
+            for (index, market), deliveries in self._history.deliveries.items()
+            for delivery in deliveries
+            if delivery.gap is not None
+        ]
+        losses = [*self._history.prunings, *errors, *gaps]
+        require(not losses, "cursors and client ids survive listings", "; ".join(losses[:3]))
+
+    def _check_forks(self) -> None:
+        for author in self.reference.forked:
+            was_wiped = self._tap.wiped_s(author, after_s=0) < inf
+            require(was_wiped, "only a lost store forks a log", author.hex())
+
+    # ---------------------------------------------------------------- orders
+
+    def _check_intent(self, intent: Intent) -> None:
+        logged = self._logged(intent)
+        require(len(logged) <= 1, "a retry acts once", f"{intent.command} is at {logged}")
+        for attempt in intent.attempts:
+            if attempt.outcome == "stored":
+                self._check_acknowledged(intent, attempt, logged)
+        for command in logged:
+            self._check_receipts(intent, command)
+            is_refused = all(attempt.outcome == "not placed" for attempt in intent.attempts)
+            require(not is_refused, '"not placed" is true', f"{intent} is at {command.command_id}")
+            for denied_s in intent.denied_s:
+                require(
+                    not self._must_know(command, denied_s),
+                    "receipts knows every submitted call",
+                    f"no receipt for {command.command_id} at {denied_s:.3f} s",
+                )
+
+    def _check_receipts(self, intent: Intent, command: Logged) -> None:
+        """Check that lookups and retries of a command keep yielding its receipt, even after market
+        changes. Authors that have lost their store are exempt.
+        """
+        rule, signed_s = "a call keeps its receipt", self._tap.signed_s[command.entry.id]
+        if self._tap.wiped_s(intent.author, after_s=0) < inf:
+            return
+        for receipt in intent.looked_up:
+            require(receipt.command_id == command.command_id, rule, f"{intent} has {receipt}")
+        for attempt in intent.attempts:
+            is_unlisted = isinstance(attempt.error, gb.UnknownMarket | gb.InvalidCommand)
+            require(not is_unlisted or attempt.ended_s <= signed_s, rule, f"{attempt.error}")
+        peers = [peer for peer in self._peers if peer.peer_id == intent.author]
+        for peer, attempt in product(peers, intent.attempts):
+            if attempt.receipt is not None and self.reference.genesis.witnesses:
+                order = peer.order(attempt.receipt.order_id)
+                is_expired = order is not None and order.reason == "expired"  # until the next seal
+                require(peer.is_final(attempt.receipt) or is_expired, rule, f"{attempt.receipt}")
+
+    def _logged(self, intent: Intent) -> list[Logged]:
+        commands = self.reference.commands[intent.author]
+        if intent.client_id is not None:
+            return [command for command in commands if command.client_id == intent.client_id]
+        return [
+            command
+            for command in commands
+            if isinstance(command.instruction, Placement)
+            and command.instruction.expires_ms == ms_at(intent.command.expires)
+        ]
+
+    def _check_acknowledged(self, intent: Intent, attempt: Attempt, logged: list[Logged]) -> None:
+        rule, receipt = "every acknowledged order is accounted for", attempt.receipt
+        if [command.command_id for command in logged] != [receipt.command_id]:
+            is_excused = attempt.result is None and self._may_be_lost(intent.author, attempt)
+            require(is_excused, rule, f"{intent.command} got {receipt}, and is at {logged}")
+            return
+        (command,) = logged
+        origin, revisions = self.reference.genesis, self.reference.revisions
+        genesis = origin.with_revisions(
+            revisions[len(origin.markets) : command.instruction.market + 1]
+        )
+        wanted = to_instructions(intent.command, genesis, intent.author)
+        (signed,) = dated(wanted, command.entry.hlc >> 16)
+        require(command.instruction == signed, rule, f"{intent.command} became {command}")
+        if (result := attempt.result) is not None:
+            order_id = receipt.order_id
+            fills = self.reference.fills(order_id.market, intent.author)
+            fills = [fill for fill in fills if fill.order_id == order_id]
+            is_true = set(result.fills) <= set(fills) and result.filled <= sum(
+                fill.quantity for fill in fills
+            )
+            require(is_true, "a final result never changes", f"{result}, but its fills are {fills}")
+
+    def _may_be_lost(self, author: gb.PeerId, attempt: Attempt) -> bool:
+        """Return whether a submitted entry may be missing from the final logs: its author's log was
+        closed, or its only copy was lost.
+        """
+        if author in self.reference.ended:
+            return True
+        holders = self._tap.holders(attempt.receipt.entry_id, before_s=inf, at_s=inf)
+        was_wiped = self._tap.wiped_s(author, after_s=attempt.ended_s) < inf
+        return was_wiped and not any(holders[peer.peer_id] for peer in self._peers)
+
+    def _must_know(self, command: Logged, time_s: float) -> bool:
+        """Return whether a command's author must have it at ``time_s``, provided that the author
+        has passed the double-sign check.
+        """
+        signed_s = self._tap.signed_s[command.entry.id]
+        return signed_s < time_s and not self._may_have_lost_entry(command, time_s)
+
+    def _may_have_lost_entry(self, command: Logged, time_s: float) -> bool:
+        entry = command.entry
+        wiped_s = self._tap.wiped_s(entry.author, after_s=self._tap.signed_s[entry.id])
+        holders = self._tap.holders(entry.id, before_s=wiped_s, at_s=time_s)
+        del holders[entry.author]
+        return wiped_s <= time_s and not all(holders.values())
+
+    def _check_cancels(self) -> None:
+        """Check that ``cancel_orders`` leaves none of the caller's orders resting, as of the seal
+        that finalizes the last entry signed before the call returned.
+        """
+        for call in self._history.cancels:
+            if call.author in self.reference.ended:
+                continue  # closing a key cancels its orders
+            if self._tap.wiped_s(call.author, after_s=call.ended_s) < inf:
+                continue  # the cancels may have been lost with the store
+            signed = [
+                command
+                for command in self.reference.commands[call.author]
+                if self._tap.signed_s[command.entry.id] <= call.ended_s
+            ]
+            if signed:
+                seal = max(call.seal, self.reference.seal_covering(signed[-1].entry))
+                resting = self.reference.resting_after(seal)
+                left = [
+                    command.command_id
+                    for command in signed
+                    if command.command_id in resting
+                    and call.market in (None, command.command_id.market)
+                    and self._must_know(command, call.ended_s)
+                ]
+                require(not left, "cancel_orders leaves nothing", f"{left} at {call.ended_s:.3f} s")
+
+    # ---------------------------------------------------------------- readers
+
+    def _check_deliveries(self) -> None:
+        rule = "each final trade reaches a subscriber once"
+        indices = sorted({index for index, _ in self._history.deliveries})
+        for index, market in product(indices, self.reference.markets):
+            cursor, deliveries = 0, self._history.deliveries.get((index, market), ())
+            for delivery in deliveries:
+                expected = self.reference.trades(market, cursor, delivery.cursor)
+                if delivery.gap is not None:
+                    expected = expected[len(expected) - len(delivery.trades) :]
+                require(
+                    delivery.trades == expected,
+                    rule,
+                    f"peer {index} got {[trade.id for trade in delivery.trades]} in {market} from "
+                    f"{cursor} to {delivery.cursor}, not {[trade.id for trade in expected]}",
+                )
+                require(
+                    not self.reference.trades(market, delivery.cursor, cursor),
+                    rule,
+                    f"peer {index}: the cursor of {market} fell from {cursor} to {delivery.cursor}",
+                )
+                cursor = delivery.cursor
+            author = self._peers[index].peer_id
+            polls = [poll for poll in self._history.polls[::-1] if poll.author == author]
+            polls = [poll for poll in polls if poll.market == market]
+            newest = polls[1].until if len(polls) > 1 else 0  # the last may coincide with the check
+            missed = self.reference.trades(market, cursor, newest)
+            require(not missed, rule, f"peer {index} never got {missed}")
+
+    def _check_polls(self) -> None:
+        for poll in self._history.polls:
+            expected = self.reference.fills(poll.market, poll.author, poll.since, poll.until)
+            require(poll.fills == expected, "fills(since=) is complete", f"{poll}, not {expected}")
+
+    def _check_samples(self) -> None:
+        for sample in self._history.samples:
+            state, when = self.reference.seals[sample.seal], f"at {sample.time_s:.3f} s"
+            require(sample.books == state.books, "books equal the replay", when)
+            for market, shown in sample.positions.items():
+                summed = self.reference.position(
+                    market, sample.author, state.command_counts[market]
+                )
+                require(shown == summed, "positions equal the sum of fills", f"{shown} {when}")
+            for command in self.reference.commands[sample.author] if sample.caught_up else ():
+                if command.command_id in sample.known_orders:
+                    continue
+                seal = max(sample.seal, self.reference.seal_covering(command.entry))
+                require(
+                    command.command_id not in self.reference.resting_after(seal)
+                    or not self._must_know(command, sample.time_s),
+                    "orders is complete once caught_up",
+                    f"{command.command_id} is missing {when}",
+                )
+
+    def _check_exposures(self) -> None:
+        """Check that each exposure covered what its orders went on to fill."""
+        for sample in self._history.samples:
+            signed = [
+                command
+                for command in self.reference.commands[sample.author]
+                if self._tap.signed_s[command.entry.id] < sample.time_s
+            ]
+            is_complete = not any(
+                self._may_have_lost_entry(command, sample.time_s) for command in signed
+            )
+            for market, exposure in sample.exposures.items() if is_complete else ():
+                fills = self._later_fills(sample, market, signed)
+                for side, shown in exposure.items():
+                    filled = sum(fill.quantity for fill in fills if fill.side == side)
+                    detail = f"{exposure} in {market} at {sample.time_s:.3f} s, but then {fills}"
+                    require(filled <= shown, "exposure covers all later fills", detail)
+
+    def _later_fills(self, sample: Sample, market: str, signed: list[Logged]) -> list[gb.Fill]:
+        """Return the fills of the ``signed`` orders after the sample's seal, without the orders
+        that got a new quantity after the sample.
+        """
+        order_ids = {command.command_id for command in signed}
+        for command_id, command, *_ in self.reference.commands[sample.author][len(signed) :]:
+            if isinstance(command, Replacement) and command.quantity:
+                target = {"seq": command.target_seq, "index": command.target_index}
+                order_ids.discard(command_id._replace(**target))
+        since = self.reference.seals[sample.seal].command_counts[market]
+        fills = self.reference.fills(market, sample.author, since)
+        return [fill for fill in fills if fill.order_id in order_ids]

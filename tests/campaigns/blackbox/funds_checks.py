@@ -1,0 +1,131 @@
+"""Black-box checks of the guarantees for funds and trading hours.
+
+Overdrafts, conservation and hours are checked by arithmetic on what the peers reported, without a
+matching engine. The reference replay only supplies the market terms and key replacements at each
+seal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from datetime import timedelta
+
+from campaigns.blackbox.history import Account, History, require
+from campaigns.blackbox.readers import accounts, present_ms
+from campaigns.blackbox.reference import Reference
+
+import gossipbook as gb
+from gossipbook.genesis import time_at
+
+BACKDATING = timedelta(seconds=2)
+"""How long after a market closes a seal may still include trades dated before the close."""
+
+
+class FundsChecker:
+    def __init__(self, history: History, peers: list[gb.Peer], reference: Reference) -> None:
+        self._history = history
+        self._peers = peers
+        self._reference = reference
+
+    def check_all(self) -> None:
+        reference, keys = self._reference, self._history.keys
+        self._check_hours()
+        for sample in self._history.samples:
+            state, when = reference.seals[sample.seal], f"at seal {sample.seal}"
+            for market in state.markets:
+                if shown := sample.accounts.get(market.symbol):
+                    _check_accounts(market, shown, state.predecessors, when)
+                    _compare(market, shown, state.available[market.symbol], when)
+        for peer in self._peers:
+            for symbol, naive in reference.markets.items():
+                if naive.market.funds:
+                    self._check_positions(peer, naive.market)
+                    shown, now_ms = accounts(peer, symbol, keys, final=False), present_ms(peer)
+                    _check_accounts(naive.market, shown, reference.predecessors, "at the end")
+                    expected = {key: naive.available(key, now_ms) for key in keys}
+                    _compare(naive.market, shown, expected, f"at the end, at {peer!r}")
+
+    def _check_positions(self, peer: gb.Peer, market: gb.Market) -> None:
+        """Check that no member has sold or spent more than its endowment, summed over its keys."""
+        for lineage in _lineages(self._history.keys, self._reference.predecessors):
+            quantity, cash = _endowment(market, lineage)
+            for position in [peer.position(market.symbol, key) for key in lineage]:
+                quantity += position.bought - position.sold
+                cash += position.received - position.spent
+            detail = f"{lineage[0].hex()[:8]} ends with {quantity} and {cash} in {market.symbol}"
+            require(min(quantity, cash) >= 0, "nobody is overdrawn", detail)
+
+    def _check_hours(self) -> None:
+        reference, has_seals = self._reference, bool(self._reference.genesis.witnesses)
+        entries = {
+            logged.command_id: logged.entry for log in reference.commands.values() for logged in log
+        }
+        for trade in self._final_trades():
+            if has_seals:
+                seal = reference.seal_covering(entries[trade.command_id])
+                markets = reference.seals[seal - 1].markets
+                time = max(trade.time, time_at(reference.seals[seal].time_ms) - BACKDATING)
+            else:
+                markets, time = reference.genesis.markets, trade.time
+            (market,) = [market for market in markets if market.symbol == trade.market]
+            is_open = (market.opens or time) <= time and (not market.closes or time < market.closes)
+            require(is_open, "nothing trades outside the hours", f"{trade} at {time} in {market}")
+
+    def _final_trades(self) -> set[gb.Trade]:
+        """Return the trades delivered to subscribers and ledger readers, or held by the peers."""
+        history = self._history
+        lists = [page.trades for page in history.pages]
+        lists += [part.trades for stream in history.deliveries.values() for part in stream]
+        lists += [
+            peer.trades(market.symbol) for peer in self._peers for market in peer.genesis.markets
+        ]
+        return {trade for trades in lists for trade in trades}
+
+
+def _check_accounts(
+    market: gb.Market,
+    shown: Mapping[gb.PeerId, Account],
+    predecessors: Mapping[gb.PeerId, gb.PeerId],
+    when: str,
+) -> None:
+    for key, account in shown.items():
+        detail = f"{key.hex()[:8]} has {account} in {market.symbol} {when}"
+        require(min(account.available) >= 0, "nobody is overdrawn", detail)
+    owned = _total(funds for account in shown.values() for funds in account)
+    issued = _total(_endowment(market, lineage) for lineage in _lineages(shown, predecessors))
+    detail = f"{owned} in {market.symbol} {when}, not {issued}"
+    require(owned == issued, "cash and quantity are conserved", detail)
+
+
+def _compare(
+    market: gb.Market, shown: Mapping[gb.PeerId, Account], expected: Mapping, when: str
+) -> None:
+    for key, account in shown.items():
+        require(
+            tuple(account.available) == tuple(expected[key]),
+            "available equals the replay",
+            f"{key.hex()[:8]} has {account} in {market.symbol} {when}, not {expected[key]}",
+        )
+
+
+def _lineages(
+    keys: Iterable[gb.PeerId], predecessors: Mapping[gb.PeerId, gb.PeerId]
+) -> list[list[gb.PeerId]]:
+    """Return each member's current key and the keys that it replaced, newest first."""
+    lineages = [[key] for key in keys if key not in predecessors.values()]
+    for lineage in lineages:
+        while lineage[-1] in predecessors:
+            lineage.append(predecessors[lineage[-1]])
+    return lineages
+
+
+def _endowment(market: gb.Market, lineage: list[gb.PeerId]) -> gb.Funds:
+    """Return a member's endowment: the funds that the market lists for the newest possible key in
+    ``lineage``, or else the market's default funds.
+    """
+    rows = [market.funds[key] for key in (*lineage, None) if key in market.funds]
+    return rows[0] if rows else gb.Funds()
+
+
+def _total(amounts: Iterable[gb.Funds]) -> gb.Funds:
+    return gb.Funds(*map(sum, zip(*amounts, strict=True)))

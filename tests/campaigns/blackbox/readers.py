@@ -1,0 +1,284 @@
+"""Black-box reader programs: resuming subscribers, a ledger reader and a state sampler."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
+
+import trio
+from campaigns.blackbox.history import Account, Delivery, History, Page, Poll, Sample, require
+
+import gossipbook as gb
+from gossipbook.genesis import time_at
+from gossipbook.market_data import Positions
+
+SAMPLE_EVERY_S = 0.7
+
+ARGUMENTS = ("start", "limit", "author", "after", "before", "since")
+
+NOTICE_S = 4.0
+"""The time within which a caught-up peer must detect that a newly linked peer is ahead."""
+
+
+async def subscribers(peer: gb.Peer, history: History, index: int) -> None:
+    """Start a subscriber for each market as soon as a peer event announces that market."""
+    symbols: set[str] = set()
+
+    def follow(genesis: gb.Genesis) -> None:
+        for market in genesis.markets:
+            if market.symbol not in symbols:
+                symbols.add(market.symbol)
+                deliveries = history.deliveries.setdefault((index, market.symbol), [])
+                nursery.start_soon(Subscriber(peer, market.symbol, history, deliveries).run)
+
+    async with trio.open_nursery() as nursery, peer.events(buffer=10_000) as events:
+        follow(peer.genesis)
+        async for event in events:
+            if isinstance(event, gb.NetworkContinued):
+                follow(event.genesis)
+
+
+class Subscriber:
+    """A program that reads each final trade of a market exactly once, across restarts, and fills
+    gaps from the ledger.
+    """
+
+    def __init__(
+        self, peer: gb.Peer, market: str, history: History, deliveries: list[Delivery]
+    ) -> None:
+        self._peer = peer
+        self._market = market
+        self._history = history
+        self._deliveries = deliveries
+
+    async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._fill_gaps)
+            while True:
+                with suppress(gb.SubscriberLagged):
+                    try:
+                        await self._read(self._deliveries[-1].cursor if self._deliveries else 0)
+                    except gb.HistoryForgotten as error:
+                        self._history.prunings.append(str(error))
+                        await self._read(None)
+
+    async def _read(self, since: int | None) -> None:
+        """Subscribe from the cursor ``since``, and record the updates.
+
+        Without a cursor, the first reported gap starts at the market's first trade, so the trades
+        that were already delivered are excluded from that gap.
+        """
+        known = 0 if since is not None else sum(delivery.count for delivery in self._deliveries)
+        async with self._peer.subscribe(self._market, final=True, since=since, buffer=8) as updates:
+            async for update in updates:
+                trades = [event for event in update.events if isinstance(event, gb.Trade)]
+                gap = None if update.forgotten is None else update.forgotten.trades[known:]
+                self._deliveries.append(Delivery(trades, update.final_position, gap))
+                known = 0
+
+    async def _fill_gaps(self) -> None:
+        while True:
+            with suppress(gb.HistoryForgotten):  # no peer with the blocks is linked
+                await fill_gaps(self._peer, self._market, self._deliveries)
+            await trio.sleep(0.5)
+
+
+async def fill_gaps(peer: gb.Peer, market: str, deliveries: list[Delivery]) -> None:
+    """Read the trades that a subscriber missed, following the documentation of ``Forgotten``."""
+    for delivery in deliveries:
+        gap = delivery.gap
+        if gap and len(delivery.recovered) < len(gap):  # a restarted peer may be behind at first
+            delivery.recovered = await peer.ledger(market, gap.start, limit=len(gap))
+
+
+async def ledger_reader(peer: gb.Peer, history: History) -> None:
+    """Read pages of the ledger with random arguments."""
+    while True:
+        market = random.choice(peer.genesis.markets).symbol
+        with suppress(gb.HistoryForgotten):  # no peer with the blocks is linked
+            names = random.sample(ARGUMENTS, random.choice((0, 1, 1, 2, 3)))
+            await read_page(peer, history, market, **random_query(history, market, names))
+        await trio.sleep(random.choice((0.05, 1, 3)))
+
+
+def random_query(history: History, market: str, names: Sequence[str]) -> dict:
+    """Draw the named arguments for ``ledger`` from the recorded times and cursors."""
+    polls = [poll for poll in history.polls if poll.market == market]
+    times = [fill.time for poll in polls for fill in poll.fills]
+    choices = {
+        "start": range(len(times) + 2),
+        "limit": (0, 1, 2, 7, 30),
+        "author": list(history.running),
+        "after": times,
+        "before": times,
+        "since": [poll.until for poll in polls],
+    }
+    return {name: random.choice(choices[name]) for name in names if choices[name]}
+
+
+async def read_page(peer: gb.Peer, history: History, market: str, **query) -> gb.LedgerPage:
+    """Call ``ledger``, and record its result."""
+    first_seal = peer.finality.seal
+    page = await peer.ledger(market, **query)
+    history.pages.append(Page(market, query, page, range(first_seal, peer.finality.seal + 1)))
+    return page
+
+
+class Recorder:
+    """A program that samples a peer's books, positions, orders and fills, periodically and at each
+    ``CaughtUp`` event.
+    """
+
+    def __init__(self, peer: gb.Peer, history: History) -> None:
+        self._peer = peer
+        self._history = history
+        self._seals_when_linked: dict[gb.PeerId, int] = {}
+        self._cursors: dict[str, int] = {}
+        self._aggregates: dict[tuple[str, bool], tuple[Positions, gb.Subscription]] = {}
+
+    @property
+    def _markets(self) -> list[str]:
+        return [market.symbol for market in self._peer.genesis.markets]
+
+    async def run(self, *, subscribes: bool) -> None:
+        """Sample until cancelled. With ``subscribes``, also compare positions with aggregates.
+
+        This is optional because a peer without subscribers takes different code paths.
+        """
+        async with AsyncExitStack() as stack:
+            events = await stack.enter_async_context(self._peer.events(buffer=10_000))
+            while True:
+                if subscribes:
+                    await self._subscribe_to_new_markets(stack)
+                with trio.move_on_after(SAMPLE_EVERY_S):
+                    async for event in events:
+                        self._on_event(event)
+                self._check_caught_up(link_age_s=NOTICE_S)
+                self._check_aggregates()
+                self._sample()
+
+    async def _subscribe_to_new_markets(self, stack: AsyncExitStack) -> None:
+        for market in self._markets:
+            for final in (False, True) if self._peer.genesis.witnesses else (False,):
+                if (market, final) not in self._aggregates:
+                    positions = Positions()
+                    changes = await stack.enter_async_context(
+                        self._peer.subscribe(
+                            market, aggregate=positions, final=final, buffer=10_000
+                        )
+                    )
+                    self._aggregates[market, final] = positions, changes
+
+    def _on_event(self, event: gb.PeerEvent) -> None:
+        if isinstance(event, gb.PeerUp):
+            other = self._history.running.get(event.peer_id)
+            if other is not None and other.finality is not None:
+                self._seals_when_linked[event.peer_id] = other.finality.seal
+        elif isinstance(event, gb.CaughtUp):
+            self._check_caught_up(link_age_s=0)
+            self._sample()
+
+    def _check_caught_up(self, *, link_age_s: float) -> None:
+        """Check that a caught-up peer has every seal that its linked peers had when they
+        connected."""
+        peer = self._peer
+        if peer.caught_up and peer.finality is not None:
+            for link in peer.links():
+                seal = self._seals_when_linked.get(link.peer_id, 0)
+                require(
+                    peer.finality.seal >= seal or link.since_s <= link_age_s,
+                    "caught_up is true only with the real book",
+                    f"at seal {peer.finality.seal}; a link had seal {seal} when it opened, "
+                    f"{link.since_s} s ago",
+                )
+
+    def _check_aggregates(self) -> None:
+        for (market, final), (positions, changes) in self._aggregates.items():
+            shown = {
+                author: self._peer.position(market, author, final=final)
+                for author in self._history.running
+            }
+            while changes.read_nowait() is not None:
+                pass
+            summed = {author: positions[author] for author in shown}
+            require(
+                summed == shown,
+                "a subscription loses no trade",
+                f"{market}, {final=}: its trades add up to {[*summed.values()]}, the "
+                f"positions are {[*shown.values()]}",
+            )
+
+    def _sample(self) -> None:
+        peer = self._peer
+        if peer.finality is None:
+            return
+        orders = [*peer.orders(), *peer.orders(closed=True)]
+        sample = Sample(
+            peer.peer_id,
+            trio.current_time(),
+            peer.finality.seal,
+            peer.genesis.markets,
+            {market: book_rows(peer.book(market, final=True)) for market in self._markets},
+            {market: peer.position(market, final=True) for market in self._markets},
+            peer.caught_up,
+            {order.order_id for order in orders},
+            {
+                market.symbol: accounts(peer, market.symbol, self._history.keys, final=True)
+                for market in peer.genesis.markets
+                if market.funds
+            },
+            self._exposures(),
+        )
+        self._history.samples.append(sample)
+        self._history.record_outcomes(orders)
+        for market in self._markets:
+            self._poll_fills(market)
+
+    def _exposures(self) -> dict[str, dict]:
+        with suppress(gb.PositionUnknown):
+            return {market: self._peer.exposure(market) for market in self._markets}
+        return {}
+
+    def _poll_fills(self, market: str) -> None:
+        peer = self._peer
+        since, until = self._cursors.get(market, 0), peer.final_position(market)
+        try:
+            fills = peer.fills(market, since=since, final=True)
+            self._history.polls.append(Poll(peer.peer_id, market, since, until, fills))
+        except gb.HistoryForgotten as error:
+            self._history.prunings.append(str(error))
+        self._cursors[market] = until
+
+
+def accounts(
+    peer: gb.Peer, market: str, keys: Sequence[gb.PeerId], *, final: bool
+) -> dict[gb.PeerId, Account]:
+    """Return each key's available funds, and the funds that its resting orders reserve."""
+    now = time_at(peer.replica.sealed.not_before_ms if final else present_ms(peer))
+    orders = [
+        order
+        for order in peer.book(market, final=final).orders
+        if not order.expires or now < order.expires
+    ]
+    members, shown = peer.membership.members, {}
+    for key in keys:
+        if members is not None and key not in members and not peer.replica.is_closed(key):
+            continue  # not admitted yet
+        own = [order for order in orders if order.order_id.author == key]
+        reserved = gb.Funds(
+            sum(order.quantity for order in own if order.side == "sell"),
+            sum(order.quantity * order.price for order in own if order.side == "buy"),
+        )
+        shown[key] = Account(peer.available(market, key, final=final), reserved)
+    return shown
+
+
+def present_ms(peer: gb.Peer) -> int:
+    """Return the current time for order expiry. Seals may be ahead of the local clock."""
+    return max(peer.running.local_ms, peer.replica.sealed.not_before_ms)
+
+
+def book_rows(book: gb.Book) -> list[tuple]:
+    """Return the resting orders in the reference model's format."""
+    return [(order.order_id, order.side, order.price, order.quantity) for order in book.orders]

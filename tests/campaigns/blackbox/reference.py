@@ -1,0 +1,212 @@
+"""The expected result of a run: the recorded entries and seals, replayed by the reference model.
+
+A converged peer supplies the last seal and the head of each log; the rest follows from the hash
+chains. The reference model counts listing approvals itself, and shares no code with the market
+table.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection
+from datetime import datetime
+from typing import NamedTuple
+
+from campaigns.blackbox.tap import Tap
+from reference.matching import Amounts
+from reference.replay import naive_replay
+from reference.revisions import RevisedMarket
+
+import gossipbook as gb
+from gossipbook.book.payload import Instruction, decode_calls
+from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry
+from gossipbook.log.seal import NO_SEAL
+from gossipbook.market_data import Position
+from gossipbook.replica.final_position import unpack_position
+
+END_OF_TIME_MS = 1 << 46
+
+KEPT_CHECKPOINTS = 16
+"""History is pruned after this many checkpoints, however few commands they contain."""
+
+
+class Logged(NamedTuple):
+    """A command in the converged logs, with its entry."""
+
+    command_id: gb.CommandId
+    instruction: Instruction
+    """The instruction as signed, in the units of the revision that it refers to."""
+    client_id: int
+    entry: Entry
+
+
+class AfterSeal(NamedTuple):
+    log_lengths: dict[gb.PeerId, int]
+    markets: tuple[gb.Market, ...]
+    command_counts: Counter[str]
+    books: dict[str, list[tuple]]
+    time_ms: int
+    predecessors: dict[gb.PeerId, gb.PeerId]
+    """For each replacement key, the old key that it replaced."""
+    available: dict[str, dict[gb.PeerId, Amounts]]
+    """Available funds by market and key. Only filled in for sampled seals."""
+
+
+class Reference:
+    def __init__(self, tap: Tap, peer: gb.Peer, sampled: Collection[int] = ()) -> None:
+        self.genesis = genesis = peer.genesis.origin
+        entries = _entries_up_to(tap, [head.head_id for head in peer.replica.frontier.heads()])
+        self.forked = {proof.author: proof.seq for proof in peer.proofs()}
+        self.ended = {author for author in peer.replica.logs if peer.replica.is_closed(author)}
+        self.ended |= set(self.forked)
+        self.seals: list[AfterSeal] = []
+        """The state after each seal, by its number."""
+        seals = _seals_up_to(tap, peer.replica.sealed.id)
+        self._times_ms = [0, *[seal.time_ms for seal in seals]]
+        self._keys, self._sampled = tap.owners, sampled
+        self._record_seal({}, [RevisedMarket(market) for market in genesis.markets], {})
+        self.markets = naive_replay(
+            genesis,
+            entries,
+            until_ms=END_OF_TIME_MS,
+            seals=seals,
+            forks=self.forked,
+            after_seal=self._record_seal,
+        )
+        self.predecessors = self.seals[-1].predecessors
+        self.revisions = tuple(self.markets.listings.revisions)
+        self.commands: dict[gb.PeerId, list[Logged]] = defaultdict(list)
+        for entry in sorted(entries, key=lambda entry: entry.seq):
+            self.commands[entry.author] += _commands_in(entry, peer.genesis.revisions)
+        self.orders = {
+            order.order_id: order
+            for naive in self.markets.values()
+            for order in naive.all_statuses().values()
+        }
+        """The last status of each order."""
+        approvals = {entry.payload for entry in entries if entry.kind != KIND_COMMANDS}
+        length = len(self.seals) + len(entries) + sum(map(len, self.commands.values()))
+        self.is_short = (
+            length < genesis.checkpoint_every
+            and len(approvals) + len(self.forked) < KEPT_CHECKPOINTS
+        )
+        """Whether the run is too short for any history to be pruned."""
+
+    def _record_seal(self, log_lengths, markets: list[RevisedMarket], successors) -> None:
+        counts = Counter({naive.market.symbol: len(naive.events) for naive in markets})
+        books = {naive.market.symbol: naive.orders() for naive in markets}
+        listed = tuple(naive.market for naive in markets)
+        time_ms = self._times_ms[len(self.seals)]
+        available = {
+            naive.market.symbol: {key: naive.available(key, time_ms - 2_000) for key in self._keys}
+            for naive in markets
+            if naive.market.funds and len(self.seals) in self._sampled
+        }
+        predecessors = {new: old for old, new in successors.items()}
+        self.seals.append(
+            AfterSeal(dict(log_lengths), listed, counts, books, time_ms, predecessors, available)
+        )
+
+    def seal_covering(self, entry: Entry) -> int:
+        """Return the number of the seal that made this entry final."""
+        return next(
+            number
+            for number, state in enumerate(self.seals)
+            if state.log_lengths.get(entry.author, 0) > entry.seq
+        )
+
+    def resting_after(self, seal: int) -> set[gb.OrderId]:
+        return {row[0] for book in self.seals[seal].books.values() for row in book}
+
+    def trades(self, market: str, since: int = 0, until: int | None = None) -> list[gb.Trade]:
+        """Return the trades between two cursors. A command count is also a valid cursor."""
+        start, _ = unpack_position(since)
+        end = None if until is None else unpack_position(until)[0]
+        commands = self.markets[market].events[start:end]
+        return [event for events in commands for event in events if isinstance(event, gb.Trade)]
+
+    def page(
+        self,
+        market: str,
+        seal: int,
+        *,
+        start: int | None = None,
+        limit: int | None = None,
+        author: gb.PeerId | None = None,
+        after: datetime | None = None,
+        before: datetime | None = None,
+        since: int | None = None,
+    ) -> tuple[list[gb.Trade], int]:
+        """Return the trades and the ``next`` cursor that ``Peer.ledger`` should return as of
+        ``seal``.
+        """
+        state = self.seals[: seal + 1][-1]  # a later seal can only let orders expire
+        trades = self.trades(market, until=state.command_counts[market])
+        is_cut = after is None and (start, limit, since) != (None, None, None)
+        start, read = start or 0, len(self.trades(market, until=since or 0))
+        unread = range(max(start, read), len(trades))
+        later = [number for number in unread if before and trades[number].time >= before]
+        numbers = [
+            number
+            for number in (range(unread.start, later[0]) if later and is_cut else unread)
+            if author in (None, trades[number].taker.author, trades[number].maker.author)
+            and (after is None or after <= trades[number].time)
+            and number not in later
+        ][:limit]
+        if after is not None and numbers:  # `next` pages through the range of times
+            later = [number for number in later if number > numbers[-1]]
+        if len(numbers) == limit:
+            next_start = numbers[-1] + 1 if numbers else start
+        else:
+            next_start = later[0] if later else max(start, len(trades))
+        return [trades[number] for number in numbers], next_start
+
+    def fills(
+        self, market: str, author: gb.PeerId, since: int = 0, until: int | None = None
+    ) -> list[gb.Fill]:
+        fills = [fill for trade in self.trades(market, since, until) for fill in trade.fills]
+        return [fill for fill in fills if fill.order_id.author == author]
+
+    def position(self, market: str, author: gb.PeerId, until: int | None = None) -> Position:
+        """Return the author's position in a market, computed from its fills up to ``until``."""
+        fills = self.fills(market, author, until=until)
+        buys = [fill for fill in fills if fill.side == "buy"]
+        sells = [fill for fill in fills if fill.side == "sell"]
+        return Position(
+            bought=sum(fill.quantity for fill in buys),
+            sold=sum(fill.quantity for fill in sells),
+            spent=sum(fill.quantity * fill.price for fill in buys),
+            received=sum(fill.quantity * fill.price for fill in sells),
+        )
+
+
+def _entries_up_to(tap: Tap, head_ids: list[bytes]) -> list[Entry]:
+    entries = []
+    for entry_id in head_ids:
+        while entry_id != NO_ENTRY:
+            entries.append(tap.entries[entry_id])
+            entry_id = entries[-1].prev
+    return entries
+
+
+def _seals_up_to(tap: Tap, seal_id: bytes) -> list:
+    seals = []
+    while seal_id != NO_SEAL:
+        seals.append(tap.seals[seal_id])
+        seal_id = seals[-1].parent
+    return seals[::-1]
+
+
+def _commands_in(entry: Entry, revisions: tuple[gb.Market, ...]) -> list[Logged]:
+    if entry.kind != KIND_COMMANDS:
+        return []
+    instructions, client_ids = decode_calls(entry.payload, len(revisions))
+    return [
+        Logged(
+            gb.CommandId(revisions[instruction.market].symbol, entry.author, entry.seq, index),
+            instruction,
+            client_ids[index] if client_ids else 0,
+            entry,
+        )
+        for index, instruction in enumerate(instructions)
+    ]

@@ -1,0 +1,334 @@
+"""The black-box checker: traders, subscribers and recorders on real peers under generated faults.
+
+The programs use only the public API, and record its results. At the end, that history is checked
+against an independent replay. Every feature of the library should be used by these programs, and
+every kind of fault should occur in these schedules.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+from unittest.mock import patch
+
+import trio
+from campaigns.blackbox.checks import Checker
+from campaigns.blackbox.endings import Endings, watch_closes
+from campaigns.blackbox.history import History
+from campaigns.blackbox.readers import Recorder, ledger_reader, subscribers
+from campaigns.blackbox.reference import Reference
+from campaigns.blackbox.settlement import grant_funds, treasurer, wait_for_grants
+from campaigns.blackbox.tap import Tap
+from campaigns.blackbox.terms import lower_funds, with_changes, with_terms
+from campaigns.blackbox.trader import Trader
+from hypothesis import HealthCheck, Phase, given, seed, settings
+from hypothesis import strategies as st
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.book.payload import Placement
+from gossipbook.sim import filler
+from gossipbook.sim.schedule import Step
+
+MARKETS = (gb.Market("TEA"), gb.Market("RICE", self_trade="cancel-resting"))
+PLACEHOLDER_MEMBER = gb.Keypair.from_seed(bytes(32)).peer_id
+
+NETWORKS = ((4, 4), (5, 4), (5, 4), (3, 1), (4, 1), (4, 3), (2, 1), (1, 1), (3, 0))
+"""Network sizes, as (peers, witnesses among them)."""
+
+NAT_NETWORKS = (
+    (5, 5, [0]),
+    (5, 4, [4]),
+    (4, 4, [0]),
+    (5, 4, [0, 4]),
+    (6, 4, [4, 5]),
+    (4, 4, [2, 3]),
+    (4, 3, [3]),
+    (3, 1, [1]),
+    (3, 0, [0]),
+)
+"""Networks behind NAT, as (peers, witnesses, indices of the dialable peers)."""
+
+TRADING_AFTER_STEPS_S = 3.0
+
+SETTINGS = settings(
+    deadline=None,
+    database=None,
+    report_multiple_bugs=False,
+    suppress_health_check=list(HealthCheck),
+)
+
+
+class Case(NamedTuple):
+    """The complete input of a black-box run. If there are several peers, the last one is the
+    counterparty.
+    """
+
+    schedule: testing.Schedule
+    seed: int = 0
+    checkpoint_every: int = 16_384
+    is_open: bool = False
+    store: str = "memory"
+    has_tight_window: bool = False
+    """Whether the backpressure limit is so low that one unsealed entry makes ``submit`` wait."""
+    markets: tuple[gb.Market, ...] = MARKETS
+    lowerings_s: tuple[float, ...] = ()
+    """The times at which the witnesses try to lower all funds."""
+    grants_s: float | None = None
+    """The time at which the witnesses approve several changes of the first market at once."""
+
+    @property
+    def genesis(self) -> gb.Genesis:
+        return _genesis(self.checkpoint_every, self.markets, is_open=self.is_open)
+
+
+def _genesis(checkpoint_every: int, markets: tuple[gb.Market, ...], *, is_open: bool) -> gb.Genesis:
+    members = None if is_open else [PLACEHOLDER_MEMBER]
+    return gb.Genesis(
+        "black box", markets, members, witnesses=[], checkpoint_every=checkpoint_every
+    )
+
+
+def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case:
+    """Return a hand-written case on ordinary links and disks."""
+    delays = (0.0005, 0.002), (0.0, 0.0)
+    return Case(testing.Schedule(peers, gb.Link(), *delays, steps, witnesses), **options)
+
+
+@st.composite
+def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
+    """Draw a network and a fault schedule.
+
+    The schedule uses either all of ``faults`` or a small subset, often with listings added, so that
+    rare faults coincide. With ``behind_nat``, only one or two peers are ever dialable.
+    """
+    peers, witnesses, dialable = draw(
+        st.sampled_from(NAT_NETWORKS if behind_nat else [(*sizes, None) for sizes in NETWORKS])
+    )
+    few = st.lists(st.sampled_from(faults), min_size=min(2, len(faults)), max_size=4, unique=True)
+    kinds = draw(st.just(faults) | few)
+    if "listing" in faults and draw(st.booleans()):
+        kinds = ["listing", *draw(few)]
+    genesis = _genesis(16_384, MARKETS, is_open=False)
+    schedule = draw(
+        testing.schedules(
+            genesis,
+            peers=peers,
+            witnesses=witnesses,
+            faults=kinds,
+            spare_programs=False,
+            dialable=dialable,
+        )
+    )
+    return Case(
+        schedule,
+        seed=draw(st.integers(0, 65_535)),
+        checkpoint_every=draw(st.sampled_from((16_384, 48, 12))),
+        is_open=draw(st.booleans()),
+        store=draw(st.sampled_from(("memory",) * 7 + ("sqlite",))),
+        has_tight_window=draw(st.sampled_from((False, False, True))),
+    )
+
+
+@st.composite
+def cases_with_funds(draw) -> Case:
+    """Draw a case in which both markets have scarce funds and often hours, which the witnesses
+    change. Half of the cases focus on partitions and absences, and many end with a lost key.
+    """
+    case = draw(cases() | cases(("partition", "membership", "absence", "lost_store", "listing")))
+    schedule = case.schedule
+    members = range(schedule.witnesses, schedule.peers)
+    if schedule.witnesses and members and draw(st.booleans()):
+        loss = testing.Begin(testing.KeyLoss(draw(st.sampled_from(members))))
+        steps = (
+            testing.RunFor(2_000),
+            loss,
+            testing.End(len(schedule.faults)),
+            testing.RunFor(2_000),
+        )
+        schedule = replace(schedule, steps=(*schedule.steps, *steps))
+    markets = tuple(
+        draw(with_terms(market, peers=schedule.peers, is_open=case.is_open)) for market in MARKETS
+    )
+    if not schedule.witnesses:
+        return case._replace(markets=markets)
+    return case._replace(
+        schedule=replace(schedule, steps=draw(with_changes(schedule.steps, markets))),
+        markets=markets,
+        lowerings_s=tuple(sorted(draw(st.sets(st.sampled_from((0.1, 1, 3, 6, 10)), max_size=2)))),
+        grants_s=draw(st.sampled_from((0.1, 1, 3, 6, None))),
+    )
+
+
+def check_cases(
+    strategy: st.SearchStrategy[Case], *, draws: int, draw_seed: int, shrinks: bool = True
+) -> Counter[str]:
+    """Draw ``draws`` cases, check each distinct schedule once, and return the summed counts."""
+    counts: Counter[str] = Counter()
+    passed: set[testing.Schedule] = set()
+
+    @seed(draw_seed)
+    @settings(SETTINGS, max_examples=draws, phases=[Phase.generate, Phase.shrink][: 1 + shrinks])
+    @given(case=strategy)
+    def check(case: Case) -> None:
+        if case.schedule not in passed:  # Hypothesis often varies only the seed
+            counts.update(check_case(case))
+            passed.add(case.schedule)
+
+    check()
+    return counts
+
+
+def search(faults: tuple[str, ...], is_wanted: Callable[[Exception], bool]) -> None:
+    """Check cases with these fault kinds, and raise the first error that ``is_wanted`` accepts."""
+
+    @seed(0)
+    @settings(SETTINGS, max_examples=400, phases=[Phase.generate])
+    @given(case=cases(faults).filter(lambda case: case.schedule.faults))
+    def check(case: Case) -> None:
+        try:
+            check_case(case)
+        except Exception as error:
+            if is_wanted(error):
+                raise
+
+    check()
+
+
+def check_case(case: Case) -> Counter[str]:
+    """Run the case, and return its event counts. Raises Violation or NotConverged."""
+    schedule = case.schedule
+    history = _empty_history(schedule)
+    indices = range(max(1, schedule.peers - 1))
+    programs = {index: partial(_program, case, history, index) for index in indices}
+    counts = Counter(type(fault).__name__ for fault in schedule.faults)
+    counts["wipes"] = sum(getattr(fault, "store", "") == "lost" for fault in schedule.faults)
+
+    listings = [
+        fault.market for fault in schedule.faults if isinstance(fault, testing.MarketListing)
+    ]
+
+    async def check(peers: list[gb.Peer]) -> None:
+        await wait_for_grants(history, tap, peers)
+        endings.check()
+        checker = Checker(history, tap, peers)
+        await checker.check_all(listings)
+        counts.update(_counts(history, checker.reference))
+        counts["tunnels"] = sum(peer.statistics().relayed_tunnels for peer in peers)
+
+    endings = Endings(counts, case.seed)
+    with (
+        TemporaryDirectory() as folder,
+        patch("gossipbook.testing.cluster.open_peer", endings.open),
+    ):
+        paths = (Path(folder, f"{number}.db") for number in count())
+        is_on_disk = case.store == "sqlite"
+        tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
+        history.keys = tap.owners
+        config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
+        testing.run_programs(
+            schedule,
+            case.genesis,
+            programs,
+            check=check,
+            seed=case.seed,
+            store=tap.new_store,
+            config=config,
+        )
+    return counts
+
+
+def _empty_history(schedule: testing.Schedule) -> History:
+    faults_s, time_s = [], 0.0
+    for step in schedule.steps:
+        if isinstance(step, testing.RunFor):
+            time_s += step.milliseconds / 1000
+        elif isinstance(step, testing.Begin):
+            faults_s.append(time_s)
+        elif (
+            isinstance(step, testing.End) and type(schedule.faults[step.number]) is testing.Absence
+        ):
+            time_s += filler.ROUNDS * filler.ROUND_S
+    return History(faults_s, trading_ends_s=time_s + TRADING_AFTER_STEPS_S)
+
+
+async def _program(case: Case, history: History, index: int, peer: gb.Peer) -> None:
+    history.running[peer.peer_id] = peer
+    subscribes = index != 1
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(partial(Recorder(peer, history).run, subscribes=subscribes))
+        if subscribes and peer.genesis.witnesses:
+            nursery.start_soon(subscribers, peer, history, index)
+            nursery.start_soon(ledger_reader, peer, history)
+            nursery.start_soon(treasurer, peer, history, index)
+            for market in case.markets:
+                nursery.start_soon(watch_closes, peer, history, market.symbol)
+        nursery.start_soon(lower_funds, peer, history, case.lowerings_s)
+        nursery.start_soon(grant_funds, peer, history, case.grants_s)
+        await Trader(peer, history).run()
+
+
+def _counts(history: History, reference: Reference) -> dict[str, int]:
+    attempts = [attempt for intent in history.intents for attempt in intent.attempts]
+    deliveries = [delivery for stream in history.deliveries.values() for delivery in stream]
+    return {
+        "schedules": 1,
+        "trades": sum(naive.trades for naive in reference.markets.values()),
+        "retries": len(attempts) - len(history.intents),
+        "refusals": sum(attempt.outcome == "not placed" for attempt in attempts),
+        "unknown outcomes": sum(attempt.outcome == "unknown" for attempt in attempts),
+        "cancel_orders": len(history.cancels),
+        "closes": len(history.closes),
+        "gaps": sum(delivery.gap is not None for delivery in deliveries),
+        "trades in gaps": sum(len(delivery.recovered) for delivery in deliveries),
+        "ledger pages": len(history.pages),
+        "booked trades": sum(len(books.trades) for books in history.books.values()),
+        "deferrals": sum(books.deferrals for books in history.books.values()),
+        "books over several keys": sum(
+            member in {*reference.predecessors, *reference.predecessors.values()}
+            for _, _, member in history.books
+        ),
+        "overlapping changes": history.checked_grants,
+        "order outcomes": len(history.outcomes),
+        "unknown reasons": sum(
+            (order.state, order.reason) == ("cancelled", None) for order in history.outcomes
+        ),
+        "new symbols": len(reference.markets) - len(MARKETS),
+        **_revision_counts(reference.revisions),
+        **Counter(
+            event.reason
+            for naive in reference.markets.values()
+            for events in naive.events
+            for event in events
+            if isinstance(event, gb.Rejected)
+            and event.reason in ("insufficient-funds", "market-closed")
+        ),
+        "replaced keys": len(reference.predecessors),
+        "orders in later revisions": sum(
+            isinstance(command.instruction, Placement)
+            and command.instruction.market >= len(MARKETS)
+            for commands in reference.commands.values()
+            for command in commands
+        ),
+        "forks": len(reference.forked),
+        "ended keys": len(reference.ended),
+    }
+
+
+def _revision_counts(revisions: tuple[gb.Market, ...]) -> Counter[str]:
+    counts: Counter[str] = Counter()
+    latest: dict[str, gb.Market] = {}
+    for new in revisions:
+        old, latest[new.symbol] = latest.get(new.symbol, new), new
+        counts["finer units"] += new.without_terms() != old.without_terms()
+        counts["changes of hours"] += (new.opens, new.closes) != (old.opens, old.closes)
+        if new.funds != old.funds:
+            is_lower = any(new.funds[key] < row for key, row in old.funds.items())
+            counts["lowered funds" if is_lower else "raised funds"] += 1
+    return counts

@@ -1,0 +1,288 @@
+"""What the liar does besides rewriting its messages. An act begins with the step named by ``at``.
+
+``begin`` returns the simulated seconds that the scenario lets pass before it goes on.
+"""
+
+from dataclasses import dataclass, fields
+from functools import partial
+from itertools import pairwise, product
+from typing import Literal, get_args
+
+from campaigns.byzantine.case import LATECOMER, NEWCOMER, TRADER, TRADER_NAME, TWIN, Brief
+from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET
+from campaigns.byzantine.forms import Entry, Signer
+
+import gossipbook as gb
+from gossipbook.book.order_types import IOC
+from gossipbook.book.payload import BUY, MAX_PAYLOAD_BYTES, Placement, encode_payload
+from gossipbook.encoding import MAX_INTEGER, encode
+from gossipbook.gossip.fetching import News
+from gossipbook.gossip.forks import ForkProofs
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
+from gossipbook.log.fork import prove_fork
+from gossipbook.merkle import hash_bytes
+from gossipbook.protocol.messages import encode_message
+from gossipbook.replica.names.roster import MAX_STATEMENTS
+from gossipbook.replica.names.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
+
+FRAME_BYTES = 100_000
+FRAME_ENTRIES = 256
+FRAME_GAP_S = 0.005
+LONGEST_WAIT_S = 2
+
+
+@dataclass(frozen=True, repr=False)
+class Restart(Brief):
+    """The liar says goodbye and starts again. With a lost store, it needs state sync."""
+
+    at: str = "change"
+    store: Literal["kept", "lost"] = "kept"
+
+    def begin(self, cluster):
+        cluster.leave(cluster.liar_index)
+        cluster.restart(cluster.liar_index, store=self.store)
+        return 0.2
+
+
+@dataclass(frozen=True, repr=False)
+class Vanish(Brief):
+    """The liar crashes, and leaves its claims behind."""
+
+    at: str = "restart"
+    after_s: float = 0.05
+
+    def begin(self, cluster):
+        cluster.call_at(self.after_s, partial(cluster.crash, cluster.liar_index))
+        return 0
+
+
+@dataclass(frozen=True, repr=False)
+class Relink(Brief):
+    """The liar keeps replacing its links, and so escapes whatever a peer has noted per link."""
+
+    at: str = "start"
+    every_s: float = 3
+
+    def begin(self, cluster):
+        def relink():
+            cluster.relink()
+            cluster.call_at(self.every_s, relink)
+
+        relink()
+        return 0.1
+
+
+@dataclass(frozen=True, repr=False)
+class Lag(Brief):
+    """The liar links only to newcomers from now on, and offers them an outdated history."""
+
+    at: str = "change"
+
+    def begin(self, cluster):
+        honest = {peer.index for peer in cluster.peers if peer.correct}
+        cluster.partition(honest, {cluster.liar_index, NEWCOMER, LATECOMER})
+        return 0
+
+
+@dataclass(frozen=True, repr=False)
+class Twin(Brief):
+    """A second process starts with a copy of the liar's key and store. Both trade and vote."""
+
+    at: str = "trade"
+    side: tuple[int, ...] = ()
+    """The peers that reach only the twin, while the others reach only the first process. If it is
+    empty, all reach both.
+    """
+
+    def begin(self, cluster):
+        first, twin = cluster.peers[cluster.liar_index], cluster.peers[TWIN]
+        if twin.alive:
+            return 0
+        stored = first.store.copy()
+        for field in fields(stored):
+            setattr(twin.store, field.name, getattr(stored, field.name))
+        twin.incarnation += 1_000  # the simulator's process id
+        if self.side:
+            honest, side = {peer.index for peer in cluster.peers if peer.correct}, set(self.side)
+            cluster.partition(honest, honest - side | {first.index}, honest & side | {TWIN})
+            cluster.relink()
+        cluster.start(TWIN, alone=True)
+        for liar in cluster.liars:
+            order = gb.LimitOrder(MARKET, "buy", price=1, quantity=liar.index)
+            cluster.submit_nowait(liar.index, order)
+        return 0.1
+
+
+@dataclass(frozen=True, repr=False)
+class Equivocate(Brief):
+    """The liar signs two entries for one place in its log, just before the trader signs. The peers
+    of ``side`` get one that depends on the trader's new entry, and the other peers a plain one.
+    """
+
+    at: str = "change"
+    side: tuple[int, ...] = (0,)
+
+    def begin(self, cluster):
+        liar, trader = cluster.peers[cluster.liar_index], cluster.peers[TRADER]
+        if not liar.alive:
+            return 0
+        head = liar.replica.head(liar.peer_id)
+        ahead = ((trader.peer_id, trader.replica.head(trader.peer_id).length + 1),)
+        for link, index in cluster.links_of(liar.index):
+            names = ahead if index in self.side else ()
+            body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, names, _order(price=1))
+            entries = cluster.liar.signer.sign_chain(head.length, head.head_id, [body])
+            news = News((encode_run(entries),), complete=True)  # so that nobody forwards it at once
+            cluster.send_raw(liar.index, link, encode_message(news))
+        cluster.run_for(FRAME_GAP_S)
+        cluster.submit_nowait(TRADER, gb.LimitOrder(MARKET, "buy", price=1, quantity=1))
+        return 0.1
+
+
+@dataclass(frozen=True, repr=False)
+class Burst(Brief):
+    """The liar signs many entries that all fall due at the same time, and may then fork its log."""
+
+    at: str = "trade"
+    entries: int = 1
+    size_bytes: int = 0
+    """If not 0, the payloads are junk of this total size, in as many entries as that takes."""
+    due_s: float = 0
+    is_blocked: bool = False
+    """Whether the entries depend on an entry that does not exist."""
+    fork_after_s: float | None = None
+    """How long after the entries are due the liar proves that it has forked before the first."""
+
+    def begin(self, cluster):
+        liar, signer = cluster.peers[cluster.liar_index], cluster.liar.signer
+        if not liar.alive:
+            return 0
+        names = ((cluster.peers[TRADER].peer_id, 1 << 40),) if self.is_blocked else ()
+        hlc = _hlc_in(cluster, self.due_s)
+        bodies = [
+            Entry(hlc + offset, KIND_COMMANDS, names, payload)
+            for offset, payload in enumerate(self._payloads())
+        ]
+        head = liar.replica.head(liar.peer_id)
+        entries = signer.sign_chain(head.length, head.head_id, bodies)
+        liar.replica.add(entries, local_ms=liar.running.local_ms)  # so that it can serve them
+        sent_s = _publish(cluster, entries, lambda batch: (encode_run(batch),))
+        if self.fork_after_s is not None:
+            frame = _fork_frame(signer, entries[0])
+            cluster.call_at(self.due_s + self.fork_after_s, partial(cluster.broadcast, frame))
+        return max(sent_s, self.due_s if self.due_s <= LONGEST_WAIT_S else 0)
+
+    def _payloads(self):
+        if not self.size_bytes:
+            return [_order(price=1)] * self.entries
+        count = max(self.entries, -(-self.size_bytes // MAX_PAYLOAD_BYTES))
+        return [bytes(-(-self.size_bytes // count))] * count
+
+
+@dataclass(frozen=True, repr=False)
+class Crowd(Brief):
+    """The liar signs one entry each with many new keys. Only an open network accepts them."""
+
+    at: str = "trade"
+    authors: int = 1
+    depends_on: Literal["nothing", "lowest", "highest", "previous"] = "nothing"
+    """The key on whose entry each other one depends. The entry of the lowest or highest key is sent
+    last, and "previous" forms a cycle.
+    """
+    forks: bool = False
+
+    def begin(self, cluster):
+        seeds = [hash_bytes(b"crowd", f"{self} {n}".encode()) for n in range(self.authors)]
+        signers = [Signer(gb.Keypair.from_seed(seed), cluster.genesis.network_id) for seed in seeds]
+        signers.sort(key=lambda signer: signer.peer_id, reverse=self.depends_on == "lowest")
+        body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, (), _order(price=1))
+        entries = [
+            signer.sign_chain(0, NO_ENTRY, [body._replace(names=self._names(signers, place))])[0]
+            for place, signer in enumerate(signers)
+        ]
+        sent_s = _publish(cluster, entries, lambda batch: [encode_run([entry]) for entry in batch])
+        for signer, entry in zip(signers, entries, strict=True) if self.forks else ():
+            cluster.call_at(sent_s, partial(cluster.broadcast, _fork_frame(signer, entry)))
+        return sent_s
+
+    def _names(self, signers, place):
+        other = signers[place - 1 if self.depends_on == "previous" else -1]
+        is_free = self.depends_on == "nothing" or other is signers[place]
+        return () if is_free else ((other.peer_id, 1),)
+
+
+@dataclass(frozen=True, repr=False)
+class Misstate(Brief):
+    """The liar makes false statements about names and key successions. Before that, the honest
+    witnesses name the trader, so that there is a roster to corrupt and to repeat.
+    """
+
+    at: str = "trade"
+    lie: Literal["names", "successions", "versions", "junk", "flood", "requests"] = "names"
+
+    def begin(self, cluster):
+        for peer in cluster.correct_peers:
+            if peer.peer_id in peer.membership.witnesses and peer.can_submit:
+                name = gb.Name(cluster.peers[TRADER].peer_id, TRADER_NAME)
+                cluster._submit(peer.index, (), peer._approval(name, force=False))
+        if cluster.peers[cluster.liar_index].alive:
+            for payload in self._payloads([peer.peer_id for peer in cluster.peers]):
+                cluster._submit(cluster.liar_index, (), payload)
+        return 0.3
+
+    def _payloads(self, keys):
+        if self.lie == "requests":
+            return [REPEAT_REQUEST] * 2 * CHECKPOINT_EVERY
+        rows = list(self._rows(keys))
+        starts = range(0, len(rows), STATEMENTS_PER_ENTRY)
+        return [encode([6, *rows[start : start + STATEMENTS_PER_ENTRY]]) for start in starts]
+
+    def _rows(self, keys):
+        match self.lie:
+            case "names":
+                names = [b"eve", TRADER_NAME.encode()]
+                return [
+                    [kind, key, 2, name]
+                    for name, kind in zip(names, (0, 2), strict=True)
+                    for key in keys
+                ]
+            case "successions":  # cycles among live keys, and many predecessors
+                pairs = [(1, pairwise([*keys, keys[0]])), (3, product(keys, keys[:1]))]
+                return [[kind, old, 1, new] for kind, of in pairs for old, new in of]
+            case "versions":
+                values = [b"eve", keys[0]] * 2
+                return [[kind, key, MAX_INTEGER, values[kind]] for kind in range(4) for key in keys]
+            case "junk":
+                return [7, [], [9, keys[0], 1, b""], [0, keys[0], 1, b"\x1b[2J"], [1, b"", 1, b""]]
+        return [[2, number.to_bytes(32), 1, b"eve"] for number in range(MAX_STATEMENTS + 1)]
+
+
+LIES = get_args(Misstate.__annotations__["lie"])
+ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
+
+
+def _publish(cluster, entries, runs_of):
+    """Send entries on all the liar's links, in frames of a legal size. Return how long it takes."""
+    count = max(1, min(FRAME_ENTRIES, FRAME_BYTES // entries[0].size_bytes))
+    batches = [entries[first : first + count] for first in range(0, len(entries), count)]
+    for place, batch in enumerate(batches):
+        frame = encode_message(News(tuple(runs_of(batch))))
+        cluster.call_at(place * FRAME_GAP_S, partial(cluster.broadcast, frame))
+    return len(batches) * FRAME_GAP_S
+
+
+def _fork_frame(signer, entry):
+    """Return a frame with the proof that the signer has also signed another entry in this place."""
+    body = Entry(entry.hlc, KIND_COMMANDS, (), _order(price=2))
+    (other,) = signer.sign_chain(entry.seq, entry.prev, [body])
+    proof = prove_fork(signer.network_id, signed_header(entry), signed_header(other))
+    return encode_message(ForkProofs((proof.encode(),)))
+
+
+def _hlc_in(cluster, delay_s):
+    return hlc_at((cluster.epoch_us + cluster.now_us) // 1_000 + round(delay_s * 1_000))
+
+
+def _order(*, price):
+    return encode_payload([Placement(0, BUY, price, 1, IOC)])

@@ -1,0 +1,95 @@
+"""The description of one run with a Byzantine peer, the *liar*. Its ``repr`` replays the run.
+
+The liar runs the real protocol. *Rules* rewrite what it sends and signs, and *acts* are what it
+does besides. The *world* is the network around it, with the faults of the honest peers.
+"""
+
+from dataclasses import dataclass, fields
+from typing import Literal
+
+# The peers of every run, by index. The member runs only if it is the liar.
+WITNESSES = (0, 1, 2, 3)
+TRADER, MEMBER, NEWCOMER, LATECOMER, TWIN = 4, 5, 6, 7, 8
+LATE_WITNESS = 2
+
+TRADER_NAME = "trader"
+"""The only name that honest witnesses ever give."""
+
+STEPS = ("start", "trade", "change", "restart", "join", "idle")
+"""The steps of ``scenario.py`` in which the liar takes part. Rules and acts begin with a step."""
+
+
+class Brief:
+    """A base for dataclasses whose ``repr`` omits default values."""
+
+    def __repr__(self):
+        given = [
+            f"{field.name}={getattr(self, field.name)!r}"
+            for field in fields(self)
+            if getattr(self, field.name) != field.default
+        ]
+        return f"{type(self).__name__}({', '.join(given)})"
+
+
+@dataclass(frozen=True, repr=False)
+class World(Brief):
+    """The network, and what happens to its honest peers."""
+
+    liar: Literal["witness", "member"] = "witness"
+    is_open: bool = False
+    """Whether any key may write."""
+    has_nat: bool = False
+    """Whether only witness 0, the trader and the member can be dialled."""
+    loss: float = 0
+    resting_orders: int = 0
+    """The depth of the book. A deep book makes checkpoints of several chunks."""
+    late_witness: bool = False
+    """Whether witness 2 first starts after the others have traded."""
+    changes: tuple[Literal["admit", "promote", "list", "expel"], ...] = ()
+    """What the witnesses approve: the newcomer as a member, the trader as a witness, a new market,
+    and the removal of the liar.
+    """
+    restarted: int = TRADER
+    """The honest peer that crashes and restarts."""
+    store: Literal["kept", "lost"] = "kept"
+    activates_late: bool = False
+    """Whether no witness is ready for the upgrade seal until the end of the step "restart". The
+    stores are then like those of a release without a ledger.
+    """
+    idle_s: int = 1
+    """How long the network idles while the liar is active."""
+    lifts_bans: bool = True
+    """Whether the ban for a rewritten frame ends at once, so that it hides no other rule."""
+
+
+@dataclass(frozen=True, repr=False)
+class Rule(Brief):
+    """Apply a mutation of ``mutations.py`` to a field of ``fields.py``."""
+
+    path: str
+    mutation: str
+    to: tuple[int, ...] = ()
+    """The peers that are lied to; empty for all."""
+    since: str = "start"
+    once: bool = False
+    """Whether only the first such message on each link is rewritten."""
+
+
+@dataclass(frozen=True, repr=False)
+class Case(Brief):
+    """Everything that determines a run."""
+
+    seed: int
+    world: World = World()
+    rules: tuple[Rule, ...] = ()
+    acts: tuple = ()
+
+    @property
+    def liar(self):
+        """The index of the liar."""
+        return WITNESSES[-1] if self.world.liar == "witness" else MEMBER
+
+    @property
+    def command(self):
+        """The shell command that replays this case."""
+        return f'PYTHONPATH=.:tests python -m campaigns.byzantine --replay "{self!r}"'

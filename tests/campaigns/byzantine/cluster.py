@@ -1,0 +1,197 @@
+"""A simulated cluster in which one peer's frames and entries pass through the ``Liar``."""
+
+from functools import partial
+
+from campaigns.byzantine.case import (
+    LATE_WITNESS,
+    LATECOMER,
+    MEMBER,
+    NEWCOMER,
+    TRADER,
+    TWIN,
+    WITNESSES,
+)
+from campaigns.byzantine.forms import Signer
+from campaigns.byzantine.liar import Liar
+from campaigns.byzantine.oracles import Violation
+from support.late_activation import delay_readiness
+
+import gossipbook as gb
+from gossipbook.gossip.interface import DropLink, LinkDown, Received, Send, Verified
+from gossipbook.merkle import hash_bytes
+from gossipbook.sim.driver import Driver
+from gossipbook.sim.network import address_of
+
+MARKET = "TEA"
+CHECKPOINT_EVERY = 32
+"""In commands. A run then passes several checkpoints, and newcomers need state sync."""
+LARGE_FRAME_BYTES = 4_096
+"""Signing the entries of a larger frame again for each link would take most of a run's time."""
+
+
+class ByzantineDriver(Driver):
+    """A driver that traces each ban to a frame, and crashes a liar whose protocol raises."""
+
+    def __init__(self, cluster, **options):
+        super().__init__(cluster, **options)
+        self._cause = None  # the frame that an honest peer is processing
+        self._verifying = {}  # the frame that led to each signature check
+
+    def give(self, peer, event):
+        if peer.correct:
+            self._cause = self._cause_of(peer, event)
+            super().give(peer, event)
+            return
+        try:
+            outputs = peer.running.handle(event, peer.now(self.scheduler.now_us))
+        except Exception:  # its own lies have broken an invariant of the liar's state
+            self._cluster.crash(peer.index)
+        else:
+            self.execute(peer, outputs)
+
+    def _cause_of(self, peer, event):
+        if type(event) is Verified:
+            return self._verifying.pop((peer.index, event.token), None)
+        return event.data if type(event) is Received else None
+
+    def _verify(self, peer, verify):
+        self._verifying[peer.index, verify.token] = self._cause
+        super()._verify(peer, verify)
+
+    def _execute_output(self, peer, output):
+        if type(output) is DropLink and output.violation and output.link in peer.connections:
+            self._cluster.on_ban(peer, output, self._cause)
+        super()._execute_output(peer, output)
+
+
+class ByzantineCluster(gb.sim.Cluster):
+    """The peers of a case. Those that join later exist from the start, but are down."""
+
+    _driver_class = ByzantineDriver
+
+    def __init__(self, case):
+        world = self.world = case.world
+        keys = [_keypair(case.seed, index) for index in range(TWIN)]
+        keys.append(keys[case.liar])
+        genesis = _genesis(world, [key.peer_id for key in keys[:TWIN]])
+        self.liar_index = case.liar
+        self.liar = Liar(
+            Signer(keys[case.liar], genesis.network_id),
+            keys=[key.peer_id for key in keys[:TWIN]],
+            seed=case.seed,
+        )
+        self.honest_messages = self.honest_bytes = 0
+        self.ban_lifted_s = 0
+        """When a ban of the liar was last lifted."""
+        self.may_activate = not world.activates_late
+        self._absent = {MEMBER, NEWCOMER, LATECOMER, TWIN} - {case.liar}
+        self._absent |= {LATE_WITNESS} if world.late_witness else set()
+        super().__init__(
+            genesis,
+            peers=len(keys),
+            keypairs=keys,
+            seed=case.seed,
+            link=self._link,
+            dialable=[0, TRADER, MEMBER] if world.has_nat else None,
+        )
+        self._absent.clear()
+        self.peers[case.liar].correct = self.peers[TWIN].correct = False
+
+    @property
+    def liars(self):
+        """The running processes with the liar's key."""
+        return [peer for peer in self.peers if peer.alive and not peer.correct]
+
+    def start(self, index, *, alone=None):
+        """Start a peer for the first time."""
+        self._start(self.peers[index], self._contacts(index), alone=alone)
+
+    def broadcast(self, frame):
+        """Send a frame on each of the liar's links. The rules apply to it, unless it is large."""
+        peer = self.peers[self.liar_index]
+        transmit = self._transmit if len(frame) < LARGE_FRAME_BYTES else super()._transmit
+        for link in list(peer.connections):
+            transmit(peer, Send(link, frame, False))
+
+    def relink(self):
+        """Close each of the liar's links, and dial again."""
+        peer = self.peers[self.liar_index]
+        for link, other in self.links_of(peer.index):
+            self._network.close(peer, link)
+            if peer.alive:
+                self._driver.give(peer, LinkDown(link))
+            self.call_at(0.01, partial(self._reconnect, other))
+
+    def _reconnect(self, index):
+        liar, other = self.peers[self.liar_index], self.peers[index]
+        caller, callee = (liar, other) if other.dialable else (other, liar)
+        is_linked = any(linked == index for _, linked in self.links_of(liar.index))
+        if caller.alive and callee.alive and not is_linked:
+            self._network.dial(caller, address_of(callee.index), self.config.dial_timeout_us)
+
+    def _link(self, sender, receiver):
+        """The liar has the fastest links, so that its messages win every race."""
+        if {sender, receiver} & {self.liar_index, TWIN}:
+            return gb.Link(latency=(0.002, 0.004))
+        return gb.Link(latency=(0.01, 0.04), loss=self.world.loss)
+
+    # ---------------------------------------------------------------- overridden
+
+    def _start(self, peer, contacts, **options):
+        if peer.index not in self._absent:
+            super()._start(peer, [index for index in contacts if index != TWIN], **options)
+            delay_readiness(peer, until=lambda: self.may_activate)
+
+    def _transmit(self, peer, send):
+        connection = peer.connections.get(send.link)
+        if connection is None:
+            return
+        self.liar.overhear(send.data)
+        if peer.correct:
+            self.honest_messages += 1
+            self.honest_bytes += len(send.data)
+            self._network.send(peer, connection, send)
+            return
+        for delay_s, frame in self.liar.replace_frame(
+            send.data,
+            recipient=connection.linked_to(peer.index),
+            link=(peer.index, send.link),
+            now_s=self.now,
+        ):
+            transmit = partial(super()._transmit, peer, Send(send.link, frame, False))
+            if delay_s:
+                self.call_at(delay_s, transmit)
+            else:
+                transmit()
+
+    # ---------------------------------------------------------------- bans
+
+    def on_ban(self, peer, drop, cause):
+        """Judge a ban that the frame ``cause`` led to, and lift it if the case says so."""
+        banned = self.peers[peer.connections[drop.link].linked_to(peer.index)]
+        if peer.correct and banned.correct:
+            raise Violation("ban", f"peer {peer.index} banned peer {banned.index}: {drop.reason}")
+        if not peer.correct:  # the liar does not mind being answered in kind
+            self._lift_ban(peer, banned)
+        elif self.world.lifts_bans and self.liar.retire_rules(cause, peer.index):
+            self._lift_ban(peer, banned)
+            self.ban_lifted_s = self.now
+            self.call_at(0.01, partial(self._reconnect, peer.index))
+
+    def _lift_ban(self, peer, banned):
+        peer.running.address_book._banned_until_us.pop(banned.peer_id, None)
+
+
+def _keypair(seed, index):
+    return gb.Keypair.from_seed(hash_bytes(b"byzantine", f"{seed} {index}".encode()))
+
+
+def _genesis(world, keys):
+    members = [key for key in keys if key != keys[NEWCOMER] or "admit" not in world.changes]
+    return gb.Genesis(
+        "club",
+        [gb.Market(MARKET)],
+        None if world.is_open else members,
+        witnesses=[keys[index] for index in WITNESSES],
+        checkpoint_every=CHECKPOINT_EVERY,
+    )

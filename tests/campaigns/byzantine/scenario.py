@@ -1,0 +1,366 @@
+"""Plays a case: the honest peers go through the life of a network while the liar interferes.
+
+    start    the first order
+    trade    orders up to a checkpoint; a late witness starts
+    change   the witnesses approve changes of members and markets
+    restart  an honest peer crashes, perhaps loses its store, and signs again; a late activation
+    join     a newcomer catches up, reads the whole ledger, and trades
+    idle     traffic and memory are measured
+
+Then the liar crashes, and the last three steps are repeated without it.
+
+Liveness is owed only while a quorum of honest witnesses can vote. An honest witness that has not
+started or has lost its votes is a second fault besides a Byzantine witness. If such a run stalls,
+it ends there, and only safety is checked.
+"""
+
+import traceback
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import timedelta
+from unittest.mock import patch
+
+from campaigns.byzantine import oracles
+from campaigns.byzantine.case import (
+    LATE_WITNESS,
+    LATECOMER,
+    NEWCOMER,
+    STEPS,
+    TRADER,
+    WITNESSES,
+    Case,
+)
+from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET, ByzantineCluster
+from campaigns.byzantine.oracles import FINAL_S, RECOVERY_S, Violation
+from campaigns.byzantine.watchdog import watchdog
+
+import gossipbook as gb
+from gossipbook.book.payload import MAX_COMMANDS
+from gossipbook.genesis import time_at
+from gossipbook.replica.stored import NEVER
+from gossipbook.signing import own_log
+
+POLL_S = 0.05
+ARRIVAL_S = 0.01
+"""The time for a new entry to cross a link of the liar."""
+FORWARDING_S = 0.3
+"""The time for honest peers to forward valid entries of the liar, before they are idle."""
+PATIENCE_S = 4
+"""How long a run waits for a result that is not owed."""
+WARM_UP_S = 30
+"""After this long, an idle peer has filled its windows of recent cuts and round trips."""
+MAX_STEPS = 300_000
+"""The simulator's events in one run. Without a liar there are about 5,000."""
+
+TRADES = [gb.LimitOrder(MARKET, side, price=10, quantity=1) for side in ("sell", "buy")] * (
+    CHECKPOINT_EVERY // 2
+)
+"""Enough orders for a checkpoint."""
+RESTING = gb.LimitOrder(MARKET, "sell", price=1_000, quantity=1)
+UNFILLED = gb.LimitOrder(MARKET, "buy", price=1, quantity=1, time_in_force="ioc")
+
+
+@dataclass(frozen=True)
+class Outcome:
+    case: Case
+    violation: Violation | None
+    changed: Counter
+    """How many frames or entries each rule has changed."""
+    is_complete: bool
+    """Whether the run reached its end."""
+
+    def check(self):
+        """Raise the violation, if there is one, with the command that replays it."""
+        if self.violation is not None:
+            self.violation.add_note(self.case.command)
+            raise self.violation
+
+
+class BeyondFaultModel(Exception):
+    """The run has stalled while too few honest witnesses could vote."""
+
+
+def play(case):
+    """Play a case, and return its outcome."""
+    scenario, violation, is_complete = Scenario(case), None, False
+    with patch.object(own_log, "sign_entry", scenario.cluster.liar.sign_entry):
+        try:
+            is_complete = scenario.run()
+        except Violation as error:
+            violation = error
+        except Exception as error:
+            frame = traceback.extract_tb(error.__traceback__)[-1]
+            violation = Violation("exception", f"{error!r:.300} in {frame.name}:{frame.lineno}")
+            violation.__cause__ = error
+    return Outcome(case, violation, scenario.cluster.liar.changed, is_complete)
+
+
+class Scenario:
+    """One run. Its steps raise ``Violation``."""
+
+    def __init__(self, case):
+        self.case, self.world = case, case.world
+        self.cluster = ByzantineCluster(case)
+        self.peers = self.cluster.peers
+        self._safety = oracles.Safety()
+        self._final_trades = {}  # by number, as they were first seen
+        self._without_votes = {LATE_WITNESS} if self.world.late_witness else set()
+        self._round = 0
+        self._step = STEPS[0]
+        self._disturbed_until_s = 0  # until then, links or tunnels may be missing
+
+    def run(self):
+        """Play all steps. Return False if the run ends early, beyond the fault model."""
+        try:
+            for self._step in STEPS:
+                self._begin_lies()
+                getattr(self, self._step)()
+            self._step = "after the liar"
+            self.outlive_liar()
+        except BeyondFaultModel:
+            self._check_state()
+            return False
+        return True
+
+    def _begin_lies(self):
+        for rule in self.case.rules:
+            if rule.since == self._step:
+                self.cluster.liar.adopt(rule)
+        for act in self.case.acts:
+            if act.at == self._step:
+                self._pass(act.begin(self.cluster))
+
+    # ---------------------------------------------------------------- steps
+
+    def start(self):
+        self._disturb()
+        self._pass(0.2)
+        self._place(TRADER, TRADES[:2])
+
+    def trade(self):
+        self._place_many(RESTING, self.world.resting_orders)
+        self._place(0, TRADES)
+        self._place(TRADER, TRADES)
+        if self.world.late_witness:
+            self.cluster.start(LATE_WITNESS)
+            self._disturb()
+
+    def change(self):
+        changes = {
+            "admit": gb.Admit(self.peers[NEWCOMER].peer_id, witness=False),
+            "promote": gb.Admit(self.peers[TRADER].peer_id, witness=True),
+            "list": gb.ListMarket(gb.Market("COFFEE")),
+            "expel": gb.Remove(self.cluster.liar.signer.peer_id),
+        }
+        for name in self.world.changes:
+            self._approve(changes[name])
+        self._place(TRADER, TRADES)
+
+    def restart(self):
+        index = self.world.restarted
+        self._restart(index, self.world.store)
+        self._place(TRADER, TRADES)
+        self._await_signing(index)
+        # A checkpoint interval is as long as the book is deep. After two, the first is pruned.
+        self._place_many(UNFILLED, 2 * self.world.resting_orders)
+        if self.world.activates_late:
+            self._activate()
+
+    def join(self, index=NEWCOMER):
+        newcomer, seal = self.peers[index], self.peers[TRADER].replica.sealed.number
+        self.cluster.start(index)
+        self._await(
+            "newcomer",
+            RECOVERY_S,
+            lambda: newcomer.running.caught_up and newcomer.replica.sealed.number >= seal,
+        )
+        oracles.check_whole_ledger(self.cluster, newcomer, MARKET, expected=self._final_trades)
+        self._place(index, TRADES[:2])
+
+    def idle(self, duration_s=None):
+        duration_s = duration_s or self.world.idle_s
+        for index in sorted(self._without_votes):
+            self._await_votes(index)
+        honest = [peer.running for peer in self.cluster.correct_peers]
+        self._await("caught up", RECOVERY_S, lambda: all(peer.caught_up for peer in honest))
+        self._await(
+            "certified",
+            RECOVERY_S,
+            lambda: not any(peer.checkpoints.unsigned_count for peer in honest),
+        )
+        self._await("roster", RECOVERY_S, lambda: oracles.has_common_roster(self.cluster))
+        if any(act.at == self._step for act in self.case.acts):
+            self._pass(FORWARDING_S)
+        self.cluster.liar.retire_entry_rules()
+        with oracles.idle_traffic_is_bounded(self.cluster):
+            self._pass(min(duration_s, WARM_UP_S))
+            if duration_s > WARM_UP_S:
+                with oracles.idle_memory_is_steady(self.cluster):
+                    self._pass(duration_s - WARM_UP_S)
+        self._check_state()
+
+    def outlive_liar(self):
+        for liar in self.cluster.liars:
+            self.cluster.crash(liar.index)
+        self._restart(TRADER, "kept")
+        self._place(TRADER, TRADES[:2])
+        self.join(LATECOMER)
+        self.idle(0.5)
+
+    # ---------------------------------------------------------------- actions
+
+    def _place(self, index, orders):
+        """Place orders at an honest peer, and wait until they are final. The liar trades just
+        before or just after it, in turn, so that each comes to depend on the other's entries.
+        """
+        peer = self.peers[index]
+        self._round += 1
+        if self._round % 2 == 0:
+            self._trade_as_liar()
+            self._pass(ARRIVAL_S)
+        self._await_signing(index)
+        receipt = self.cluster.submit(index, orders)[-1]
+        if self._round % 2 == 1:
+            self._pass(ARRIVAL_S)
+            self._trade_as_liar()
+        self._await("final", self._final_bound_s, lambda: peer._is_sealed(receipt))
+        self._record_final_trades(peer)
+
+    def _place_many(self, order, count):
+        for _ in range(0, count, MAX_COMMANDS):
+            self._place(TRADER, [order] * MAX_COMMANDS)
+
+    def _trade_as_liar(self):
+        """Submit one command of each type, with each optional field."""
+        for liar in self.cluster.liars:
+            seq = liar.replica.head(liar.peer_id).length
+            first, second = (gb.OrderId(MARKET, liar.peer_id, seq, index) for index in (0, 1))
+            commands = [
+                gb.LimitOrder(MARKET, "buy", price=5, quantity=3, expires=timedelta(seconds=2)),
+                gb.LimitOrder(MARKET, "sell", price=10, quantity=2 + liar.index),
+                gb.CancelOrder(second),
+                gb.ReplaceOrder(first, price=6, reduce_by=1, expires=timedelta(seconds=1)),
+            ]
+            self.cluster.submit_nowait(liar.index, commands, client_id=self._round)
+
+    def _approve(self, change):
+        """Approve a change at each witness, and wait until the honest approvals are final."""
+        lengths = {}
+        for peer in [self.peers[index] for index in (*WITNESSES, TRADER)]:
+            if not peer.correct:
+                with suppress(gb.GossipbookError):
+                    self.cluster._submit(peer.index, (), peer._approval(change, force=True))
+            elif peer.peer_id in self.peers[TRADER].membership.witnesses:
+                self._await_signing(peer.index)
+                with suppress(gb.UsageError):  # the others' approvals have already sufficed
+                    self.cluster.approve(peer.index, change, force=True)
+                    lengths[peer.peer_id] = peer.replica.head(peer.peer_id).length
+        logs = self.peers[TRADER].replica.logs
+        self._await(
+            "final",
+            RECOVERY_S,
+            lambda: all(key in logs and logs[key].sealed_length >= n for key, n in lengths.items()),
+        )
+        self._disturb()
+
+    def _restart(self, index, store):
+        self.cluster.crash(index)
+        if store == "lost":
+            self.cluster.restart(index, store="lost", rejoin=True)
+            self._without_votes.add(index)
+        else:
+            self.cluster.restart(index)
+        self._disturb()
+
+    def _activate(self):
+        """Let the witnesses activate, and check that every honest peer keeps the positions."""
+        honest, membership = self.cluster.correct_peers, self.peers[TRADER].membership
+        seal = self.peers[TRADER].replica.sealed.number
+        self._await(
+            "caught up",
+            RECOVERY_S,
+            lambda: all(peer.replica.sealed.number >= seal for peer in honest),
+        )
+        holders = {peer.peer_id for peer in honest if peer.replica.pruned_history.is_certified}
+        if len(set(membership.witnesses) - holders) >= membership.quorum:
+            raise BeyondFaultModel
+        self.cluster.may_activate = True
+        self._await("active", RECOVERY_S, lambda: all(peer.upgrade.is_active for peer in honest))
+        for peer in honest:
+            is_whole = peer.position_since(MARKET) == time_at(peer.genesis.start_ms)
+            oracles.require(is_whole, "positions", f"they were reset at peer {peer.index}")
+
+    def _record_final_trades(self, peer):
+        count = peer._current_replica().market(MARKET).final_trade_count
+        trades = peer.trades(MARKET, final=True)
+        for number, trade in enumerate(trades, count - len(trades)):
+            is_same = self._final_trades.setdefault(number, trade) == trade
+            oracles.require(is_same, "history", f"final trade {number} has changed")
+
+    def _check_state(self):
+        oracles.check_stores(self.cluster)
+        oracles.check_roster(self.cluster)
+        oracles.check_memory(self.cluster)
+
+    # ---------------------------------------------------------------- waiting
+
+    def _await_signing(self, index):
+        protocol = self.peers[index].running
+        self._await("sign", RECOVERY_S, lambda: protocol.submit_obstacle() is None)
+
+    def _await_votes(self, index):
+        """Wait until a witness without a record of its votes knows from which seal on it may vote,
+        and trade until then.
+        """
+        peer = self.peers[index]
+        if peer.peer_id in peer.membership.witnesses:
+            voting = peer.running.consensus
+            self._await("vote", RECOVERY_S, lambda: voting.voting.votes_from != NEVER)
+            while not self._can_vote(peer):
+                self._place(TRADER, TRADES[:2])
+        self._without_votes.remove(index)
+
+    def _await(self, oracle, bound_s, is_done):
+        """Run until ``is_done()``. A lifted ban stands for a minute, so the bound starts again."""
+        cluster, began_s = self.cluster, self.cluster.now
+        while not is_done():
+            waited_s = cluster.now - max(began_s, cluster.ban_lifted_s)
+            if not self._is_liveness_owed():
+                if waited_s > PATIENCE_S:
+                    raise BeyondFaultModel
+            elif waited_s > bound_s:
+                detail = f"not within {bound_s} s, in step {self._step!r} at {cluster.now:.1f} s"
+                raise Violation(oracle, detail)
+            self._pass(POLL_S)
+
+    def _pass(self, duration_s):
+        with watchdog():
+            self.cluster.run_for(duration_s)
+        self._safety.check(self.cluster)
+        is_calm = self.cluster.counters.steps < MAX_STEPS
+        oracles.require(is_calm, "traffic", f"{MAX_STEPS} events by {self.cluster.now:.1f} s")
+
+    def _disturb(self):
+        self._disturbed_until_s = self.cluster.now + 1
+
+    @property
+    def _final_bound_s(self):
+        needs_tunnels = self.world.has_nat and self.cluster.now < self._disturbed_until_s
+        return RECOVERY_S if needs_tunnels or self.world.loss else FINAL_S
+
+    def _is_liveness_owed(self):
+        if not self._without_votes:
+            return True
+        honest = self.cluster.correct_peers
+        membership = max(honest, key=lambda peer: peer.replica.sealed.number).membership
+        voters = [
+            peer
+            for peer in honest
+            if peer.peer_id in membership.witnesses
+            and (peer.index not in self._without_votes or self._can_vote(peer))
+        ]
+        return len(voters) >= membership.quorum
+
+    def _can_vote(self, peer):
+        return peer.running.consensus.voting.votes_from <= peer.replica.sealed.number + 1

@@ -1,0 +1,102 @@
+"""Each oracle reports a run in which its guarantee is broken on purpose."""
+
+import pytest
+from campaigns.byzantine.acts import Burst, Vanish
+from campaigns.byzantine.case import TRADER, Case, Rule, World
+from campaigns.byzantine.reduction import reduce
+from campaigns.byzantine.scenario import TRADES, play
+from campaigns.fuzz.sabotage import replaced, wrapped
+
+from gossipbook.consensus.engine import ConsensusEngine
+from gossipbook.errors import ProtocolViolation
+from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.peering import Peering, Pong
+from gossipbook.signing.head_check import HeadCheck
+from gossipbook.sync.block_exchange import BlockExchange
+from gossipbook.sync.state_sync import StateSync
+
+pytestmark = pytest.mark.long
+
+MEMBER_CASE = Case(1, World("member"))
+
+
+def ignore(*_):
+    return None
+
+
+def refuse(*_):
+    raise ProtocolViolation("a fault of the test")
+
+
+def answer_often(on_ping, peering, link, ping):
+    on_ping(peering, link, ping)
+    for _ in range(30):
+        peering._outbox.send(link.id, Pong(0, 0))
+
+
+def keep_forever(on_ping, peering, link, ping):
+    on_ping(peering, link, ping)
+    vars(peering).setdefault("leak", []).append([ping] * 20)
+
+
+FAULTS = {
+    "ban": (replaced(AntiEntropy, "on_compare", refuse), MEMBER_CASE),
+    "final": (replaced(ConsensusEngine, "on_votes", ignore), MEMBER_CASE),
+    "sign": (replaced(HeadCheck, "on_your_head", ignore), MEMBER_CASE),
+    "newcomer": (replaced(StateSync, "on_get_chunk", ignore), MEMBER_CASE),
+    "ledger": (replaced(BlockExchange, "on_get_block", ignore), MEMBER_CASE),
+    "traffic": (wrapped(Peering, "on_ping", answer_often), MEMBER_CASE),
+    "memory": (wrapped(Peering, "on_ping", keep_forever), Case(1, World("member", idle_s=70))),
+    "exception": (replaced(AntiEntropy, "on_compare", lambda *_: 1 // 0), MEMBER_CASE),
+}
+
+
+@pytest.mark.parametrize("oracle", FAULTS)
+def test_oracle_reports_its_fault(oracle, monkeypatch):
+    sabotage, case = FAULTS[oracle]
+    sabotage(monkeypatch)
+    assert play(case).violation.oracle == oracle
+
+
+def test_endless_loop_is_reported(monkeypatch):
+    monkeypatch.setattr("campaigns.byzantine.watchdog.LIMIT_CPU_S", 1)
+    monkeypatch.setattr("campaigns.byzantine.cluster.ByzantineCluster.step", ignore)
+    assert play(MEMBER_CASE).violation.oracle == "hang"
+
+
+def test_second_history_is_reported(monkeypatch):
+    """With a quorum of two, each side of a partition finalizes its own seal."""
+    monkeypatch.setattr("gossipbook.log.seal.quorum_of", lambda *_, **__: 2)
+    monkeypatch.setattr("gossipbook.replica.membership.quorum_of", lambda *_, **__: 2)
+
+    class Split:
+        at = "trade"
+
+        def begin(self, cluster):
+            cluster.partition({0, 1, TRADER}, {2, 3})
+            for index in (0, 2):
+                cluster.submit(index, TRADES)
+            return 5
+
+    assert play(Case(1, acts=(Split(),))).violation.oracle == "history"
+
+
+def test_stall_beyond_the_fault_model_is_no_violation():
+    outcome = play(Case(1, World(restarted=1, store="lost"), acts=(Vanish("change"),)))
+    assert outcome.violation is None and not outcome.is_complete
+
+
+def test_reduction_keeps_only_the_cause(monkeypatch):
+    def fail_on_high_view(on_compare, anti_entropy, link, compare):
+        assert compare.view < 1_000
+        on_compare(anti_entropy, link, compare)
+
+    wrapped(AntiEntropy, "on_compare", fail_on_high_view)(monkeypatch)
+    cause = Rule("Compare.view", "+1000")
+    rules = (
+        Rule("Pong", "delay"),
+        Rule("Compare.view", "+1000", once=True),
+        Rule("News", "replay"),
+    )
+    drawn = Case(1, World("member", changes=("list",)), rules, (Burst(),))
+    assert reduce(play(drawn)).case == Case(1, rules=(cause,))

@@ -1,0 +1,83 @@
+"""Generated cases that once violated a guarantee. Add each case that a run prints."""
+
+import pytest
+from campaigns.byzantine.acts import (
+    Burst,
+    Crowd,
+    Equivocate,
+    Lag,
+    Misstate,
+    Relink,
+    Restart,
+    Twin,
+    Vanish,
+)
+from campaigns.byzantine.case import Case, Rule, World
+from campaigns.byzantine.scenario import play
+
+pytestmark = pytest.mark.long
+
+CASES = {
+    "overstated head": Case(1, World("member"), (Rule("YourHead.head.length", "+1"),)),
+    "overstated head on each new link": Case(
+        9, World("member"), (Rule("YourHead.head.length", "+1000", once=True),), (Relink(),)
+    ),
+    "fork while a long burst is sealed": Case(
+        3, World("member"), acts=(Burst(entries=2_049, due_s=0.5, fork_after_s=0.08),)
+    ),
+    "checkpoint vote in another view": Case(1, rules=(Rule("StateVotes.votes.*.view", "+1"),)),
+    "more authors than fit into a seal": Case(
+        2, World("member", is_open=True), acts=(Crowd(authors=1_025, depends_on="highest"),)
+    ),
+    "two keys that depend on each other": Case(
+        1, World("member", is_open=True), acts=(Crowd(authors=2, depends_on="previous"),)
+    ),
+    "cycle of dependencies through a fork": Case(
+        0, World("member"), acts=(Equivocate(side=(0, 1, 2)),)
+    ),
+    "valid entries just before the idle traffic is measured": Case(
+        10_733, acts=(Burst(at="idle", size_bytes=131_073),)
+    ),
+    "witness that spoils and repeats its own statements": Case(
+        9_021, rules=(Rule("Entry.kind", "zero"),), acts=(Misstate(),)
+    ),
+    "branch that does not extend the pruned log": Case(
+        11_495,
+        World(changes=("admit",)),
+        (Rule("GetChunk.place", "+1"),),
+        (Restart("restart", "lost"), Burst(at="join", size_bytes=104_616), Vanish("trade")),
+    ),
+    "newcomer that passes on a branch which all then drop": Case(
+        103_336_993_997_201,
+        World(changes=("promote",), restarted=2),
+        acts=(
+            Restart("restart", "lost"),
+            Burst(at="restart", size_bytes=262_145, due_s=0.5),
+            Lag(),
+        ),
+    ),
+    "request that is answered in part": Case(
+        1_090,
+        World(lifts_bans=False),
+        (Rule("Handovers.certificates.*.votes.*.signature", "random"),),
+        (
+            Restart("restart", "lost"),
+            Burst(at="idle", size_bytes=4_194_305, due_s=1_000_000),
+            Restart("start"),
+            Twin("start", side=(4,)),
+        ),
+    ),
+    "response cut short, without pongs": Case(
+        30_748, rules=(Rule("Pong", "withhold"),), acts=(Burst(size_bytes=4_194_305, due_s=5),)
+    ),
+    "trickled old checkpoint": Case(
+        1, World("member", resting_orders=1_500), (Rule("Chunk", "trickle"),), (Lag(),)
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_guarantees_hold(name):
+    outcome = play(CASES[name])
+    outcome.check()
+    assert outcome.is_complete

@@ -1,0 +1,65 @@
+"""With a defence removed from the product, the cases that the sweep generates find the hole."""
+
+import pytest
+from campaigns.byzantine.scenario import play
+from campaigns.byzantine.sweep import act_shards, play_fields
+
+from gossipbook.gossip.claims import ClaimTimer
+from gossipbook.log.seal import is_certificate
+from gossipbook.log.void_entries import VoidEntries
+from gossipbook.replica.delivery import DeliveryQueue
+from gossipbook.signing.guard import SigningGuard
+from gossipbook.signing.length_claims import LengthClaims
+
+pytestmark = pytest.mark.long
+
+
+def first_violated_oracle(outcomes):
+    return next((outcome.violation.oracle for outcome in outcomes if outcome.violation), None)
+
+
+def play_shard(name):
+    return map(play, act_shards()[name])
+
+
+def test_sweep_finds_head_claim_that_never_expires(monkeypatch):
+    monkeypatch.setattr(ClaimTimer, "wait", lambda *_, **__: 0)
+    monkeypatch.setattr(LengthClaims, "withdraw", lambda *_: None)
+    assert first_violated_oracle(play_fields(["YourHead.head.length"])) == "sign"
+
+
+def test_sweep_finds_head_claim_that_stops_votes(monkeypatch):
+    may_vote = property(lambda guard: guard.is_confirmed or guard.is_forked)
+    monkeypatch.setattr(SigningGuard, "may_vote", may_vote)
+    monkeypatch.setattr(LengthClaims, "withdraw", lambda *_: None)
+    cases = act_shards()["fresh links, member"]
+    about_heads = [case for case in cases if case.rules[0].path.startswith("YourHead")]
+    assert first_violated_oracle(map(play, about_heads)) == "final"
+
+
+def test_sweep_finds_fork_that_voids_more_of_a_seal_than_is_kept(monkeypatch):
+    def buffer_only(void_entries, entries):
+        for entry in entries:
+            void_entries.offer(entry)
+
+    monkeypatch.setattr(VoidEntries, "keep", buffer_only)
+    monkeypatch.setattr(VoidEntries, "awaited_id", property(lambda _: b"", lambda *_: None), False)
+    assert first_violated_oracle(play_shard("forked long bursts, member")) == "final"
+
+
+def test_sweep_finds_certificate_that_needs_checkpoint_votes_of_one_view(monkeypatch):
+    def in_one_view(votes, *more):
+        return len({vote.view for vote in votes}) == 1 and is_certificate(votes, *more)
+
+    monkeypatch.setattr("gossipbook.replica.checkpoint.is_certificate", in_one_view)
+    assert first_violated_oracle(play_fields(["StateVotes.votes.*.view"])) == "certificate"
+
+
+def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
+    monkeypatch.setattr(DeliveryQueue, "held_bytes", lambda *_: 0)
+    assert first_violated_oracle(play_shard("held back, member")) == "memory"
+
+
+def test_sweep_finds_statement_that_holds_on_the_word_of_one_witness(monkeypatch):
+    monkeypatch.setattr("gossipbook.replica.names.roster.statements_needed", lambda _: 1)
+    assert first_violated_oracle(play_shard("misstatements, witness")) == "roster"

@@ -1,0 +1,46 @@
+"""A sample of generated cases that is small enough for the quick tests."""
+
+import pytest
+from campaigns.byzantine.__main__ import main, parse_case
+from campaigns.byzantine.acts import Burst, Crowd, Misstate, Relink, Twin, Vanish
+from campaigns.byzantine.case import Case, Rule, World
+from campaigns.byzantine.drawing import draw_case
+from campaigns.byzantine.scenario import play
+from campaigns.byzantine.sweep import staged
+
+SAMPLE = {
+    "votes": staged([Rule("Votes.seals.*.time_ms", "-1"), Rule("Compare.view", "max")], "witness"),
+    "payloads": staged([Rule("Commands.placements.*.price", "max")], "member"),
+    "dependencies": staged([Rule("Entry.names.*.1", "+1")], "witness"),
+    "state sync": staged([Rule("Chunk.data", "random"), Rule("Seals", "replay")], "member"),
+    "tunnels": staged([Rule("Seeking.time_ms", "+1000")], "witness"),
+    "twin": Case(1, World(changes=("promote",)), acts=(Twin(side=(0, 1)),)),
+    "burst": Case(2, acts=(Burst(entries=257, due_s=0.5, fork_after_s=0.1),)),
+    "crowd": Case(3, World("member", is_open=True), acts=(Crowd(authors=9, forks=True),)),
+    "statements": Case(5, acts=(Misstate(),)),
+    "fresh links": Case(
+        4,
+        World("member", restarted=1, store="lost"),
+        (Rule("Compare.seal_number", "+1000", once=True),),
+        (Relink(every_s=1), Vanish("join")),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SAMPLE)
+def test_guarantees_hold(name):
+    outcome = play(SAMPLE[name])
+    outcome.check()
+    assert outcome.is_complete
+    assert set(outcome.changed) == set(outcome.case.rules)
+
+
+@pytest.mark.long
+def test_command_plays_random_cases(capsys):
+    assert main(["3", "--first", "0"]) == 0
+    assert capsys.readouterr().out.startswith("3 runs in ")
+
+
+def test_drawn_case_is_read_back_from_its_command():
+    for case in map(draw_case, range(200)):
+        assert parse_case(case.command.split('"')[1]) == case

@@ -1,0 +1,33 @@
+"""The systematic sweep: each mutation of each field, and each act, on the way to every oracle."""
+
+import pytest
+from campaigns.byzantine.scenario import play
+from campaigns.byzantine.sweep import act_shards, field_shards, play_fields
+
+pytestmark = pytest.mark.long
+
+FIELD_SHARDS = field_shards()
+ACT_SHARDS = act_shards()
+
+
+@pytest.mark.parametrize("shard", FIELD_SHARDS)
+def test_each_field_is_mutated_and_the_guarantees_hold(shard):
+    paths = FIELD_SHARDS[shard]
+    changed = set()
+    for outcome in play_fields(paths):
+        outcome.check()
+        changed.update(rule.path for rule in outcome.changed)
+    unchanged = [path for path in paths if path not in changed]
+    assert not unchanged, (
+        f"no run changed {unchanged}: give these fields a stage in sweep.py in which the liar "
+        "sends them, or list them in EXEMPT in fields.py with a reason"
+    )
+
+
+@pytest.mark.parametrize("shard", ACT_SHARDS)
+def test_guarantees_hold_under_acts_and_honest_faults(shard):
+    for case in ACT_SHARDS[shard]:
+        outcome = play(case)
+        outcome.check()
+        if case.world.liar == "member":  # then at most one witness is faulty
+            assert outcome.is_complete, case.command

@@ -1,0 +1,352 @@
+"""The seed corpus: valid inputs for each fuzz target.
+
+The seeds are the examples of ``docs/reference/wire.md``, the pool's presigned entries, and scripts
+that reach the protocol's longer code paths.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+
+from campaigns.fuzz.ledger_targets import EXTENDED, FUNDED, OWNER, ROWS, TRADED
+from campaigns.fuzz.pool import pool_of
+from campaigns.fuzz.scenarios import scripts
+from campaigns.fuzz.script import ATTACKERS, MEMBERS_ONLY
+from reference.authors import GENESIS
+from support.message_examples import (
+    CERTIFICATE,
+    CHECKPOINT,
+    EXAMPLES,
+    PROOF,
+    PROPOSAL,
+    RUN,
+    SEAL,
+    SEALED,
+    STATE_VOTES,
+    UPGRADE_SEAL,
+    UPGRADED,
+    WITNESSES,
+)
+from support.scenario import trade
+
+import gossipbook as gb
+from gossipbook.book.holdings import inherited, pack_holdings
+from gossipbook.book.payload import Cancellation, Placement, Replacement, encode_payload
+from gossipbook.book.snapshot import decode_market
+from gossipbook.book.trade_columns import TradeColumns
+from gossipbook.continuation.last_word import LastWord
+from gossipbook.encoding import encode
+from gossipbook.identity import Keypair
+from gossipbook.ledger.rows import encode_rows
+from gossipbook.ledger.tree import Segment, Span, append, block_id, pack_references
+from gossipbook.log.entry import encode_run
+from gossipbook.log.seal import Seal, SealId, pack_votes
+from gossipbook.protocol.messages import encode_message
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.extension import MarketLedger
+from gossipbook.replica.listing import encode_listing
+from gossipbook.storage.tape import write_tape
+from gossipbook.transport import join_frames
+from gossipbook.transport.framing import framed
+from gossipbook.transport.handshake import Hello, encode_proof, encode_refusal
+
+ORDERS = (
+    Placement(0, 0, 100, 3, 3, 1 << 40),
+    Placement(1, 1, 0, 3, 1),
+    Cancellation(0, 1_000, 255),
+    Replacement(1, 0, 1, 99, 0, 2),
+    Replacement(1, 0, 1, 0, 0, 0, 1 << 41),
+)
+"""One command of each form that does not occur in the presigned logs."""
+
+ADDRESSES = (
+    b"203.0.113.5:7000",
+    b":7000",
+    b"0.0.0.0:1",
+    b"[::]:65535",
+    b"[2001:db8::5]:7000",
+    b"[fe80::1%eth0]:80",
+    b"localhost:7000",
+    b"example.org:00080",
+    b"127.0.0.1:7000",
+    "b\u00fccher.example:7000".encode(),
+)
+
+
+WEB_ORDERS = (
+    b'{"market": "TEA", "side": "buy", "price": "9.50", "quantity": 3}',
+    b'{"market":"TEA","side":"sell","quantity":"1e2","type":"market"}',
+    b'{"market": "TEA", "side": "buy", "price": 0.1, "quantity": 1, "time_in_force": "ioc"}',
+    b'{"market":"TEA","side":"buy","price":5,"quantity":1,"post_only":true,"expires_s":1.5}',
+)
+
+TIMES = (
+    b"2030-01-31",
+    b"2030-01-31T17:30:00.250+01:00",
+    b"2030-01-31 16:30:00 UTC",
+    b"20300131T1730-0530",
+    b"2030-W05-4t16z",
+)
+
+TOML_DOCUMENTS = (
+    b'name = "a.b # c"  # it\'s\n[[markets]]\nfunds = { cash = 1_000, quantity = "0.5" }\n',
+    b"a.b.'c.d' = [[1.5, 2.5], [true]]\nopens = 2030-01-31T17:30:00+01:00\n",
+    b'a = """' + b"x." * 40 + b'\\"""""\n' + b"b = '''\n" + b"y." * 40 + b"''''\n",
+)
+
+REVISIONS = (
+    b"revision BBB 0.01 5 allow",
+    b"revision AAA 0.001 0.5 cancel-both\nrevision AAA 0.0001 0.5 cancel-both",
+    b"a comment\nrevision BBB 1e2 1 cancel-resting\nrevision CCC 1 1 allow",
+    b"revision BBB 0.5 1 allow\nhours 1767225600000 1767229200000\nfunds * 5 500.5",
+    b"revision AAA 1 1 allow\nfunds %b 5 0\nhours 0 1" % OWNER.hex().encode(),
+)
+
+
+@cache
+def seeds(target: str) -> tuple[bytes, ...]:
+    """Return a target's seeds, which are the same in every process."""
+    return tuple(dict.fromkeys(_SEEDS[target]()))
+
+
+def write_seeds(target: str, folder: Path) -> None:
+    """Write a target's seeds into a libFuzzer corpus folder."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for number, data in enumerate(seeds(target)):
+        (folder / f"seed-{number:03}").write_bytes(data)
+
+
+# -------------------------------------------------------------------- by target
+
+
+def _messages() -> Iterator[bytes]:
+    return map(encode_message, EXAMPLES)
+
+
+def _runs() -> Iterator[bytes]:
+    yield RUN
+    pool = pool_of(GENESIS, ATTACKERS)
+    for author in pool.authors:
+        for branch in range(4):
+            entries = pool.entries_of(author, branch)
+            yield from (encode_run(entries), encode_run(entries[:1]), encode_run(entries[-2:]))
+
+
+def _proofs() -> Iterator[bytes]:
+    assert PROOF is not None
+    yield PROOF.encode()
+    pool = pool_of(GENESIS, ATTACKERS)
+    for author in pool.authors:
+        yield from pool.proofs[author]
+
+
+def _geneses() -> Iterator[bytes]:
+    yield GENESIS.encode()
+    yield MEMBERS_ONLY.encode()
+    market = gb.Market("BTC-USD", tick_size="0.01", lot_size="0.0001", self_trade="cancel-both")
+    markets = [market, gb.Market("X", lot_size=1_000)]
+    genesis = gb.Genesis(
+        "d\u00e9mo", markets, witnesses=[WITNESSES[0].author], checkpoint_every=300
+    )
+    yield genesis.encode()
+    end = gb.Continued((bytes(32), bytes(32)), 8, 7, bytes(32), bytes(32), 3, bytes(32))
+    yield genesis.changed(continues=end).encode()
+    yield gb.Genesis("terms", [FUNDED, gb.Market("X", closes=gb.HALTED)], [OWNER]).encode()
+
+
+def _statements() -> Iterator[bytes]:
+    first, second, third = (bytes([number]) * 32 for number in (1, 2, 3))
+    names = [[0, first, 1, b"ann"], [0, third, 2, b"Ann"], [2, second, 1, b"b.c"]]
+    successions = [[1, first, 1, second], [1, second, 2, first], [3, third, 0, b""]]
+    for rows in ([], names, successions, [*names, *successions, [4, first, 1, b""]]):
+        yield encode([6, *rows])
+
+
+def _listings() -> Iterator[bytes]:
+    for size in ("0.01", "5", "1000"):
+        for policy in ("allow", "cancel-both"):
+            market = gb.Market("SOL" if policy == "allow" else "AAA", size, size, policy)
+            yield from (encode_listing(market, GENESIS), encode([3, market.fields()]))
+    for changes in ({}, {"tick_size": "0.5"}, {"funds": None}, {"opens": None, "closes": None}):
+        yield encode_listing(replace(FUNDED, **changes), GENESIS)
+
+
+def _holdings() -> Iterator[bytes]:
+    traded = decode_market(TRADED).holdings
+    yield pack_holdings(traded)
+    for new in (WITNESSES[1].author, Keypair.from_seed(b"\x09" * 32).peer_id):
+        yield pack_holdings(inherited(traded, FUNDED, old=OWNER, new=new, resting=()))
+
+
+def _last_words() -> Iterator[bytes]:
+    keypair = Keypair.from_seed(b"\x01" * 32)
+    for number, view in ((0, 0), (1, 0), (7, 1), (812, 3), (1 << 40, 9)):
+        last_word = LastWord(keypair.peer_id, number, SealId(bytes(32)), view, SealId(bytes(32)))
+        yield str(last_word.signed_by(keypair, bytes(32))).encode()
+
+
+def _payloads() -> Iterator[bytes]:
+    yield encode_payload(ORDERS)
+    yield encode_payload(ORDERS, client_ids=[7, 7, 0, 1 << 62, 8])
+    pool = pool_of(GENESIS, ATTACKERS)
+    for author in pool.authors:
+        for branch in range(4):
+            yield from (entry.payload for entry in pool.entries_of(author, branch))
+
+
+def _seals() -> Iterator[bytes]:
+    yield SEAL.encode()
+    yield UPGRADE_SEAL.encode()
+    yield pack_votes(CERTIFICATE)
+    yield pack_votes([PROPOSAL])
+    yield pack_votes(STATE_VOTES)
+    pool = pool_of(GENESIS, ATTACKERS)
+    proofs = [pool.proofs[author][0] for author in pool.authors[:2]]
+    yield Seal.make(GENESIS.network_id, 2, SEAL.id, 0, SEAL.logs[:1], proofs[:1]).encode()
+    yield Seal.make(GENESIS.network_id, 2, SEAL.id, 0, ()).encode()
+
+
+def _tapes() -> Iterator[bytes]:
+    for orders, witnesses in ((0, 0), (2, 0), (5, 0), (3, 1)):
+        genesis = gb.Genesis("scenario", [gb.Market("ONE"), gb.Market("TWO")])
+        cluster = gb.sim.Cluster(genesis, peers=2, seed=1, witnesses=witnesses)
+        cluster.run_for(1)
+        trade(cluster, orders, at=[0, 1])
+        cluster.run_until_converged()
+        peer = cluster.peers[0]
+        file = io.BytesIO()
+        entries, seals = peer.replica.merged_entries(), peer.final_seals
+        write_tape(file, cluster.genesis, entries, seals=seals, book_root=peer.root)
+        yield file.getvalue()
+    file, later = io.BytesIO(), WITNESSES[0].branch(2).write()
+    write_tape(file, SEALED, [later], checkpoint=CHECKPOINT, book_root=bytes(32))
+    yield file.getvalue()
+    file = io.BytesIO()
+    write_tape(file, SEALED, [], checkpoint=EXTENDED, book_root=bytes(32))
+    yield file.getvalue()
+
+
+def _trade_rows() -> Iterator[bytes]:
+    yield ROWS
+    takers, makers = [OWNER] * 3, [author.author for author in (*WITNESSES, WITNESSES[1])]
+    for spread in (1, 1 << 8, 1 << 16, 1 << 40):  # each width of a column
+        columns = TradeColumns(takers, makers, *[[7, 7 + spread, 8]] * 14)
+        yield encode_rows(SEALED.markets[0], spread, columns._replace(taker_sides=[0, 1, 0]))
+
+
+def _blocks() -> Iterator[bytes]:
+    segments = [Segment(Span(first, first + 2, first + 3, 5, 6), ROWS) for first in range(0, 16, 2)]
+    return (block.data for block in append((), segments, sealed_ms=7)[1])
+
+
+def _extensions() -> Iterator[bytes]:
+    extension = EXTENDED.extension
+    assert extension is not None
+    totals = [MarketLedger(total.trades, total.commands) for total in EXTENDED.totals]
+    variants = extension, extension._replace(approvals=()), extension._replace(ledgers=(*totals,))
+    return (variant.encode()[1:] for variant in variants)
+
+
+def _checkpoints() -> Iterator[bytes]:
+    yield from (checkpoint.encode() for checkpoint in UPGRADED.checkpoints)
+    yield replace(EXTENDED, beside=next(_local_metadata())).encode()
+
+
+def _missed() -> Iterator[bytes]:
+    """Yield encoded ``MissedOrders`` records for each order type, with a cancellation and a
+    replacement.
+    """
+    changes = [b"9 7 0 0 0 0 0 0 0", b"9 8 0 5 1 101 4 0 0"]
+    for order_type in range(4):
+        orders = [b"0 0 0 100 5 %d 0 7 2 0" % order_type, b"5 1 1 99 3 %d 9 8 0 1" % order_type]
+        gap = b"1 3 %d 10 %d" % (order_type - 1, order_type % 2)
+        yield encode([SEALED.markets[0].fields(), gap, orders, changes[:order_type]])
+
+
+def _local_metadata() -> Iterator[bytes]:
+    assert EXTENDED.extension is not None
+    closed = [0, 9, 0, 1, 0, b"100", b"5", b"2", b"requested", 7]
+    anchors = [[b"AAA", pack_references(EXTENDED.extension.ledgers[0].roots[:1])]]
+    for missed in _missed():
+        yield encode([1, b"", closed, [3, 0, b"late"], encode([[missed], anchors])])
+
+
+def _salvaged() -> Iterator[bytes]:
+    """Yield ledger rows in SQLite's record format, with timestamps of 0, 1 and 2 bytes."""
+    for time_type, time in ((8, b""), (1, b"\7"), (2, b"\1\0")):
+        yield bytes([4, 76, time_type, 12 + 2 * 4]) + block_id(b"data") + time + b"data"
+    yield bytes([6, 76, 1, 0x81, 0x80, 0]) + bytes(33)  # a row that overflows its page
+
+
+def _handshakes() -> Iterator[bytes]:
+    keypair = Keypair.from_seed(b"\x01" * 32)
+    for genesis in (GENESIS, MEMBERS_ONLY):
+        for expected, address in ((None, None), (keypair.peer_id, b"203.0.113.5:7000")):
+            hello = Hello(genesis.network_id, keypair.peer_id, bytes(32), expected, address)
+            yield hello.encode()
+        yield from (encode_refusal(reason, genesis.network_id) for reason in range(4))
+    yield encode_proof(bytes(64))
+
+
+def _join_frames() -> Iterator[bytes]:
+    key = Keypair.from_seed(b"\x01" * 32).peer_id
+    frames = [
+        join_frames.Knock(key[:12], bytes(32)),
+        join_frames.Identity(key, bytes(32), bytes(64)),
+        join_frames.Request(key, bytes(8), "José", b"", bytes(64)),
+        join_frames.Request(key, bytes(8), "bob", GENESIS.network_id, bytes(64)),
+        join_frames.Welcome("gossipbook network 1", f"7:{key.hex()}"),
+        join_frames.Waiting("ben must approve"),
+        join_frames.Refusal("it was revoked"),
+    ]
+    return map(join_frames.encode_frame, frames)
+
+
+def _streams() -> Iterator[bytes]:
+    for limit in (0, 7, 63):
+        for cuts in ((), (1, 2, 3), (4, 4, 9, 0, 2)):
+            head = bytes([limit, len(cuts), *cuts, *[0, 1] * 8][: 2 + 2 * len(cuts) + 1])
+            yield head + framed([b"", b"frame", bytes(8), bytes(64)])
+
+
+def _rows() -> Iterable[bytes]:
+    random = SeededRandom(2)
+    return [random.bits(8 * 80).to_bytes(80, "big") for _ in range(20)]
+
+
+_SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
+    "encoding": lambda: [*_messages(), *_payloads()],
+    "message": _messages,
+    "run": _runs,
+    "seal": _seals,
+    "proof": _proofs,
+    "genesis": _geneses,
+    "listing": _listings,
+    "statements": _statements,
+    "word": _last_words,
+    "payload": _payloads,
+    "row": _rows,
+    "tape": _tapes,
+    "handshake": _handshakes,
+    "join": _join_frames,
+    "invitation": lambda: [address + b"/" + b"a2" * 16 for address in ADDRESSES],
+    "framing": _streams,
+    "address": lambda: ADDRESSES,
+    "web_order": lambda: WEB_ORDERS,
+    "time": lambda: TIMES,
+    "toml": lambda: TOML_DOCUMENTS,
+    "rows": _trade_rows,
+    "block": _blocks,
+    "extension": _extensions,
+    "checkpoint": _checkpoints,
+    "metadata": _local_metadata,
+    "holdings": _holdings,
+    "missed": _missed,
+    "revisions": lambda: REVISIONS,
+    "salvage": _salvaged,
+    "protocol": scripts,
+}

@@ -1,0 +1,60 @@
+"""Writes the folder of a release: its public surface, its JSON, and the data that it stores.
+
+Run it once for each release, with the release's own code (``-P`` keeps this checkout's out)::
+
+    mkdir /tmp/release && git archive RELEASE gossipbook | tar -x -C /tmp/release
+    PYTHONPATH=/tmp/release:tests:. .venv/bin/python -P -m compatibility.released.freeze \\
+        tests/compatibility/released/RELEASE
+
+The writers import some internal modules by their current paths, so ``tests/`` must have the same
+module layout as the release. To reproduce an older folder, run the writers from a checkout of the
+commit that added it, such as 681879e for 9066402d, 7db127d for 0339918, and b371c46 for ec9ea32.
+
+A release's folder never changes. The tests in this directory discover it by its files.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from compatibility.released.http_api import http_api
+from compatibility.released.metrics import metrics
+from compatibility.released.printed import printed
+from compatibility.released.surface import one_line_each, surface
+from compatibility.released.write import write_key, write_networks, write_stores
+from compatibility.released.write_continued import write_continued_stores
+from compatibility.released.write_exports import write_backups, write_cursors
+from compatibility.released.write_folders import write_member_folders
+from compatibility.released.write_ledgers import write_ledger_stores
+from compatibility.released.write_pickles import write_pickles
+
+import gossipbook as gb
+
+CHECKOUT = Path(__file__).resolve().parents[3]
+
+
+def freeze(folder: Path) -> None:
+    if Path(gb.__file__).resolve().is_relative_to(CHECKOUT):
+        raise SystemExit(
+            "gossipbook was imported from this checkout: put the release on PYTHONPATH"
+        )
+    folder.mkdir()
+    write_each(folder, write_stores, write_continued_stores, write_ledger_stores, write_pickles)
+    write_networks(folder)  # also describes the network files of the continued stores
+    write_key(folder)
+    write_each(folder, write_cursors, write_backups, write_member_folders)
+    for describe in (surface, printed, http_api, metrics):
+        (folder / f"{describe.__name__}.json").write_text(one_line_each(describe()))
+
+
+def write_each(folder: Path, *writers: Callable[[Path, Path], None]) -> None:
+    for writer in writers:
+        with TemporaryDirectory() as scratch:
+            writer(folder, Path(scratch))
+
+
+if __name__ == "__main__":
+    freeze(Path(sys.argv[1]))

@@ -1,0 +1,60 @@
+"""The folders that a release's `start` and `join` left behind resume in this version.
+
+``write_folders.py`` wrote them, and describes their trades. Unpacking makes the founder's folder a
+copy; ``tests/compatibility/upgrade/`` resumes one that has stayed in place.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from compatibility.released.members import Members, can_isolate
+from compatibility.released.stores import HERE, named, read_json, unpack_tar
+from compatibility.released.write import LONG, clock_from
+from compatibility.released.write_folders import TERMS
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+
+pytestmark = pytest.mark.parametrize("packed", sorted(HERE.glob("*/folders.tar.gz")), ids=named)
+
+
+@virtual_time
+@pytest.mark.parametrize(
+    ("name", "funds"), [("ann", (11, 5_900)), ("bob", (6, 6_200)), ("José", (11, 5_900))]
+)
+async def test_peer_opens_the_files_in_a_member_folder(
+    packed: Path, name: str, funds: tuple[int, int], tmp_path: Path
+) -> None:
+    unpack_tar(packed, tmp_path)
+    folder, clock = tmp_path / name, clock_from(LONG.timestamp())
+    genesis, key = gb.Genesis.load(folder / "market.network"), gb.Keypair.load(folder / "me.key")
+    async with gb.open_peer(genesis, key, store=folder / "me.db", clock=clock) as peer:
+        assert peer.damage == () and peer.all_names[peer.peer_id] == name
+        assert peer.available("HONEY") == funds
+        assert [trade.price for trade in await peer.ledger("HONEY")] == [100, 100]
+        assert peer.book("HONEY").best_ask == gb.PriceLevel(150, 2, 1)
+
+
+@pytest.mark.long
+def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
+    if not can_isolate():
+        pytest.skip("the stored addresses need a network namespace, and so root and iproute2")
+    unpack_tar(packed, tmp_path)
+    invitation = read_json(packed.with_name("folders.json"))["invitation"]
+    keys = {file: file.read_bytes() for file in tmp_path.glob("*/me.key")}
+    with Members(tmp_path, isolated=True) as members:
+        ann = members.run("ann", "start", *TERMS)
+        assert not ann.ask("status")["can_sign"], "a copy waits for a member to confirm its log"
+        for name in ("bob", "José"):
+            members.run(name, "join", invitation)
+        members.trade("ann", "José", final_count=3)
+
+        assert "has restarted" in members.fail("dan", "join", invitation)
+        members.run("dan", "join", ann.ask("invite")["invitation"])
+        members.trade("dan", "ann", final_count=4)
+        members.stop(*members.running)
+        assert members.positions("dan") == {"ann": 1, "bob": -2, "José": 2, "dan": -1}
+        assert members.positions("bob")["host"] == 1
+    assert len(keys) == 4 and keys == {file: file.read_bytes() for file in keys}

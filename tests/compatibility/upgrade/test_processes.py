@@ -1,0 +1,132 @@
+"""Processes of a release are upgraded over TLS on loopback, while trading continues."""
+
+from itertools import pairwise, product
+from pathlib import Path
+from random import Random
+
+import pytest
+import trio
+from campaigns.e2e.club import LEDGER_PAGE, Club, open_club
+from campaigns.e2e.incidents import approve, units_refined
+from campaigns.e2e.machines import TODAY, Machine, source_of
+from compatibility.released.members import Members
+from compatibility.upgrade.mixed_network import RELEASE_0_3, RELEASE_0_5
+from support.trio_peers import until
+from support.virtual_time import real_time
+
+import gossipbook as gb
+from gossipbook.gossip.capabilities import TOO_OLD
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(scope="module")
+def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source folder of the previous release."""
+    return source_of(RELEASE_0_5, tmp_path_factory.mktemp("source") / RELEASE_0_5)
+
+
+@real_time
+async def test_rolling_upgrade_from_0_5_keeps_trading_and_the_whole_ledger(
+    previous: Path, tmp_path: Path
+) -> None:
+    """Trades are final and pruned before, and each upgraded witness is needed for a quorum."""
+    async with open_club(tmp_path, previous, orders_per_s=4.0, checkpoint_every=32) as club:
+        first = club.machines[0]
+        assert (await first.command("--version")).endswith(" 0.5.0")
+        await until_more_trades(club, first)
+        await until(lambda: any(first.disk.glob("*.ledger")), "a checkpoint", within_s=60)
+        await first.stop()
+        for machine, following in pairwise([*club.machines, None]):
+            machine.software = TODAY
+            await club.start(machine)
+            await club.until_healthy()
+            if following is not None:
+                await following.stop()
+            await until_more_trades(club, machine)
+        assert (await first.command("--version")).endswith(f" {gb.__version__}")
+        for machine, symbol in product(club.machines, club.symbols):
+            assert (await machine.ask(f"ledger 1 in {symbol}"))["first"] == 0
+        await club.finish()
+    check_no_bans(tmp_path)
+
+
+def test_each_version_admits_a_guest_of_the_other_and_resumes_its_folders(
+    previous: Path, tmp_path: Path
+) -> None:
+    """Ann changes her version while no member is online, so only her folder vouches for her log."""
+    with Members(tmp_path) as members:
+        first = members.host("ann", "--listen", "127.0.0.1:0", software=previous)
+        listen = "--listen", first.partition("/")[0]
+        members.run("bob", "join", first, software=TODAY)
+        members.trade("ann", "bob", final_count=1)
+        members.stop("ann", "bob")
+
+        second = members.host("ann", *listen, software=TODAY)
+        members.run("José", "join", second, software=previous)
+        members.trade("ann", "José", final_count=2)
+        members.stop("ann", "José")
+
+        members.host("ann", *listen, software=previous)
+        members.run("bob", "join", first, software=previous)
+        members.run("José", "join", second, software=TODAY)
+        members.trade("José", "bob", final_count=3)
+        for name in members.running:
+            assert members.positions(name) == {"ann": -2, "bob": 2, "José": 0}
+    check_no_bans(tmp_path)
+
+
+@real_time
+async def test_upgrade_from_0_3_begins_with_a_quorum_and_ends_with_equal_ledgers(
+    tmp_path: Path,
+) -> None:
+    software = source_of(RELEASE_0_3, tmp_path / RELEASE_0_3)
+    async with open_club(tmp_path, software, orders_per_s=1.0) as club:
+        await until_traded(club, "TEA")
+        *quorum, last = club.machines
+        for machine in quorum:
+            await machine.stop()
+            machine.software = TODAY
+        for machine in quorum:
+            await club.start(machine)
+        await until(
+            lambda: any(TOO_OLD in log.read_text() for log in tmp_path.glob("*.log")),
+            "the refusal is logged",
+            within_s=60,
+        )
+        await last.stop()
+        last.software = TODAY
+        await club.start(last)
+        await club.until_healthy()
+        with trio.fail_after(60):
+            while not (await club.machines[0].ask("status"))["upgrade"]["active"]:
+                await trio.sleep(0.25)
+
+        await approve(club, "list JAM")
+        club.symbols.append("JAM")
+        await units_refined(club, Random(0))
+        await until_traded(club, "JAM")
+        await club.finish()
+
+
+def check_no_bans(folder: Path) -> None:
+    for log in folder.glob("*.log"):
+        assert "broke a rule" not in log.read_text(), log
+
+
+async def until_more_trades(club: Club, machine: Machine) -> None:
+    """Wait until a peer has caught up, and its ledger has grown since."""
+
+    async def count() -> int:
+        pages = [await machine.ask(f"ledger {LEDGER_PAGE} in {symbol}") for symbol in club.symbols]
+        return sum(len(page["trades"]) for page in pages)
+
+    await club.until_healthy()
+    before = await count()
+    with trio.fail_after(60):
+        while await count() == before:
+            await trio.sleep(0.25)
+
+
+async def until_traded(club: Club, symbol: str) -> None:
+    await until(lambda: symbol in club.history.final_ids, f"a final trade in {symbol}", within_s=60)

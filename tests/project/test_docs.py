@@ -1,0 +1,199 @@
+"""Documentation tests: code examples run, links resolve, and the reference lists every public name.
+
+A page's Python blocks are written to one file, at the line numbers that they have in the page, so a
+failure reports the page's own line. pytest imports that file and then runs the tests in it. A block
+marked ``text`` is the expected output of the code above it.
+"""
+
+import importlib
+import importlib.util
+import inspect
+import re
+from pathlib import Path
+
+import pytest
+from support.programs import run_python
+
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
+PAGES = sorted(
+    page.relative_to(DOCS).as_posix()
+    for page in DOCS.rglob("*.md")
+    if "_build" not in page.relative_to(DOCS).parts
+)
+PAGES_WITH_CODE = [
+    "design/core.md",
+    "guides/asyncio.md",
+    "guides/ledger.md",
+    "guides/markets.md",
+    "guides/trading_program.md",
+    "tutorial.md",
+]
+PAGES_OUTSIDE_DOCS = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    "bench/README.md",
+    "examples/README.md",
+]
+PAGES_ABOUT_OLD_RELEASES = [
+    "docs/operations/upgrades.md",
+    "docs/reference/wire.md",
+    "CHANGELOG.md",
+]
+ALL_PAGES = [*(f"docs/{page}" for page in PAGES), *PAGES_OUTSIDE_DOCS]
+
+OLD_RELEASE = re.compile(r"(?<![\d.])0\.[1-4](?:\.\d)?\b(?!\s(?:[mµ]?s\b|[kMG]B|%|to\s\d))")
+"""A number from 0.1 to 0.4 that is not a measurement."""
+
+NOTHING_COLLECTED = 5
+"""pytest's exit status for a file that imports successfully and contains no tests."""
+
+
+def test_every_page_with_python_blocks_is_executed() -> None:
+    assert [page for page in PAGES if "```python\n" in text_of(page)] == PAGES_WITH_CODE
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("page", PAGES_WITH_CODE)
+def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) -> None:
+    file = tmp_path / f"test_{Path(page).stem}.py"
+    file.write_text(code_of(page))
+    options = ["-q", "-s", "-W", "error", "-p", "no:cacheprovider"]
+    done = run_python("-m", "pytest", *options, file.name, cwd=tmp_path)
+    tests = re.findall(r"^(?:async )?def test_|^Test\w+ = ", code_of(page), re.MULTILINE)
+    assert done.returncode == (0 if tests else NOTHING_COLLECTED), done.stdout + done.stderr
+    assert not tests or f"{len(tests)} passed" in done.stdout, done.stdout
+    offset = 0
+    for expected in blocks_of(page, "text"):
+        found = done.stdout.find(expected, offset)
+        assert found >= 0, f"{page} documents this output:\n{expected}\nactual:\n{done.stdout}"
+        offset = found + len(expected)
+
+
+@pytest.mark.parametrize("page", ALL_PAGES)
+def test_links_resolve_to_existing_files_and_headings(page: str) -> None:
+    source = ROOT / page
+    broken = []
+    for target, anchor in re.findall(r"\]\(([^)#\s]*)(?:#([^)\s]*))?\)", source.read_text()):
+        if "://" in target:
+            continue
+        file = source.parent / target if target else source
+        if not file.exists():
+            broken.append(target)
+        elif anchor and anchor not in anchors_of(file.read_text()):
+            broken.append(f"{target}#{anchor}")
+    assert not broken, f"{page} has broken links: {', '.join(broken)}"
+
+
+@pytest.mark.parametrize("page", sorted({*ALL_PAGES} - {*PAGES_ABOUT_OLD_RELEASES}))
+def test_page_mentions_no_old_release(page: str) -> None:
+    text = (ROOT / page).read_text()
+    if page == "docs/design/consensus.md":
+        text = re.sub(r"(?s)\n## Activation\n.*?(?=\n## )", "", text)
+    prose = re.sub(r"(?ms)^```.*?^```|^    [^\n]*|`[^`]*`", "", text)
+    found = [prose[match.start() :][:50] for match in OLD_RELEASE.finditer(prose)]
+    assert not found, f"move this from {page} to docs/operations/upgrades.md: {found}"
+
+
+@pytest.mark.parametrize(
+    "module", ["gossipbook", "gossipbook.sim", "gossipbook.sim.strategies", "gossipbook.testing"]
+)
+def test_reference_lists_every_public_name(module: str) -> None:
+    listed = names_in_the_reference()
+    public = importlib.import_module(module)
+    missing = [
+        name
+        for name in public.__all__
+        if f"{module}.{name}" not in listed and not is_listed_elsewhere(public, name, listed)
+    ]
+    assert not missing, f"docs/reference/ does not list {', '.join(missing)} of {module}"
+
+
+@pytest.mark.long
+def test_generated_reference_is_up_to_date() -> None:
+    done = run_python(DOCS / "write_reference.py", "--check")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("name", ["adversaries", "checkers"])
+def test_public_names_of_simulator_modules_in_the_reference_have_docstrings(name: str) -> None:
+    assert f"gossipbook.sim.{name}" in names_in_the_reference()
+    module = importlib.import_module(f"gossipbook.sim.{name}")
+    public = [
+        member
+        for member_name, member in vars(module).items()
+        if (inspect.isclass(member) or inspect.isfunction(member))
+        and member.__module__ == module.__name__
+        and not member_name.startswith("_")
+    ]
+    assert public
+    assert [member.__name__ for member in public if not member.__doc__] == []
+
+
+@pytest.mark.long
+def test_site_builds_without_warnings(tmp_path: Path) -> None:
+    for needed in ("sphinx", "myst_parser", "furo"):
+        if importlib.util.find_spec(needed) is None:
+            pytest.skip(f"{needed} is not installed; the extra docs brings it")
+    site, trees = tmp_path / "html", tmp_path / "trees"
+    options = ["-W", "--keep-going", "-q", "-d", trees]
+    done = run_python("-m", "sphinx", *options, DOCS, site, cwd=tmp_path)
+    assert done.returncode == 0, done.stderr
+    peers = (site / "reference/peers.html").read_text()
+    assert 'id="gossipbook.open_peer"' in peers
+    assert 'id="gossipbook.Peer.submit"' in peers
+    # Types in signatures link to their reference entry, whichever module defines them.
+    assert 'href="orders.html#gossipbook.Genesis"' in peers
+    assert 'href="peers.html#gossipbook.PeerId"' in (site / "reference/events.html").read_text()
+
+
+# -------------------------------------------------------------------- helpers
+
+
+def text_of(page: str) -> str:
+    return (DOCS / page).read_text()
+
+
+def blocks_of(page: str, language: str) -> list[str]:
+    return re.findall(rf"^```{language}\n(.*?)^```$", text_of(page), re.DOTALL | re.MULTILINE)
+
+
+def code_of(page: str) -> str:
+    """Return the page's Python blocks, with every other line of the page left empty."""
+    lines = []
+    inside = False
+    for line in text_of(page).splitlines():
+        if line.startswith("```"):
+            inside = line == "```python"
+            line = ""
+        lines.append(line if inside else "")
+    return "\n".join(lines) + "\n"
+
+
+def anchors_of(text: str) -> set[str]:
+    """Return the anchors that GitHub and MyST generate for the headings."""
+    headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def names_in_the_reference() -> set[str]:
+    """Return the qualified names that the directives in ``docs/reference`` list."""
+    names = set()
+    for page in PAGES:
+        module = ""
+        for directive, name in re.findall(r"^\.\. ([\w:]+):: (\S+)$", text_of(page), re.MULTILINE):
+            if directive == "currentmodule":
+                module = name
+            elif directive.startswith(("auto", "py:")):
+                names.add(name if name.startswith("gossipbook") else f"{module}.{name}")
+    return names
+
+
+def is_listed_elsewhere(module: object, name: str, listed: set[str]) -> bool:
+    """Return whether the name is an alias of a listed object, such as ``sim.Link``."""
+    return any(
+        getattr(module, name) is getattr(importlib.import_module(home), name, None)
+        and f"{home}.{name}" in listed
+        for home in ("gossipbook", "gossipbook.sim", "gossipbook.sim.strategies")
+    )

@@ -1,0 +1,77 @@
+"""The prompt commands that show markets, books, orders and trades."""
+
+from __future__ import annotations
+
+import trio
+from support.virtual_time import virtual_time
+from unit.cli.desks import ALICE, BOB, desk, linked
+
+pytestmark = virtual_time
+
+
+async def test_market_command_selects_current_market_ignoring_case() -> None:
+    async with desk(ALICE) as alice:
+        assert await alice.output("market") == ["trading in BTC-USD"]
+        assert await alice.output("market ETH-USD") == ["trading in eth-usd"]
+        await alice.do("buy 1 5")
+        assert (await alice.do("book")).fields["market"] == "eth-usd"
+        rows = (await alice.do("markets")).fields
+        assert rows["current"] == "eth-usd"
+        assert [(row["best_bid"], row["own_open"]) for row in rows["markets"]] == [
+            (None, 0),
+            ("5", 1),
+        ]
+
+
+async def test_book_shows_price_ladder_with_own_orders() -> None:
+    async with linked(ALICE, BOB) as (alice, bob):
+        for line in ("buy 2 49", "buy 3 49", "buy 15 48", "sell 1 101"):
+            await alice.do(line)
+        await bob.do("sell 7 51")
+        await alice.do("wait entries 5")
+        answer = await alice.do("book")
+        assert [line.text for line in answer.lines] == [
+            "BTC-USD",
+            " bid  price  ask  orders  yours",
+            "      101.0  1.0       1  #4",
+            "       51.0  7.0       1",
+            " 5.0   49.0            2  #1 #2",
+            "15.0   48.0            1  #3",
+        ]
+        assert [line.tone for line in answer.lines[2:]] == ["bad", "bad", "good", "good"]
+        assert answer.fields["asks"][0] == {"price": "51.0", "quantity": "7.0", "orders": 1}
+        assert answer.fields["root"] == alice.peer.book("BTC-USD").root.hex()
+        assert (await alice.output("book 1"))[1:3] == [
+            "bid  price  ask  orders  yours",
+            "      51.0  7.0       1",
+        ]
+        assert await alice.output("book in eth-usd") == ["eth-usd: the book is empty"]
+
+
+async def test_trades_command_shows_times_and_order_names() -> None:
+    async with desk(ALICE, clock=lambda: 3_661.5 + trio.current_time() * 0) as alice:
+        await alice.do("sell 4 49.5")
+        await alice.do("buy 1 50")
+        await alice.do("buy 2 50")
+        answer = await alice.do("trades 1")
+        assert [line.text for line in answer.lines] == [
+            "BTC-USD: 1 of 2 trades",
+            "time (UTC)           price  quantity  taker             maker",
+            "1970-01-01 01:01:01   49.5       2.0  #3     buys from  #1",
+        ]
+        (fields,) = answer.fields["trades"]
+        assert fields["time"] == fields["at"] == "1970-01-01T01:01:01.500+00:00"
+        assert (fields["own_side"], fields["price"]) == ("buy", "49.5")
+
+
+async def test_orders_all_command_shows_outcomes_and_total_count() -> None:
+    async with desk(ALICE) as alice:
+        assert await alice.output("orders") == ["no open orders (`orders all` shows closed ones)"]
+        assert await alice.output("orders all") == ["no orders are known"]
+        for line in ("buy 1 50", "sell 1 50"):
+            await alice.do(line)
+        assert await alice.output("orders all 1") == [
+            "the newest 1 of 2 orders",
+            "id  market   side  price  remaining  filled  state",
+            "#2  BTC-USD  sell   50.0        0.0     1.0  filled",
+        ]

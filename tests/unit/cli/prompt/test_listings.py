@@ -1,0 +1,195 @@
+"""`list`, `upgrade` and `network` at the prompt."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+from compatibility.released.stores import HERE, load_store
+from support.late_activation import delay_readiness
+from support.virtual_time import virtual_time
+from unit.cli.desks import ALICE, BOB, CAROL, FAST_LINK, GENESIS, MARKETS, MEMBERS, desk, linked
+
+import gossipbook as gb
+from gossipbook.cli.prompt.session import Session
+
+pytestmark = virtual_time
+
+ALICE_DECIDES = gb.Genesis("one witness", MARKETS, MEMBERS, witnesses=[ALICE.peer_id])
+ABSURD_OFFER = "sell 1 99999999999999999"
+
+
+async def test_list_command_finds_an_existing_market_ignoring_case() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        assert await alice.output("list ETH-USD lot 0.5") == [
+            "approved, and done: eth-usd is traded"
+        ]
+        assert alice.peer.genesis.markets == (
+            MARKETS[0],
+            gb.Market("eth-usd", "1", "0.5", "cancel-resting"),
+        )
+
+
+async def test_symbol_that_matches_two_markets_is_refused_as_ambiguous() -> None:
+    genesis = gb.Genesis("alike", [gb.Market("TEA"), gb.Market("Tea")], [ALICE.peer_id])
+    async with desk(ALICE, genesis) as alice:
+        with pytest.raises(gb.UsageError, match="'tea' is ambiguous; write TEA or Tea"):
+            await alice.do("list tea tick 0.1")
+        assert (await alice.do("list Tea tick 0.1")).fields["change"] == "list Tea tick 0.1 lot 1"
+
+
+async def test_printed_approval_command_keeps_an_explicit_self_trade_policy() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, *others):
+        command = (await alice.do("list eth-usd self-trade allow")).fields["change"]
+        done = [(await other.do(command)).fields["done"] for other in others]
+        assert done == [False, True]
+
+
+async def test_tick_size_that_would_overflow_a_resting_order_is_refused() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        await alice.do(ABSURD_OFFER)
+        await trio.sleep(1)
+        with pytest.raises(gb.UsageError, match="BTC-USD"):
+            await alice.do("list btc-usd tick 0.001")
+        assert alice.peer.listings == []
+
+
+async def test_listing_stays_pending_while_a_concurrent_order_blocks_it() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        await alice.do(ABSURD_OFFER)
+        with pytest.raises(gb.GossipbookError, match="approved, but still pending: "):
+            await alice.do("list btc-usd tick 0.001")
+        reason = alice.peer.why_pending(*alice.peer.listings)
+        members = await alice.do("members")
+        assert members.lines[-1].text == (
+            f"`list BTC-USD tick 0.001 lot 0.1`: approved by alice; pending: {reason}"
+        )
+        assert members.fields["changes"][0]["reason"] == reason
+        await alice.do("cancel all")
+        await trio.sleep(1)
+        assert (await alice.do("list btc-usd tick 0.001")).fields["done"]
+
+
+@pytest.mark.parametrize("file", ["original", "written"])
+async def test_new_peer_can_trade_in_a_market_added_after_the_genesis(
+    tmp_path: Path, file: str
+) -> None:
+    network = gb.MemoryNetwork(link=FAST_LINK)
+    ALICE_DECIDES.save(tmp_path / "original")
+    async with linked(ALICE, genesis=ALICE_DECIDES, network=network) as (alice,):
+        for line in ("list SOL", "list sol tick 0.1", "sell 1 2.5 in sol"):
+            await alice.do(line)
+        await alice.do(f"network {tmp_path / 'written'}")
+        options = {"transport": network.transport("bob"), "bootstrap": ["alice"]}
+        async with desk(BOB, gb.Genesis.load(tmp_path / file), **options) as bob:
+            await bob.do("wait caught-up")
+            assert (await bob.output("buy 1 2.5 in sol"))[0] == "#1 bought 1 at 2.5 from alice"
+
+
+# ------------------------------------------------------------------ the activation
+
+
+def upgrade_lines(lines: list[str]) -> list[str]:
+    return [line.removeprefix("upgrade").strip() for line in lines if line.startswith("upgrade")]
+
+
+async def test_new_network_has_no_upgrade_to_show_or_approve() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        assert upgrade_lines(await alice.output("status")) == []
+        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
+        assert upgrade_lines(await alice.output("status")) == []
+        assert await alice.output("upgrade") == ["approved, and done: the upgrade is active"]
+
+
+async def test_status_and_upgrade_show_which_witnesses_are_ready() -> None:
+    genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
+    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        is_bob_ready = trio.Event()
+        delay_readiness(bob.peer, until=is_bob_ready.is_set)
+        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
+        await trio.sleep(1)
+        assert upgrade_lines(await bob.output("status")) == [
+            "not active yet; 1 of 2 witnesses needed are ready: alice"
+        ]
+        first = await alice.do("upgrade")
+        assert first.lines[1].text == "not active yet; 1 of 2 witnesses needed are ready: alice"
+        assert first.fields["upgrade"] == {
+            "active": False,
+            "ready": [ALICE.peer_id.hex()],
+            "outdated": [],
+        }
+        is_bob_ready.set()
+        assert await bob.output("upgrade") == ["approved, and done: the upgrade is active"]
+
+
+async def test_status_of_release_0_3_store_shows_the_pending_upgrade(tmp_path: Path) -> None:
+    async with load_store(HERE / "0339918" / "archive.db.gz", tmp_path).opening() as peer:
+        status = await Session(peer).answer("status")
+        ledger = await Session(peer).answer("ledger")
+    assert upgrade_lines([line.text for line in status.lines])[0].startswith("not active yet; ")
+    assert "before the network's activation" in ledger.lines[0].text
+
+
+async def test_pending_halt_is_announced_as_the_command_halt() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
+        assert (await alice.do("halt btc-usd")).fields["change"] == "halt BTC-USD"
+        await trio.sleep(1)
+        assert carol.notice_texts("members") == [
+            "alice approves `halt BTC-USD` (closes: not set -> halted); 2 more needed"
+        ]
+        for witness in (alice, bob, carol):
+            await witness.do("list btc-usd tick 0.1")
+        await trio.sleep(1)
+        assert "`halt BTC-USD`: approved by alice; 2 more needed" in await bob.output("members")
+        await bob.do("halt BTC-USD")
+        assert (await carol.do("halt BTC-USD")).fields["done"]
+
+
+async def test_announced_command_works_at_other_witnesses_after_another_revision() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
+        await alice.do("list btc-usd closes 2999-01-01T00:00Z")
+        await trio.sleep(1)
+        (notice,) = carol.notice_texts("members")
+        command = notice.split("`")[1]
+        assert command.startswith("list BTC-USD pending ")
+        for witness in (alice, bob, carol):
+            await witness.do("list btc-usd quantity 5 cash 500")
+        await trio.sleep(1)
+        assert [(await other.do(command)).fields["done"] for other in (bob, carol)] == [False, True]
+        market = alice.peer.genesis.market("BTC-USD")
+        assert (market.closes.year, market.funds) == (2999, {None: (5, 500)})
+
+
+async def test_pending_changes_of_a_members_cash_and_quantity_are_combined() -> None:
+    async with linked(ALICE, BOB, CAROL) as witnesses:
+        for witness in witnesses:
+            await witness.do("list btc-usd member bob cash 800")
+            await witness.do("list btc-usd member bob quantity 7")
+        await trio.sleep(1)
+        assert witnesses[0].peer.genesis.market("BTC-USD").funds == {BOB.peer_id: (7, 800)}
+
+
+async def test_overruled_witness_is_notified(caplog: pytest.LogCaptureFixture) -> None:
+    genesis = gb.Genesis("majority", MARKETS, MEMBERS, quorum="majority")
+    async with linked(ALICE, BOB, CAROL, genesis=genesis) as (alice, bob, carol):
+        await alice.do("list btc-usd member bob cash 700")
+        for witness in (bob, carol):
+            await witness.do("list btc-usd member bob cash 800")
+        await trio.sleep(1)
+        (notice,) = alice.notice_texts("overruled")
+        assert notice == (
+            "the change of BTC-USD that this witness approved was overruled: another listing has "
+            "changed the funds of bob. If you still want it, approve it again"
+        )
+        (record,) = [record for record in caplog.records if "overruled" in record.message]
+        assert (record.levelname, record.market) == ("WARNING", "BTC-USD")
+
+
+async def test_full_table_of_funds_is_refused_with_advice_for_the_prompt(monkeypatch) -> None:
+    monkeypatch.setattr("gossipbook.cli.prompt.listings.MAX_FUNDED_KEYS", 1)
+    genesis = gb.Genesis("club", [gb.Market("TEA", funds=gb.Funds(5))], {"alice": ALICE.peer_id})
+    async with desk(ALICE, genesis) as alice:
+        with pytest.raises(gb.UsageError, match="no more fit; use `clear funds`"):
+            await alice.do("list TEA member alice cash 5")
+        assert (await alice.do("list TEA cash 5")).fields["done"]

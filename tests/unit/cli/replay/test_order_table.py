@@ -1,0 +1,382 @@
+"""`gossipbook replay` on tables of orders and on LOBSTER files with a header."""
+
+import json
+import re
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import pytest
+from click.testing import CliRunner
+
+import gossipbook as gb
+from gossipbook.cli.app import gossipbook
+from gossipbook.cli.replay.runner import read_file, run_case
+
+
+class Outcome(NamedTuple):
+    status: int
+    reports: list[dict[str, Any]]
+    stderr: str
+
+    def rows(self, field: str) -> list[str]:
+        """Return the trades, bids or asks of all symbols, each as a space-separated string."""
+        assert self.status == 0, self.stderr
+        items = [item for report in self.reports for item in report["table"][field]]
+        return [" ".join(map(str, item.values())) for item in items]
+
+
+Replay = Callable[..., Outcome]
+
+
+@pytest.fixture
+def replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Replay:
+    monkeypatch.chdir(tmp_path)
+
+    def run(text: str, *options: str) -> Outcome:
+        Path("t.csv").write_text(text, "utf-8")
+        arguments = ["replay", "t.csv", "--json", *options]
+        result = CliRunner().invoke(gossipbook, arguments, catch_exceptions=False)
+        reports = [json.loads(line) for line in result.stdout.splitlines()]
+        return Outcome(result.exit_code, reports, result.stderr)
+
+    return run
+
+
+@pytest.mark.parametrize("options", [(), ("--peers", "2")])
+def test_documented_table_gives_documented_output(replay: Replay, options: tuple[str]) -> None:
+    page = (Path(__file__).parents[4] / "docs/guides/replaying.md").read_text("utf-8")
+    table, output = [page.split(f"```{kind}\n")[1].split("```")[0] for kind in ("text", "json")]
+    outcome = replay(table, *options)
+    assert outcome.status == 0
+    assert [report["table"] for report in outcome.reports] == [json.loads(output)]
+    assert outcome.stderr.splitlines() == [
+        "t.csv: ignored columns: 'time'",
+        "t.csv: prices in units of 1/100, quantities in units of 1/10",
+    ]
+
+
+def test_report_shows_the_original_id_and_number_of_each_order(replay: Replay) -> None:
+    outcome = replay("id,side,price,qty\n707,buy,10.5,2\n,sell,10.5,1\n,sell,11,1\n,sell,11,3\n")
+    (report,) = outcome.reports
+    assert (report["case"], report["trades"]) == ("t.csv", [[1, 0, 105, 1]])
+    assert outcome.rows("trades") == ["line 3 707 10.5 1"]
+    assert outcome.rows("asks") == ["line 4 11.0 1", "line 5 11.0 3"]
+
+
+@pytest.mark.parametrize("head", ["type", "action"])
+def test_letters_mean_the_same_under_type_and_action(replay: Replay, head: str) -> None:
+    table = head + ",id,side,price,qty\n{0},a,B,10,5\n{1},a,B,10,2\n{0},b,S,10,3\n"
+    for letters, trades in [("LC", []), ("AC", []), ("ND", []), ("AM", ["b a 10 2"])]:
+        assert replay(table.format(*letters)).rows("trades") == trades
+    ambiguous = replay(table.format(*"LC") + "M,b,S,10,1")
+    assert ambiguous.status == 2 and f"5: column '{head}': 'M'" in ambiguous.stderr
+
+
+def test_json_document_is_not_taken_for_a_table(replay: Replay) -> None:
+    for text in ('[\n {"op": "case"}\n]', '[{"op": "case"}]', "[]", '{\n "op": "case"\n}'):
+        outcome = replay(text)
+        assert outcome.status == 2 and "one object per line" in outcome.stderr
+    assert replay("[Orders]\nside,price,qty\nbuy,1,1").status == 0
+
+
+def test_each_symbol_has_its_own_book_ids_and_units(replay: Replay) -> None:
+    outcome = replay(
+        "id,pair,action,side,price,qty\n1,BTC,new,buy,50000,1\n1,ETH,new,sell,0.5,1\n"
+        "2,ETH,new,buy,0.5,3\n3,BTC,new,buy,7,1\n3,,cancel\n"
+    )
+    assert [report["case"] for report in outcome.reports] == ["t.csv: BTC", "t.csv: ETH"]
+    assert [report["table"]["symbol"] for report in outcome.reports] == ["BTC", "ETH"]
+    assert outcome.rows("trades") == ["2 1 0.5 1"]
+    assert outcome.rows("bids") == ["1 50000 1", "2 0.5 2"]
+
+
+def test_symbols_that_differ_in_case_share_a_book_with_a_warning(replay: Replay) -> None:
+    outcome = replay("symbol,side,price,qty\nTEA,buy,10,2\ntea,sell,10,1\n,sell,10,1")
+    assert outcome.rows("trades") == ["line 3 line 2 10 1", "line 4 line 2 10 1"]
+    assert "t.csv: line 3: symbol 'tea' is read as 'TEA'" in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        "id,action,side,price,qty\na,created,bid,10,5\na,deleted,bid,10,0\nb,created,ask,10,5",
+        "id,action,price,qty\na,buy,10,5\na,cancel,,\nb,sell,10,5",
+        "id,type,side,price,qty\na,limit,B,10,5\na,cancel,-,-,-\nb,limit,S,10,5",
+        "id,action,side,price,qty\na,A,B,10,5\na,C,N,10,5\nb,A,A,10,5",
+        "id,order_id,event,side,price,qty\n1,a,add,b,10,5\n2,a,CancelOrder\n3,b,add,s,10,5",
+        "id,action,side,price,qty\na,new,buy,10,5\na,modify,buy,10,0\nb,new,sell,10,5",
+        "id,side,price,qty,status\na,buy,10,5,New\na,buy,10,5,Canceled\nb,sell,10,5,Filled",
+        "id,side,price,qty,status\na,buy,10,5,Cancelled\nb,sell,10,5,Filled",
+        "id,type,side,price,qty\na,ioc,buy,10,5\nb,limit,sell,10,5",
+        "id,side,price,qty,timeInForce\na,buy,10,5,Fill or Kill\nb,sell,10,5,DAY",
+        "id,type,ordertype,price,vol\na,buy,market,9.99,5\nb,sell,limit,10,5",
+        "id,type,price,qty\na,Market Buy,,5\nb,SELL_LIMIT,10,5",
+        "id,side,type,price,qty\na,buy,Stop Limit,10,5\nb,sell,Limit,10,5",
+    ],
+)
+def test_closed_or_non_resting_order_does_not_trade_later(replay: Replay, table: str) -> None:
+    outcome = replay(table)
+    assert outcome.rows("trades") == outcome.rows("bids") == []
+    assert outcome.rows("asks") == ["b 10 5"]
+
+
+@pytest.mark.parametrize(
+    ("cells", "trades"),
+    [
+        ("market,gtc,no,,3", ["b a 10 2"]),
+        ("market,fok,no,,3", []),
+        ("market,fok,no,,2", ["b a 10 2"]),
+        ("limit,gtc,yes,10,2", []),
+        ("LIMIT_MAKER,GTC,no,10,2", []),
+        ("ioc,gtc,no,10,3", ["b a 10 2"]),
+    ],
+)
+def test_order_type_and_time_in_force_are_combined(
+    replay: Replay, cells: str, trades: list[str]
+) -> None:
+    outcome = replay(f"id,side,type,tif,post_only,price,qty\na,sell,,,,10,2\nb,buy,{cells}")
+    assert (outcome.rows("trades"), outcome.rows("bids")) == (trades, [])
+
+
+@pytest.mark.parametrize(
+    ("head", "first", "second"),
+    [
+        ("type", "spot", "margin"),
+        ("type", "trade", "trade"),
+        ("type", "sell", "buy"),
+        ("type", "B", "A"),
+        ("type", "C", "P"),
+        ("action", "open", "close"),
+        ("status", "x", "y"),
+        ("order type", "1", "2"),
+        ("status", "filled", "done"),
+        ("symbol", "", ""),
+        ("price", "1", "99"),
+    ],
+)
+def test_column_without_effect_is_ignored_and_reported(
+    replay: Replay, head: str, first: str, second: str
+) -> None:
+    outcome = replay(f"side;price;qty;{head}\nbuy;10;1;{first}\nsell;10;1;{second};note")
+    assert outcome.reports[0]["trades"] == [[1, 0, 10, 1]]
+    assert f"t.csv: ignored columns: {head!r}, 5 (unnamed)\n" in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    ("head", "known", "unknown"),
+    [
+        ("action", "C", "R"),
+        ("action", "buy", "kill"),
+        ("event", "trade", "pull"),
+        ("type", "M", "T"),
+        ("direction", "Sell", "Open Long"),
+        ("post only", "yes", "maybe"),
+        ("status", "open", "killed"),
+        ("status", "filled", "void"),
+    ],
+)
+def test_partly_understood_column_is_refused(
+    replay: Replay, head: str, known: str, unknown: str
+) -> None:
+    outcome = replay(f"side,price,qty,{head}\nbuy,10,1,{known}\nsell,10,1,{unknown}")
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"t.csv:3: column {head!r}: {unknown!r} is unknown" in outcome.stderr
+
+
+def test_rejected_cancellation_leaves_the_order_open(replay: Replay) -> None:
+    outcome = replay("id,side,price,qty,status\na,buy,10,5,New\na,buy,10,5,Cancel Rejected")
+    assert outcome.rows("bids") == ["a 10 5"]
+
+
+def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
+    outcome = replay(
+        "My orders\nid,action,side,type,price,qty\n"
+        "a,new,buy,limit,10,1\n"
+        "a,new,buy,limit,11,1\n"
+        '# a comment,"with a quote\n'
+        "z,cancel\n"
+        ",cancel\n"
+        "b,new,sell,stop,9,1\n"
+        "id,action,side,type,price,qty\n"
+        "c,new,sell,limit,10,1\n"
+        "a,cancel\n" + "c,trade,sell,,10,1\n" * 12
+    )
+    assert [line for line in outcome.stderr.splitlines() if "in units of" not in line] == [
+        "t.csv: line 1: left out: above the table",
+        "t.csv: line 5: left out: comment",
+        "t.csv: line 9: left out: repeats the header",
+        "t.csv: line 6: left out: a cancelled or amended order that no earlier row places",
+        "t.csv: line 7: left out: a cancel or amendment without an id",
+        "t.csv: line 8: left out: stop, iceberg and auction orders are not supported",
+        (
+            "t.csv: lines 12, 13, 14, 15, 16, 17, 18, 19, 20, 21 and 2 more: left out: "
+            "reports a fill or a status, not a request"
+        ),
+        "t.csv: line 4: rejected: an order with this id is still open",
+        "t.csv: line 11: rejected: the order was filled already",
+    ]
+    assert outcome.rows("rejected") == [
+        "4 a an order with this id is still open",
+        "11 a the order was filled already",
+    ]
+
+
+def test_status_column_distinguishes_new_orders_from_amendments(replay: Replay) -> None:
+    outcome = replay(
+        "id,side,price,qty,status\na,buy,10,5,New\na,buy,9,4,Replaced\na,buy,9,1,Pending Cancel"
+    )
+    assert outcome.rows("bids") == ["a 9 4"]
+    assert "line 4: left out: reports a fill or a status" in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        'id,side,price,qty,note\n#1,buy,10,1,"two\nlines, ""quoted""\n# no comment"\n#2,sell,10,1,',
+        '"A title\nid,side,"Limit\nPrice",Qty (lots)\n#1,buy,10,1\n#2,sell,10,1',
+        "# side, price, qty\n" * 30 + "id;side;price;qty\n#1;buy;10;1\n# 3;buy;11;1\n#2;sell;10;1",
+        'id;side;price;qty;note\n#1;buy;10;1;5" a,b,c,d,e,f,g,h,i,j,k,l,m\n#2;sell;10;1;7"',
+    ],
+)
+def test_hash_sign_inside_data_does_not_start_a_comment(replay: Replay, table: str) -> None:
+    outcome = replay(table)
+    assert (outcome.rows("trades"), outcome.rows("bids")) == (["#2 #1 10 1"], [])
+
+
+def test_header_may_be_a_comment(replay: Replay) -> None:
+    assert replay("# side,price,qty\nbuy,10,1\n#buy,11,1").rows("bids") == ["line 2 10 1"]
+
+
+@pytest.mark.parametrize(
+    ("separator", "price", "quantity", "read"),
+    [
+        (",", "0.03000001", "1.00000001", "0.03000001 1.00000001"),
+        (",", "1.95E-10", "5e12", "0.000000000195 5000000000000"),
+        (",", "1.000000000000000001", "1", "1.000000000000000001 1"),
+        (",", "2.000", "1", "2 1"),
+        (",", '"10,5"', "1", "10.5 1"),
+        (",", '"1,234.50"', '"2,000"', "1234.5 2000"),
+        ("\t", "2.125", "1 000", "2.125 1000"),
+        (";", "2,125", "1", "2.125 1"),
+        (";", "2.125", "0.125", "2.125 0.125"),
+        (";", "2.000", "1.234,50", "2000 1234.5"),
+    ],
+)
+def test_number_is_read_exactly(
+    replay: Replay, separator: str, price: str, quantity: str, read: str
+) -> None:
+    table = f"side;price;qty\nbuy;{price};{quantity}".replace(";", separator)
+    assert replay(table).rows("bids") == [f"line 2 {read}"]
+
+
+@pytest.mark.parametrize(
+    ("table", "error"),
+    [
+        ("side,price\nbuy,1", "1: there is no column 'quantity'"),
+        ("side;price;qty\nbuy;10;2.000", "2: column 'qty': '2.000' is ambiguous; write 2000 or 2,"),
+        ("side;price;qty\nb;10,5;1\nb;1;1.250", "3: column 'qty': '1.250' is ambiguous; write 125"),
+        ('side,price,qty\nbuy,"1,000",1', "2: column 'price': '1,000' is ambiguous"),
+        ("side\tprice\tqty\nbuy\t1,000\t1", "2: column 'price': '1,000' is ambiguous"),
+        ("side,price,qty\nbuy,1,000,5", "2: columns 'price' and 'qty': '1,000,5' is ambiguous"),
+        ("side;price;qty\nb;1,5;1\nb;1.5;1", "3: column 'price': '1.5' does not fit the decimal c"),
+        ("side,price,qty\nbuy,,1", "2: column 'price': an empty cell is not a number"),
+        ("side,price,qty\nbuy,nan,1", "2: column 'price': 'nan' is not a number"),
+        ("side,price,qty\nbuy,1,0", "2: column 'qty': '0' is not above zero"),
+        ("side,price,qty\nbuy,1,-2", "2: column 'qty': '-2' is not above zero"),
+        ("side,price,qty\nbuy,1e-19,1", "2: column 'price': '1e-19' has too many decimals"),
+        ("side,price,qty\nbuy,1e999999999,1", "2: column 'price': '1e999999999' is too large"),
+        (
+            "side,price,qty\nb,1,1e-18\nb,1,10",
+            "3: column 'qty': '10' is too large: the maximum is 9.",
+        ),
+        ("side,price,qty\nbuy,1,1\nhold,1,1", "3: column 'side': 'hold' is unknown; write one"),
+        ("side,price,qty\nhold,1,1", "2: column 'side': 'hold' is unknown; write one of buy"),
+        ("side,price,qty\nbuy,1,1\n,1,1", "3: column 'side': an empty cell is not a side"),
+        ("type,price,qty\nlimit,1,1", "2: column 'type': 'limit' is not a side; add a column"),
+        ("side,price,qty,tif\nb,1,1,ioc\nb,1,1,soon", "3: column 'tif': 'soon' is unknown"),
+        ("side,price,qty,type,tif\nb,1,1,ioc,fok", "2: column 'tif': 'fok' contradicts ioc"),
+        ("side,price,qty,type,tif\nb,1,1,market,post", "2: column 'tif': 'post' makes a post-only"),
+        ("side,price,qty,sym\nb,1,1,A\nb,1,1,B\nb,1,1,", "4: column 'sym': an empty cell is not a"),
+        ("id,action,price,qty\na,buy,1,1\na,amend,,", "3: column 'price': an empty cell is not a"),
+        ('side,price,qty,note\nb,1,1,"a\nb"\nb,x,1,', "4: column 'price': 'x' is not a number"),
+        ('side,price,qty,note\nb,1,1,"5 inch\ns,1,1,"x"', "2: a quote in 'b,1,1,\"5 inch' is not"),
+        ("side,price,qty\nbuy,\x1b[2J,1", r"2: column 'price': '\x1b[2J' is not a number"),
+        pytest.param(
+            "side,price,qty\nb,1," + "1" * 200_000,
+            "2: the line exceeds the limit of 65,536",
+            id="huge cell",
+        ),
+        ("1.0,1,11,100,99,1\n1.1,1,12,2.5,99,1", "2: column 'size': '2.5' is not a whole number"),
+        ("Time,Type,ID,Size,Price,Direction\n1.0,1,11,5,99,0", "2: column 'Direction': '0' is not"),
+    ],
+)
+def test_error_includes_line_column_and_value(replay: Replay, table: str, error: str) -> None:
+    outcome = replay(table)
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
+
+
+MESSAGES = "1.0,1,11,100,990,1\n1.2,4,11,20,990,1\n"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Time,Type,OrderID,Size,Price,Direction\n" + MESSAGES,
+        "V1,V2,V3,V4,V5,V6\n" + MESSAGES,
+        "time,type,id,size,price,side\n" + re.sub(r",(\d+)", r",\1.0", MESSAGES),
+        "# AAPL, 21 June\n" + MESSAGES,
+        "\n" + MESSAGES.replace("\n", ",null\n"),
+        ";time;side;price;size;order_id;event_type\n0;1,0;1;990;100;11;1\n1;1,2;1;990;20;11;4",
+    ],
+)
+def test_lobster_file_is_recognized_below_a_header(replay: Replay, text: str) -> None:
+    outcome = replay(text)
+    assert outcome.status == 0, outcome.stderr
+    assert outcome.reports[0]["trades"] == [[-3, 11, 990, 20]]
+
+
+def test_rejected_lobster_message_is_reported(replay: Replay) -> None:
+    outcome = replay(MESSAGES + "1.3,1,11,5,980,1")
+    assert "t.csv: line 3: rejected: an order with this id is still open" in outcome.stderr
+
+
+def test_cases_may_have_comments(replay: Replay) -> None:
+    outcome = replay('# first\n{"op": "case", "name": "x"}\n# second\n{"op": "expect"}')
+    assert (outcome.status, outcome.reports[0]["case"]) == (0, "x")
+
+
+SAMPLES = [
+    (
+        "id,symbol,action,side,type,tif,price,qty\na,X,new,buy,limit,gtc,10.5,2\n"
+        "b,X,new,sell,market,fok,,1\na,X,amend,,,,11,\nc,Y,new,sell,limit,ioc,3,1\na,X,cancel,,,,,\n"
+    ),
+    'Title\nid;side;price;qty;status;note\n#1;buy;1.234,5;2.000;new;"a\nb"\n#1;buy;1;1;expired;\n',
+    "Time,Type,OrderID,Size,Price,Direction\n1.0,1,11,9,99,1\n1.1,2,11,2,99,1\n1.2,4,11,2,99,1\n",
+]
+PIECES = [
+    *',;\t|"\n#.-0 \x00²٣{',
+    *("", "", "1e400", "1e-400", "9" * 19, "9" * 5_000, "sNaN", "0E+99", "cancel", "amend"),
+    *("market", "post", "stop", "buy", "side", "price", "type", "status"),
+]
+
+
+@pytest.mark.long
+def test_mutated_table_is_replayed_or_refused_with_line_number(tmp_path: Path) -> None:
+    random, path, refused = Random(37), tmp_path / "t.csv", 0
+    for _ in range(250):
+        tokens = re.findall(r"(?s)\w+|.", random.choice(SAMPLES))
+        for _ in range(random.randint(1, 3)):
+            at = random.randrange(len(tokens))
+            tokens[at : at + random.randint(0, 1)] = [random.choice(PIECES)]
+        path.write_text("".join(tokens), "utf-8")
+        try:
+            for case in read_file(str(path)):
+                run_case(case)
+        except gb.UsageError as error:
+            assert re.match(rf"{re.escape(str(path))}:\d+: ", str(error)), tokens
+            assert len(str(error)) < 1_000
+            refused += 1
+    assert 50 < refused < 200  # both outcomes are exercised

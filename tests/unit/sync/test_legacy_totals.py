@@ -1,0 +1,158 @@
+"""Peers that synced to a checkpoint without trade totals obtain them at activation.
+
+``tests/unit/consensus/test_activation.py`` covers how the witnesses agree on the totals.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+from support.message_examples import SEALED, SUMS
+from support.repetition import repeated
+from support.scenario import trade
+
+import gossipbook as gb
+from gossipbook.consensus.activation import Activation
+from gossipbook.market_data import Aggregate, Candles, Position, Positions
+from gossipbook.peer.peer import _final_part as final_part
+from gossipbook.replica.trade_sums import TradeTotals
+from gossipbook.sync import legacy_totals
+
+GENESIS = gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
+SECOND = timedelta(seconds=1)
+
+
+@pytest.fixture(autouse=True)
+def activate(monkeypatch: pytest.MonkeyPatch) -> Callable[[gb.sim.Cluster], None]:
+    """Prevent activation until the returned function is called, which also waits for it."""
+    evaluate = Activation._evaluate_readiness
+    monkeypatch.setattr(Activation, "_evaluate_readiness", lambda _: False)
+
+    def run(cluster: gb.sim.Cluster) -> None:
+        monkeypatch.setattr(Activation, "_evaluate_readiness", evaluate)
+        until_s = cluster.now + 30
+        while not all(peer.upgrade.is_active for peer in cluster.correct_peers):
+            assert cluster.now < until_s, "some peer has not activated"
+            cluster.run_for(0.1)
+
+    return run
+
+
+def positions(peer: gb.sim.SimulatedPeer) -> list[object]:
+    authors = sorted(peer.replica.logs)
+    return [peer.position(market, author) for market in ("ONE", "TWO") for author in authors]
+
+
+def traded(cluster: gb.sim.Cluster, index: int) -> Counter[object]:
+    """Return the quantities that each author bought and sold, from all of a peer's updates."""
+    totals: Counter[object] = Counter()
+    for update in cluster.peers[index].updates:
+        for sign, events in ((-1, update.undone), (1, update.events)):
+            for event in events:
+                for fill in event.fills if isinstance(event, gb.Trade) else ():
+                    totals[update.market, fill.order_id.author, fill.side] += sign * fill.quantity
+    return totals
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+def test_positions_survive_pruning_downtime_and_store_loss(seed: int, activate) -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
+    cluster.run_for(0.5)
+    trade(cluster, 60, at=[0, 1, 2], seed=seed)
+    cluster.leave(3)
+    trade(cluster, 80, at=[0, 1, 2], seed=seed + 1)
+    cluster.restart(3)
+    cluster.crash(2)
+    cluster.restart(2, "lost")
+    cluster.run_until_converged(30)
+    activate(cluster)
+    newcomer = cluster.join()
+    cluster.run_until_converged(30)
+    known = traded(cluster, 0)
+    for peer in cluster.peers:
+        assert peer.replica.checkpoints[0].number > 0, "nothing was pruned"
+        assert peer.position_since("ONE") == datetime(1970, 1, 1, tzinfo=UTC), newcomer
+        for (market, author, side), quantity in known.items():
+            position = peer.position(market, author)
+            assert quantity == (position.bought if side == "buy" else position.sold)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", repeated(range(30), in_ci=6))
+def test_aggregates_stay_correct_at_peer_that_missed_pruned_trades(seed: int, activate) -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
+    cluster.run_for(0.5)
+    trade(cluster, 60, at=[0, 1, 2, 4], seed=seed)
+    cluster.partition([4])
+    trade(cluster, 120, at=[0, 1, 2], seed=seed + 1)
+    trade(cluster, 10, at=[4], seed=seed + 1)
+    cluster.heal()
+    cluster.run_until_converged(30)
+    activate(cluster)
+    cluster.run_for(2)
+    assert any(update.forgotten for update in cluster.peers[4].updates), "peer 4 missed no trades"
+    for market in ("ONE", "TWO"):
+        first = cluster.peers[0]
+        candles = recorded_rows(
+            Candles(SECOND), [update for update in first.updates if update.market == market]
+        )
+        for peer in cluster.peers:
+            updates = [update for update in peer.updates if update.market == market]
+            final = [part for part in map(final_part, updates) if part]
+            live, sealed, fresh = Positions(), Positions(), Positions()
+            rows = recorded_rows(live, updates)
+            recorded_rows(sealed, final)
+            recorded_rows(fresh, [peer.history(market)])
+            for author in peer.replica.logs:
+                expected = peer.position(market, author)
+                assert live[author] == fresh[author] == rows.get(author, Position()) == expected
+                assert sealed[author] == peer.position(market, author, final=True)
+            late = recorded_rows(Candles(SECOND), [peer.history(market)])
+            assert late.items() <= candles.items(), "a candle lacks some trades"
+            assert len(late) < len(candles), "nothing was pruned"
+
+
+def recorded_rows(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> dict[Any, Any]:
+    """Feed the updates to the aggregate. Upsert each changed row into a table, and return that
+    table.
+    """
+    rows: dict[Any, Any] = {}
+    for update in updates:
+        changes = aggregate.feed(update) or {}
+        rows.update(changes if isinstance(changes, dict) else {row.ms: row for row in changes})
+    return rows
+
+
+@pytest.mark.long
+def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
+    monkeypatch: pytest.MonkeyPatch, activate
+) -> None:
+    monkeypatch.setattr(legacy_totals, "PART_BYTES", 100)
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=6)
+    cluster.run_for(0.5)
+    trade(cluster, 120, at=[0, 1, 2, 3])
+    cluster.join()
+    cluster.run_until_converged(60)
+    activate(cluster)
+    assert positions(cluster.peers[4]) == positions(cluster.peers[0])
+    assert cluster.peers[4].statistics().gossip.received_count["SumsPart"] > 1
+
+
+# ---------------------------------------------------------------- validation
+
+
+def test_encoding_of_trade_totals_is_lossless_and_canonical() -> None:
+    totals = TradeTotals.decode(SUMS, SEALED)
+    backwards = replace(totals, markets=(dict(reversed(totals.markets[0].items())),))
+    assert backwards.encode() == SUMS
+    assert totals.adds_up_to([(500, 3_200_000)]) and not totals.adds_up_to([(500, 3_200_001)])
+
+
+@pytest.mark.parametrize("malformed", [b"", b"\0", SUMS[:-1], SUMS + b"\0"])
+def test_decode_rejects_malformed_trade_totals(malformed: bytes) -> None:
+    with pytest.raises(gb.EncodingError):
+        TradeTotals.decode(malformed, SEALED)
