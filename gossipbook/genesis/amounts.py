@@ -157,7 +157,7 @@ def exact_ratio(value: object) -> tuple[int, int]:
         return _ratio(Decimal(value))
     if isinstance(value, float):
         raise ValueError(f'is a float, which is not exact; write it in quotes: "{digits(value)}"')
-    raise ValueError(f"is a {type(value).__name__}; write a Decimal, str or int")
+    raise ValueError(f"is a {type(value).__name__}; write an integer, or a decimal in quotes")
 
 
 def _ratio(value: Decimal) -> tuple[int, int]:

@@ -58,7 +58,7 @@ NOT_NUMBERS = ["NaN", "inf", "", "1_000", " 1", "1\n", "1,5", "0x10", ".5", "١"
         (r"the most is 2\^63-1 ticks, 92233720368547758.07", ["92233720368547758.08"]),
         ("is too large", [10**100]),
         ('float, which is not exact; write it in quotes: "64000.01"', [64000.01]),
-        ("is a bool; write a Decimal, str or int", [True]),
+        ("is a bool; write an integer, or a decimal in quotes", [True]),
         ("is a (NoneType|Fraction)", [None, Fraction(1, 2)]),
         ("not a finite number", [Decimal("NaN"), Decimal("sNaN"), Decimal("Infinity")]),
         ("not a plain decimal number", NOT_NUMBERS),
