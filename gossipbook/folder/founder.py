@@ -6,6 +6,7 @@ A founder signs without the double-sign check, unless the watermark casts doubt 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from gossipbook.errors import StoreError, UsageError
@@ -50,13 +51,14 @@ async def found(folder: MemberFolder, market: Market, name: str | None) -> Genes
     The store is initialized here, the only place that knows the key to be unused. From then on, a
     missing or empty store is a lost one.
     """
+    new_genesis = partial(Genesis, market.symbol, [market])
     with folder.preparing(if_key_is_lost="the members can go on with `gossipbook continue`"):
         if not folder.key.exists():
-            _new_genesis(market, folder.member_name(name), Keypair.generate())  # only validates
+            new_genesis({folder.member_name(name): Keypair.generate().peer_id})  # only validates
             folder.founding.touch()
         keypair, is_incomplete = folder.load_or_create_key(), folder.founding.exists()
         if is_incomplete and not folder.network.exists():
-            genesis = _new_genesis(market, folder.member_name(name), keypair)
+            genesis = new_genesis({folder.member_name(name): keypair.peer_id})
             write_atomically(folder.network, genesis._file_text())
         genesis = _load_own_genesis(folder, keypair)
     if is_incomplete:
@@ -126,10 +128,6 @@ def doubt_about(folder: MemberFolder, watermark: Watermark) -> Sequence[str]:
     if stored.votes_from == NEVER or stored.own_suspect or stored.own_length < watermark.log_length:
         return LOST
     return () if watermark.matches(folder, stored) else COPIED
-
-
-def _new_genesis(market: Market, name: str, keypair: Keypair) -> Genesis:
-    return Genesis(market.symbol, [market], {name: keypair.peer_id})
 
 
 def _load_own_genesis(folder: MemberFolder, keypair: Keypair) -> Genesis:

@@ -14,7 +14,7 @@ from gossipbook.folder.member_folder import MemberFolder, write_atomically
 from gossipbook.genesis import Genesis
 from gossipbook.peer.invitation import Invitation
 from gossipbook.peer.inviter import RETIRED
-from gossipbook.peer.peer import Peer
+from gossipbook.peer.peer import POLL_S, Peer
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.transport.join_exchange import ask_inviter
 from gossipbook.transport.join_frames import Refusal, Reply, Waiting, Welcome
@@ -28,7 +28,6 @@ MAX_REASON_LENGTH = 1_000
 
 RETURN_S = 5.0
 """How long a returning member waits for the inviter, and then for a link."""
-POLL_S = 0.05
 
 IF_MOVED = "If the inviter's address has changed, join with a new invitation, and keep your folder"
 

@@ -68,10 +68,8 @@ class InvitationTable:
                 raise UsageError(f"{MAX_INVITATIONS:,} invitations are open; `revoke` some")
             del self._issued[ended[0]]
         self._count += 1
-        issued, secret = (
-            Issued(self._count, uses, expires, name, replaces),
-            token_bytes(SECRET_BYTES),
-        )
+        issued = Issued(self._count, uses, expires, name, replaces)
+        secret = token_bytes(SECRET_BYTES)
         self._issued[sha256(secret).digest()] = issued
         return issued, secret
 

@@ -160,8 +160,8 @@ class Inviter:
             return Waiting(f"the inviter could not sign: {error}")
 
     async def _reply_to(self, request: Request, source: str) -> Reply:
-        peer, key = self._peer, request.key
-        if request.network_id and not self._is_ours(request.network_id):
+        peer, key, joined_id = self._peer, request.key, request.network_id
+        if joined_id not in (b"", peer.genesis.network_id) and not peer.genesis.follows(joined_id):
             raise UsageError(
                 "the invitation is to another market than the one that you have joined under this "
                 "name; use another name or directory"
@@ -173,7 +173,7 @@ class Inviter:
                 "the invitation is to replace the very key that you have presented; move your "
                 "folder away, and try again"
             )
-        if request.network_id and not peer.replica.may_write(key):
+        if joined_id and not peer.replica.may_write(key):
             return Waiting("the inviter has not caught up with your admission")
         if not self._is_approved(key):
             issued = self._table.find(request.secret, source=source, now_s=trio.current_time())
@@ -184,10 +184,6 @@ class Inviter:
         if peer.replica.may_write(key):
             return Welcome(peer.genesis.origin._file_text(), peer.checkpoint or "")
         return Waiting(self._describe_pending(key))
-
-    def _is_ours(self, network_id: bytes) -> bool:
-        genesis = self._peer.genesis
-        return network_id == genesis.network_id or genesis.follows(network_id)
 
     async def _redeem(self, issued: Issued, key: PeerId, name: str) -> str | None:
         """Approve a guest, or return why that must wait. Raises UsageError to refuse it."""
@@ -212,19 +208,15 @@ class Inviter:
             return "the inviter cannot sign yet; its `status` (Peer.submit_obstacle) says why"
         if len(self._own_pending_changes()) >= MAX_PENDING_GUESTS:
             return "too many earlier guests await the other witnesses"
+        cannot_stall = issued.replaces not in peer.membership.witnesses
         for change in changes:
-            peer._approval(change, force=self._is_harmless(change))  # sign both or neither
+            peer._approval(change, force=cannot_stall)  # sign both or neither
         issued.guests.add(key)
         with trio.CancelScope(shield=True):  # the guest may hang up
             for change in changes:
-                approval = peer._approval(change, force=self._is_harmless(change))
-                await self._driver.submit((), approval)
+                await self._driver.submit((), peer._approval(change, force=cannot_stall))
         log.info("%s uses invitation %d, as %s", short(key), issued.number, name)
         return None
-
-    def _is_harmless(self, change: MemberChange | Name) -> bool:
-        """Return whether a change leaves the witnesses as they are, and so cannot cause a stall."""
-        return not (isinstance(change, Replace) and change.old in self._peer.membership.witnesses)
 
     def _describe_retired(self, key: PeerId) -> str:
         latest = self._peer.keys_of(key)[0]

@@ -163,5 +163,4 @@ class Submissions:
         if call is not None:
             call.answer = answer
             call.answered.set()
-            if self._attempt_ended:
-                self._attempt_ended.unpark_all()
+            self._attempt_ended.unpark_all()

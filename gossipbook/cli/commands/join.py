@@ -12,9 +12,7 @@ import gossipbook as gb
 from gossipbook.cli.commands.peer import run_with_options
 from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_options
 from gossipbook.cli.common.output import Answer, Line
-from gossipbook.cli.common.start_failure import (
-    report_start_failure,
-)
+from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.folder.guest import IF_MOVED, catch_up, present_invitation
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.peer.invitation import Invitation

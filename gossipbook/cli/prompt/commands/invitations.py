@@ -12,7 +12,6 @@ from gossipbook.cli.prompt.state import SessionState
 from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer.invitation import ANY_NAME, Invitation
 from gossipbook.peer.invitation_table import Issued
-from gossipbook.peer.inviter import MAX_USES
 from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
 
@@ -49,9 +48,7 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
         return describe_invitation(*inviter.invite(lifetime, name=name, replaces=old))
     if not who.isdecimal():
         return describe_invitation(*inviter.invite(lifetime, name=normalized_name(who)))
-    if len(who) > 9:
-        raise gb.UsageError(f"cannot invite {who[:20]} guests; give 1 to {MAX_USES}, or a name")
-    return describe_invitation(*inviter.invite(lifetime, uses=int(who)))
+    return describe_invitation(*inviter.invite(lifetime, uses=int(who[:100])))  # `int` has a limit
 
 
 @click.command(cls=Command)
