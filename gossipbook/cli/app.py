@@ -12,9 +12,9 @@ import click
 
 from gossipbook import __version__
 from gossipbook.cli.commands.catalog import SUBCOMMANDS, LazyCommands
-from gossipbook.cli.common.start_failure import PermanentFailure, TransientFailure
+from gossipbook.cli.common.start_failure import failure_for, report_start_failure
 from gossipbook.errors import StoreError, UsageError
-from gossipbook.storage.environment import condition_of, explain, is_transient
+from gossipbook.storage.environment import condition_of, explain
 from gossipbook.util.terminal import escaping_output
 
 
@@ -35,23 +35,30 @@ class Commands(click.Group):
             formatter.write_dl([(name, command.summary) for name, command in SUBCOMMANDS.items()])
 
     def invoke(self, context: click.Context) -> Any:
+        """Run a subcommand, and replace any error that would quote an invitation."""
+        try:
+            return self._invoke(context)
+        except click.ClickException as error:
+            from gossipbook.transport.address import reject_invitation  # lazy: slow to import
+
+            with report_start_failure():
+                reject_invitation(error.format_message(), "run `gossipbook join INVITATION`")
+            raise
+
+    def _invoke(self, context: click.Context) -> Any:
         try:
             return super().invoke(context)
         except BrokenPipeError:
             raise  # click exits quietly
         except (OSError, MemoryError) as error:
             cause = explain(error) if condition_of(error) else str(error)
-            raise _failure(error, cause) from None
+            raise failure_for(error, cause) from None
         except (UsageError, StoreError) as error:
             if isinstance(error, StoreError) and condition_of(error):
-                raise _failure(error, str(error)) from None
+                raise failure_for(error, str(error)) from None
             name = context.invoked_subcommand or ""
             command = click.Context(self.commands[name], context, name)
             raise click.UsageError(str(error), command) from None
-
-
-def _failure(error: Exception, message: str) -> click.ClickException:
-    return TransientFailure(message) if is_transient(error) else PermanentFailure(message)
 
 
 @click.group(

@@ -24,7 +24,6 @@ _PUNCTUATION = " .,;!?'\"`*<>()‘’‚“”„«»。"
 _BEFORE_ADDRESS = re.compile(
     rf"^(.*gossipbook join ?)?(https?://|[{_PUNCTUATION}])*", re.IGNORECASE
 )
-_WITH_SECRET = re.compile(rf":\d+/\w{{{PIN_BYTES * 8 // 5 + 1}}}")
 _LOOK_ALIKES = str.maketrans("018", "olb")  # base32 lacks these digits, so they are misreadings
 _ELSEWHERE = ("192.0.2.1", 9)  # reserved for documentation, so it has no route of its own
 
@@ -76,12 +75,6 @@ class Invitation:
         raise UsageError(
             "the invitation must begin with HOST:PORT; copy it again, and nothing else"
         )
-
-
-def reject_invitation(text: object, remedy: str) -> None:
-    """Raise UsageError for a misplaced invitation, before another error can quote its secret."""
-    if isinstance(text, str) and _WITH_SECRET.search(text):
-        raise UsageError(f"an invitation does not belong here; {remedy}")
 
 
 def address_for_guests(advertised: HostPort) -> HostPort:

@@ -18,9 +18,13 @@ from typing import Any, NamedTuple
 
 from gossipbook.errors import UsageError
 from gossipbook.gossip.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
+from gossipbook.transport.join_frames import PIN_BYTES
 
 _LEGACY_IPV4 = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")
 """Legacy IPv4 notations that resolvers accept: "127.1", "2130706433", "0x7f.1"."""
+
+_WITH_SECRET = re.compile(rf":\d+/\w{{{PIN_BYTES * 8 // 5 + 1}}}")
+_TO_JOIN = "run `gossipbook join INVITATION` (join_market), or give only its HOST:PORT"
 
 _NEEDS_ZONE = ip_network("fe80::/10")
 
@@ -72,6 +76,7 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
     is_unicode = not re.search(r"[\ud800-\udfff]", text)
     fits = is_unicode and len(text.encode()) <= MAX_ADDRESS_BYTES
     if not (colon and is_valid_host and is_port and fits):
+        reject_invitation(text)
         raise UsageError(
             f"address {text[:200]!r} is not HOST:PORT; write it like '203.0.113.5:7000', "
             "'example.org:7000' or '[2001:db8::5]:7000'"
@@ -80,6 +85,12 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
     if not (0 if port_zero else 1) <= port <= 65_535:
         raise UsageError(f"address {text!r}: the port {port} is outside 1 to 65535")
     return HostPort(host, port)
+
+
+def reject_invitation(text: object, remedy: str = _TO_JOIN) -> None:
+    """Raise UsageError for a misplaced invitation, before another error can quote its secret."""
+    if isinstance(text, str) and _WITH_SECRET.search(text):
+        raise UsageError(f"an invitation does not belong here; {remedy}")
 
 
 def dial_address_of(claim: bytes, seen_host: str) -> bytes | None:

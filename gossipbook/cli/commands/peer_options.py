@@ -12,7 +12,7 @@ import click
 import gossipbook as gb
 from gossipbook.cli.prompt.arguments import read_duration
 from gossipbook.genesis.member_names import normalized_name
-from gossipbook.peer.invitation import ANY_NAME, reject_invitation
+from gossipbook.peer.invitation import ANY_NAME
 from gossipbook.transport.address import parse
 
 LEVEL = click.Choice(["debug", "info", "warning", "error"], case_sensitive=False)
@@ -148,8 +148,6 @@ class PeerOptions:
             )
         if self.more_to_join and not self.join:
             raise click.UsageError(_explain_extra(self.more_to_join[0]))
-        for address in (*self.join, *self.more_to_join, self.listen, self.advertise):
-            reject_invitation(address, "run `gossipbook join INVITATION`, or give only HOST:PORT")
 
     def check_addresses(self) -> None:
         """Raise UsageError for a malformed address, before a command does what cannot be undone."""
@@ -162,7 +160,6 @@ class PeerOptions:
 
 def _explain_extra(word: str) -> str:
     """Return the error for a surplus argument, without what may be an invitation's secret."""
-    reject_invitation(word, "give exactly one, to `gossipbook join`")
     with suppress(gb.UsageError):
         return f"unexpected argument '{parse(word)}'; to dial a peer, write --join before it"
     one_word = "a name follows --as and has no spaces, as in --as Mary-Ann"
@@ -175,7 +172,6 @@ def _explain_extra(word: str) -> str:
 
 
 def _read_name(context: click.Context, param: click.Parameter, text: str | None) -> str:
-    reject_invitation(text, "write `gossipbook join INVITATION --as NAME`")
     if text == ANY_NAME:
         raise click.UsageError(f"replace {ANY_NAME} with your own name, as in --as bob")
     if text is not None:

@@ -30,9 +30,12 @@ def report_start_failure() -> Iterator[None]:
     try:
         yield
     except StoreError as error:
-        failure = TransientFailure if is_transient(error) else PermanentFailure
-        raise failure(str(error)) from None
+        raise failure_for(error, str(error)) from None
     except Unreachable as error:
         raise TransientFailure(str(error)) from None
     except UsageError as error:
         raise PermanentFailure(str(error)) from None
+
+
+def failure_for(error: Exception, message: str) -> click.ClickException:
+    return TransientFailure(message) if is_transient(error) else PermanentFailure(message)

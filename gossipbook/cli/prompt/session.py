@@ -8,7 +8,7 @@ from gossipbook.cli.common.output import Answer
 from gossipbook.cli.prompt.arguments import as_options, join_times, without_dashes
 from gossipbook.cli.prompt.commands import ALIASES, prompt
 from gossipbook.cli.prompt.state import SessionState
-from gossipbook.peer.invitation import reject_invitation
+from gossipbook.transport.address import reject_invitation
 
 MAX_LINE_BYTES = 65_536
 """The maximum length of a command from a pipe or the control socket, without its line break."""

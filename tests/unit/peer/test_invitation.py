@@ -6,6 +6,7 @@ import pytest
 
 import gossipbook as gb
 from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.peer import parse_addresses
 from gossipbook.transport.address import HostPort
 
 CODE = "aaaqeayeaudaocajbifqydiob4ibceqt"  # base32 of the bytes 0 to 19
@@ -57,6 +58,27 @@ def test_damaged_invitation_is_refused_without_repeating_its_code(text):
 def test_stray_characters_are_ignored(form):
     text = form.format(address=INVITATION.address, head=CODE[:9], tail=CODE[9:])
     assert Invitation.parse(text) == INVITATION
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        gb.TlsTransport,
+        lambda text: gb.TlsTransport("127.0.0.1:0", advertise=text),
+        lambda text: parse_addresses(gb.TlsTransport(), [text]),
+        lambda text: parse_addresses(gb.TlsTransport(), text),
+        lambda text: parse_addresses(None, [text]),
+    ],
+)
+def test_invitation_in_place_of_an_address_is_not_quoted(use):
+    with pytest.raises(gb.UsageError, match="does not belong here") as refused:
+        use(INVITATION.text())
+    assert CODE[-12:] not in str(refused.value)
+
+
+def test_address_of_another_transport_may_resemble_an_invitation():
+    address = f"relay:443/{CODE}"
+    assert parse_addresses(gb.MemoryNetwork().transport(), [address]) == [address.encode()]
 
 
 def test_command_quotes_an_ipv6_address_for_the_shell():

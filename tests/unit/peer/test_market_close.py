@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import trio
 from support.scenario import limit
+from support.trio_peers import at_address, keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -49,6 +50,27 @@ async def test_wait_follows_changed_hours(closes, expected_s):
             await trio.sleep_until(1)
             await cluster.peers[0].approve(gb.ListMarket(gb.Market("ONE", closes=closes)))
         assert expected_s < trio.current_time() < expected_s + 1.2
+
+
+async def test_calls_await_the_listing_that_their_peer_has_just_approved():
+    async with cluster_of(1) as cluster:
+        (host,) = cluster.peers
+        for closes_s in 4, 10:
+            await host.approve(gb.ListMarket(gb.Market("JAM", closes=at(closes_s))))
+            await host.wait_until_closed("JAM")
+            assert trio.current_time() > closes_s + 2
+        await host.approve(gb.ListMarket(gb.Market("HAM")))
+        await host.place(gb.LimitOrder("HAM", "buy", price=1, quantity=1), client_id=1, retry=True)
+        assert len(host.orders("HAM")) == 1
+
+
+async def test_only_witness_does_not_wait_for_absent_guests():
+    genesis = gb.Genesis("close", [gb.Market("ONE", closes=gb.HALTED)], [keypair(1).peer_id])
+    opening = at_address(gb.MemoryNetwork(), 1, "host", "guest", genesis=genesis, alone=True)
+    async with opening as host:
+        with trio.fail_after(5):
+            await host.wait_until_closed("ONE")
+        assert not host.caught_up
 
 
 async def test_restarted_peer_does_not_report_a_close_that_was_revoked_in_its_absence():
