@@ -74,6 +74,8 @@ async def watch_closes(peer: gb.Peer, history: History, symbol: str) -> None:
         while True:
             await peer.wait_until_closed(symbol)
             market = peer.genesis.market(symbol)
+            if market.opens is not None and peer.now() < market.opens:
+                continue  # these are the hours of the next round
             history.closes.append(Close(market, peer.finality.seal, peer.final_position(symbol)))
             while peer.genesis.market(symbol).closes == market.closes:
                 await trio.sleep(0.5)

@@ -52,6 +52,17 @@ async def test_wait_follows_changed_hours(closes, expected_s):
         assert expected_s < trio.current_time() < expected_s + 1.2
 
 
+@pytest.mark.parametrize(("listed_s", "expected_s"), [(1, 14), (5.1, 5.1)])
+async def test_next_round_ends_the_wait_but_a_postponement_does_not(listed_s, expected_s):
+    async with cluster_of() as cluster:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.peers[1].wait_until_closed, "ONE")
+            await trio.sleep_until(listed_s)
+            later = gb.Market("ONE", opens=at(10), closes=at(12))
+            await cluster.peers[0].approve(gb.ListMarket(later))
+        assert expected_s < trio.current_time() < expected_s + 1.2
+
+
 async def test_calls_await_the_listing_that_their_peer_has_just_approved():
     async with cluster_of(1) as cluster:
         (host,) = cluster.peers
