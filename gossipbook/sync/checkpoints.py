@@ -81,8 +81,8 @@ class Checkpoints:
         self._peering = peering
         self._keypair = keypair
         self.certificates: dict[int, Vouched] = {}
-        """The certified checkpoints, by number. A checkpoint's votes are kept only if state sync
-        needs those votes.
+        """The certified checkpoints, by ascending number. A checkpoint's votes are kept only if
+        state sync may need those votes.
         """
         self.mismatch: tuple[int, bytes] | None = None
         """The number and Merkle root of a certified checkpoint that we must fetch, because our own
@@ -106,6 +106,7 @@ class Checkpoints:
     def restore(self, stored: StoredState) -> None:
         genesis = self._replica.genesis
         known = [Checkpoint.of(genesis).vouched, Vouched.first(genesis), *stored.vouched]
+        known.sort(key=lambda certificate: certificate.number)
         self.certificates = {certificate.number: certificate for certificate in known}
 
     def compare_trusted(self, number: int, root: bytes) -> bool:
@@ -297,21 +298,38 @@ class Checkpoints:
         self._write_queue.add_write(Write(checkpoint=beginning))
 
     def add_certified(self, certified: Iterable[Vouched]) -> None:
-        """Record and persist certified checkpoints. Votes are kept only where state sync needs
-        them: for the latest checkpoint, and for each checkpoint at which the witnesses changed.
+        """Record and persist certified checkpoints. Votes are kept only where state sync may need
+        them: for each handover, and from the oldest retained checkpoint on. A store that loses its
+        later history falls back to one of those, and must still be able to serve it.
         """
         for certificate in certified:
             self._votes.pop(certificate.number, None)
             self.certificates[certificate.number] = certificate
-        numbers = sorted(self.certificates)
-        self.certificates = {number: self.certificates[number] for number in numbers}
-        dropped: list[Vouched] = []
-        for before, number in pairwise(numbers[:-1]):
-            certificate = self.certificates[number]
-            if certificate.votes and certificate.witnesses == self.certificates[before].witnesses:
-                self.certificates[number] = certificate._replace(votes=())
-                dropped.append(self.certificates[number])
-        self._write_queue.add_write(Write(vouched=[*certified, *dropped]))
+        self.certificates = dict(sorted(self.certificates.items()))
+        dropped = self._superseded_at(self._replica.checkpoints[0].number)
+        self.certificates |= dropped
+        self._write_queue.add_write(Write(vouched=[*certified, *dropped.values()]))
+
+    def shortest_chain(self) -> Iterable[Vouched]:
+        """Return the certificates, without the earlier votes that a peer does not need in order to
+        verify our latest certified checkpoint.
+        """
+        return (self.certificates | self._superseded_at(self.number)).values()
+
+    def _superseded_at(self, number: int) -> dict[int, Vouched]:
+        """Return, without their votes, the certificates that a later one up to checkpoint
+        ``number`` supersedes. A handover is never superseded.
+        """
+        signed = [
+            (before, certificate)
+            for before, certificate in pairwise(self.certificates.values())
+            if certificate.votes and certificate.number <= number
+        ]
+        return {
+            certificate.number: certificate._replace(votes=())
+            for before, certificate in signed[:-1]
+            if certificate.witnesses == before.witnesses
+        }
 
     # ---------------------------------------------------------------- sending votes
 

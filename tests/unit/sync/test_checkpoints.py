@@ -1,0 +1,63 @@
+"""Which checkpoint certificates a peer keeps, and which of them it serves."""
+
+import pytest
+from support.lies import ORDER, Club
+from support.trio_peers import keypair
+
+import gossipbook as gb
+from gossipbook.sync.state_sync import Handovers
+
+INTERVAL = [ORDER] * 8
+
+
+def club_with_checkpoints():
+    """Return a witness with six checkpoints, and a member that has not started."""
+    club = Club(2, witnesses=1, checkpoint_every=len(INTERVAL))
+    club.run_for(2)
+    club.crash(1)
+    for _ in range(6):
+        club.peers[0].place(INTERVAL)
+    club.run_for(1)
+    return club, club.peers[0]
+
+
+def test_votes_are_dropped_at_the_next_certificate_after_their_checkpoint_is_pruned():
+    _, witness = club_with_checkpoints()
+    stored = {certificate.number: certificate for certificate in witness.store.vouched}
+    *_, pruned, oldest, latest = stored
+    assert witness.store.checkpoint.number == oldest
+    assert [number for number in stored if stored[number].votes] == [pruned, oldest, latest]
+
+
+@pytest.mark.parametrize("falls_back", [False, True])
+def test_newcomer_is_sent_only_the_certificate_of_the_latest_intact_checkpoint(falls_back):
+    club, witness = club_with_checkpoints()
+    oldest, latest = witness.replica.checkpoints
+    club.crash(0)
+    if falls_back:
+        witness.store.seals.clear()
+    witness.store.vouched.sort(key=lambda certificate: -certificate.number)  # any order is valid
+    club.restart(0)
+    sent = []
+    club.lie(0, Handovers, lambda message, _: sent.append(message) or message)
+    club.restart(1, store="lost")
+    club.run_for(3)
+    expected = oldest if falls_back else latest
+    assert [certificate.number for certificate in sent[0].certificates] == [0, expected.number]
+    assert club.peers[1].replica.checkpoints[0].number == expected.number
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("kind", ["memory", "sqlite"])
+async def test_store_has_the_certificate_of_the_checkpoint_at_which_it_begins(kind, tmp_path):
+    key = keypair(1)
+    genesis = gb.Genesis("one", [gb.Market("TEA")], [key.peer_id], checkpoint_every=len(INTERVAL))
+    store = gb.MemoryStore() if kind == "memory" else gb.SqliteStore(tmp_path / "store")
+    async with gb.open_peer(genesis, key, store=store, alone=True) as peer:
+        for _ in range(4):
+            await peer.place(INTERVAL)
+    async with store.open(genesis, key.peer_id) as opened:
+        certificates = {certificate.number: certificate for certificate in opened.stored.vouched}
+        begin = opened.stored.checkpoint.number
+    assert 0 < begin < max(certificates)
+    assert certificates[begin].is_certified(genesis, [key.peer_id])
