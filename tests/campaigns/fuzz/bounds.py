@@ -11,6 +11,7 @@ from collections import Counter
 
 from gossipbook.genesis import MAX_WITNESSES
 from gossipbook.gossip.exclusion import MAX_ADDRESSES
+from gossipbook.gossip.fetching import MAX_BACKOFF_US
 from gossipbook.gossip.forks import MAX_SEARCHES
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.requests import Requests
@@ -71,6 +72,10 @@ def check_links(protocol: GossipProtocol) -> None:
         assert presumed.keys() <= link.known.keys(), "a presumed length outlives its author"
         discarded = protocol._fetching.reliability[link].discarded
         assert discarded <= link.known.keys(), "a discarded claim outlives its author"
+        backoffs = protocol._fetching.reliability[link].backoffs
+        at_most("back-offs from a link", len(backoffs), authors)
+        for backoff in backoffs.values():
+            at_most("a back-off", backoff.until_us - protocol.now_us, MAX_BACKOFF_US)
         at_most("proofs shown over a link", len(protocol._forks._proven[link]), authors)
     if protocol._forks._searches:
         searches = Counter(link for link, _ in protocol._forks._searches)
