@@ -1,13 +1,13 @@
 """Test configuration: fixes all random seeds, so that failures reproduce. Soak tests vary them."""
 
 import signal
+import sys
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 import trio
 from hypothesis import HealthCheck, settings
-from hypothesis.internal.conjecture import providers
 
 import gossipbook.peer.opening
 
@@ -20,8 +20,10 @@ settings.register_profile(
 )
 settings.load_profile("deterministic")
 # Hypothesis also draws the constants of all local modules that are loaded. A test's examples would
-# then depend on unrelated edits, and on the tests that its worker has run before.
-providers.is_local_module_file = lambda _: False
+# then depend on unrelated edits, and on the tests that its worker has run before. Its oldest
+# supported releases have neither that feature nor this module.
+if providers := sys.modules.get("hypothesis.internal.conjecture.providers"):
+    providers.is_local_module_file = lambda _: False
 
 
 # A shell starts background jobs with SIGINT ignored, and our subprocesses would inherit that.

@@ -14,11 +14,12 @@ from math import inf
 import pytest
 import trio
 import trio.testing
+from support.extras import import_aio
 from support.scenario import limit
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook import aio, testing
+from gossipbook import testing
 from gossipbook.replica.listing import Listing
 
 GENESIS = gb.Genesis(
@@ -62,7 +63,8 @@ ERRORS = {
     gb.PositionUnknown: "not-yet",
     gb.UsageError: "usage",
 }
-NAMES = sorted({name for name in dir(gb.Peer) if not name.startswith("_")} & {*vars(aio.Peer)})
+OMITTED = {"peer_id", "running", "replica", "final_seals"}  # a constant, and internals
+NAMES = sorted({name for name in dir(gb.Peer) if not name.startswith("_")} - OMITTED)
 
 
 class World:
@@ -178,7 +180,7 @@ def under_trio(state, _):
 
 
 def under_asyncio(state, monkeypatch):
-    clock = trio.testing.MockClock()
+    aio, clock = import_aio(), trio.testing.MockClock()
     monkeypatch.setattr(aio.TRIO, "backend_options", {"clock": clock})
 
     async def in_virtual_time(function, *_):
@@ -232,12 +234,12 @@ async def test_waiting_subscriber_learns_of_its_removal(autojump_clock):
 
 
 def test_table_covers_the_whole_api():
-    omitted = {name for name in dir(gb.Peer) if not name.startswith("_")} - {*NAMES}
-    assert omitted == {"peer_id", "running", "replica", "final_seals"}, "a constant, and internals"
+    assert {*NAMES, *OMITTED} - {*vars(import_aio().Peer)} == OMITTED
 
 
-@pytest.mark.parametrize("library", [gb, aio], ids=["trio", "asyncio"])
-def test_context_that_is_used_again_names_the_remedy(library):
+@pytest.mark.parametrize("loop", ["trio", "asyncio"])
+def test_context_that_is_used_again_names_the_remedy(loop):
+    library = gb if loop == "trio" else import_aio()
     genesis = gb.Genesis("again", [gb.Market("ONE")])
 
     async def enter_twice(context):
