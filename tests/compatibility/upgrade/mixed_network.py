@@ -24,6 +24,7 @@ from support.trio_peers import PeerTasks, keypair, until
 
 import gossipbook as gb
 import gossipbook.errors
+from gossipbook.peer_view import have_equal_books
 
 RELEASE_0_3 = "0339918"
 RELEASE_0_4 = "9066402d"
@@ -194,7 +195,8 @@ class MixedNetwork:
         """
         peers = [self[name] for name in self.running if hasattr(self[name], "ledger")]
         with trio.fail_after(60):
-            await gb.wait_until_equal(peers)
+            while not have_equal_books(peers):
+                await trio.sleep(0.02)
         await until(lambda: all(peer.finality.complete for peer in peers), "all is final")
         pages = [await peer.ledger("TEA") for peer in peers]
         first = pages[0].first

@@ -243,7 +243,18 @@ async def services(call):
         call.note(re.sub(r":\d+", "", f"{url} {address}"))
 
 
+async def folders(call):
+    addresses = {"listen": "127.0.0.1:0", "advertise": None}
+    async with call(gb.start_market, "ann", name="ann", **addresses) as ann:
+        invitation = call(ann.invite, uses=2)
+        call.results.pop()  # it is random
+        async with call(gb.join_market, invitation, "bob", listen="127.0.0.1:0", name="bob") as bob:
+            call.note(sorted(bob.all_names.values()))
+        call(ann.revoke, invitation)
+
+
 SCRIPTS = (
+    folders,
     networks,
     values,
     faults_and_adversaries,
@@ -343,7 +354,7 @@ class Caller:
 def run(script, convert):
     call = Caller(convert)
     with TemporaryDirectory() as folder, chdir(folder):
-        if script is services:  # its threads need real time
+        if script in (services, folders):  # their threads need real time
             trio.run(script, call)
         elif inspect.iscoroutinefunction(script):
             assert run_deterministically(partial(script, call), seed=0, limit_s=600)
