@@ -24,10 +24,10 @@ from campaigns.blackbox.run import cases, check_cases
 from campaigns.byzantine.drawing import draw_case
 from campaigns.byzantine.reduction import reduce
 from campaigns.byzantine.scenario import play as play_case
+from campaigns.simulated.schedules import check_shape, count_fault_effects, play_and_check
+from campaigns.simulated.witnesses import play_changing_scenario, play_scenario
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
-from support.schedules import check_shape, count_fault_effects, play_and_check
-from support.witness_scenarios import play_changing_scenario, play_scenario
 
 from gossipbook.sim.strategies import Schedule, fault_schedules, make_genesis
 

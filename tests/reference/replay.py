@@ -47,9 +47,18 @@ class Replay(dict[str, RevisedMarket]):
         self.listings = listings
 
 
-def replay_of(peer: PeerView, *, until_ms: int, others: Iterable[SimulatedPeer] = ()) -> Replay:
-    """Replay a peer's logs and seals, reading its pruned history from the stores of ``others``."""
+def replay_of(
+    peer: PeerView,
+    *,
+    until_ms: int,
+    others: Iterable[SimulatedPeer] = (),
+    without: Collection[bytes] = (),
+) -> Replay:
+    """Replay a peer's logs and seals, reading its pruned history from the stores of ``others``.
+    ``without`` has the ids of entries to leave out.
+    """
     entries = [entry for log in peer.replica.logs.values() for entry in log.entries]
+    entries = [entry for entry in entries if entry.id not in without]
     seals = [seal for seal, _ in peer.final_seals]
     stores = [other.store for other in others]
     on_disk = {entry.id: entry for store in stores for entry in (*store.all_entries, *store.asides)}

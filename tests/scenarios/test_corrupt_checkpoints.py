@@ -34,6 +34,7 @@ def corrupted_cluster(peers: int, corruption: Corruption) -> gb.sim.Cluster:
     replica = cluster.peers[0].replica
     number = replica.checkpoints[-1].number
     corruption(replica.market("ONE").engine)
+    cluster.peers[0].corrupted = True
     cluster.submit(0, [limit("buy", 100)] * 40)
     cluster.run_for(0.6)
     assert replica.checkpoints[-1].number > number
@@ -80,6 +81,7 @@ def test_corrupt_price_level_is_repaired_without_affecting_checkpoints(
         for step, count in enumerate((10, 30, 110)):
             if step == is_encoded_first:
                 corruption(replica.market("ONE").engine)
+                cluster.peers[0].corrupted = True
             cluster.submit(0, [limit("buy", 100)] * count)
             cluster.run_for(0.6)
             rebuilds.append(replica.rebuilt_count)

@@ -3,12 +3,12 @@ raise no alert, unless its books stay different.
 """
 
 import pytest
+from oracles.judge import judge
 from support.repetition import repeated
 from support.scenario import cluster_of, events_of, trade
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import Claimer
-from gossipbook.sim.checkers import check_all
 
 MARKETS = ("ONE", "TWO")
 
@@ -75,7 +75,7 @@ def test_corrupt_book_is_detected_located_healed_and_reported_under_load(seed: i
         assert {event.status for event in events_of(cluster, index, gb.Divergence)} <= {"claimed"}
         assert cluster.peers[index].replica.rebuilt_count == 0
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.long
@@ -97,7 +97,7 @@ def test_corrupt_trade_history_is_detected_and_healed_under_load(seed: int) -> N
     for event in divergences:
         assert second < second_of_cut(cluster, event.cut) <= second + 2
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.long
@@ -126,7 +126,7 @@ def test_false_merkle_roots_are_attributed_to_their_sender_and_change_nothing() 
         assert cluster.peers[index].statistics().gossip.audits <= 32  # one for each cut
         assert cluster.peers[index].replica.rebuilt_count == 0
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.long
@@ -139,7 +139,7 @@ def test_false_merkle_roots_do_not_prevent_repairing_a_real_divergence() -> None
     flow(cluster, 10)
     assert "healed" in [event.status for event in events_of(cluster, 2, gb.Divergence)]
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.long

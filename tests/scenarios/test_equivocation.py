@@ -1,13 +1,13 @@
 """Equivocation: all correct peers obtain a proof against the author, and nobody else is harmed."""
 
 import pytest
+from oracles.judge import judge
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.log.entry import MAX_SEQ, encode_run
 from gossipbook.protocol.messages import News, encode_message
 from gossipbook.sim.adversaries import Equivocator
-from gossipbook.sim.checkers import check_all
 
 
 def assert_correct_peers_have_proofs(cluster: gb.sim.Cluster, *equivocators: int) -> None:
@@ -40,7 +40,7 @@ def test_peers_get_the_fork_proof_and_converge_whichever_branch_arrives_first(
     assert_correct_peers_have_proofs(cluster, 4)
     heads = [peer.replica.head(equivocator.peer.peer_id) for peer in cluster.correct_peers]
     assert {head.forked_at for head in heads} == {equivocator.seq}
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -51,7 +51,7 @@ def test_three_branches_yield_one_fork_proof(seed: int) -> None:
     trade(cluster, 50, at=[0, 1, 2, 3])
     cluster.run_until_converged(30)
     assert_correct_peers_have_proofs(cluster, 4)
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_one_correct_peer_among_equivocators_keeps_its_book() -> None:
@@ -63,7 +63,7 @@ def test_one_correct_peer_among_equivocators_keeps_its_book() -> None:
     cluster.run_until_converged(30)
     cluster.run_for(5)
     assert_correct_peers_have_proofs(cluster, 1, 2, 3, 4)
-    check_all(cluster)
+    judge(cluster)
     peer = cluster.peers[0]
     known = {record.command_id for market in ("ONE", "TWO") for record in peer.commands(market)}
     assert {receipt.command_id for receipt in mine} <= known
@@ -77,7 +77,7 @@ def test_two_correct_peers_converge_on_a_lossy_network_with_four_equivocators() 
     cluster.run_until_converged(60)
     cluster.run_for(10)
     assert_correct_peers_have_proofs(cluster, 2, 3, 4, 5)
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_submit_by_a_forked_author_raises_identity_forked() -> None:
@@ -98,7 +98,7 @@ def test_fork_proof_reaches_a_late_joiner() -> None:
     cluster.run_for(1)
     cluster.run_until_converged(30)
     assert [proof.author for proof in cluster.peers[joined].proofs()] == [cluster.peers[3].peer_id]
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_entries_before_the_fork_remain_valid() -> None:

@@ -3,10 +3,11 @@
 from datetime import timedelta
 
 import pytest
+from oracles.judge import judge
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
-from gossipbook.sim.checkers import SealsAgree, check_all
+from gossipbook.sim.checkers import SealsAgree
 
 KEYS = [gb.Keypair.from_seed(bytes([number + 1]) * 32) for number in range(7)]
 IDS = [key.peer_id for key in KEYS]
@@ -62,7 +63,7 @@ def traded(market=FUNDED, **options):
 
 def finish(cluster):
     cluster.run_until_converged()
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_member_cannot_sell_or_spend_more_than_it_has():

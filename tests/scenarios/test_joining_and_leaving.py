@@ -1,10 +1,11 @@
 """Peers join, leave and are partitioned without blocking the others."""
 
 import pytest
+from oracles.exemptions import LONG_HISTORY
+from oracles.judge import judge
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.sim.checkers import check_all
 
 OLD = (0, 1, 2, 3)
 
@@ -33,7 +34,7 @@ def latencies_ms(joins: int, seed: int) -> list[float]:
     cluster.run_until_converged(20)
     for newcomer in newcomers:
         assert cluster.peers[newcomer].entry_count == 100
-    check_all(cluster)
+    judge(cluster, LONG_HISTORY)
     return sorted(found)
 
 
@@ -52,7 +53,7 @@ def test_joining_peer_can_submit_at_once() -> None:
     receipt = cluster.submit(newcomer, limit())
     cluster.run_until_converged(10)
     assert cluster.peers[0].order(receipt.order_id) is not None
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_departed_peer_blocks_nobody_and_can_rejoin() -> None:
@@ -73,7 +74,7 @@ def test_departed_peer_blocks_nobody_and_can_rejoin() -> None:
     cluster.submit(3, limit())
     cluster.run_until_converged(20)
     assert cluster.peers[3].entry_count == 41
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.long
@@ -88,7 +89,7 @@ def test_churn_under_load_loses_nothing() -> None:
         cluster.restart(4 - round_ % 3)
     cluster.run_until_converged(30)
     assert len(cluster.correct_peers) == 9
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_peers_converge_after_a_one_way_partition() -> None:
@@ -100,7 +101,7 @@ def test_peers_converge_after_a_one_way_partition() -> None:
     cluster.run_for(10)
     cluster.heal()
     cluster.run_until_converged(60)
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_both_sides_of_a_partition_keep_trading_and_converge_afterwards() -> None:
@@ -115,4 +116,4 @@ def test_both_sides_of_a_partition_keep_trading_and_converge_afterwards() -> Non
     cluster.run_until_converged(60)
     assert sum(peer.replica.undone_count for peer in cluster.peers) > 0
     assert sum(peer.replica.busted_count for peer in cluster.peers) > 0
-    check_all(cluster)
+    judge(cluster)

@@ -40,6 +40,7 @@ def publish(club, entries, to=None, per_run=50):
 
 def running_club(peers=5, witnesses=4):
     club = Club(peers, witnesses=witnesses)
+    club.peers[CHEAT].correct = False
     club.run_for(2)
     return club, TestAuthor(CHEAT + 1, club.genesis)
 
@@ -216,6 +217,7 @@ def test_backlog_of_many_times_the_limit_converges_after_a_partition(witnesses, 
 
 def test_entries_that_depend_on_each_other_block_only_their_own_logs():
     club, cheat = running_club(peers=6)
+    club.peers[CHEAT + 1].correct = False
     accomplice, hlc = TestAuthor(6, club.genesis), hlc_in(club, 0)
     publish(club, [cheat.write(BID, hlc=hlc, names=((accomplice.author, 1),))], to={0})
     publish(club, [accomplice.write(BID, hlc=hlc, names=((cheat.author, 1),))], to={0})

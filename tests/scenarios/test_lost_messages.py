@@ -1,11 +1,12 @@
 """Message loss never leaves a permanent gap in a log."""
 
 import pytest
+from oracles.exemptions import LONG_HISTORY
+from oracles.judge import judge
 from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.sim.checkers import check_all
 
 
 class DropNth:
@@ -28,7 +29,7 @@ def test_peers_converge_after_losing_any_single_message(loser: int) -> None:
         while drop.left > 0:
             trade(cluster, 6, at=[0, 1, 2], seed=n, per_s=20)
         cluster.run_until_converged(5)
-        check_all(cluster)
+        judge(cluster)
 
 
 def test_last_order_arrives_even_if_its_gossip_message_is_lost() -> None:
@@ -52,7 +53,7 @@ def test_peers_converge_despite_heavy_loss_duplication_and_reordering() -> None:
     trade(cluster, 100, at=[0, 1, 2, 3, 4])
     cluster.run_until_converged(60)
     assert cluster.counters.messages_lost > 100
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.long
@@ -62,7 +63,7 @@ def test_peers_converge_over_a_link_too_slow_for_push_gossip() -> None:
         cluster.submit(0, [limit()] * 50)
         cluster.run_for(0.02)
     cluster.run_until_converged(120)
-    check_all(cluster)
+    judge(cluster, LONG_HISTORY)
 
 
 @pytest.mark.long
@@ -79,4 +80,4 @@ def test_peer_catches_up_after_a_fifteen_minute_partition() -> None:
     assert report.simulated_s < 45, "a bootstrap address is dialled every half minute at least"
     assert cluster.peers[2].entry_count == 380
     assert events_of(cluster, 2, gb.Divergence) == []
-    check_all(cluster)
+    judge(cluster)

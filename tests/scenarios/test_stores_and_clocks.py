@@ -1,6 +1,7 @@
 """Simulated power loss, old backups, full disks and clock skew."""
 
 import pytest
+from oracles.judge import judge
 from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
 
@@ -8,7 +9,7 @@ import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote, pack_votes
 from gossipbook.protocol.messages import encode_message
-from gossipbook.sim.checkers import check_all, check_no_false_forks
+from gossipbook.sim.checkers import check_no_false_forks
 
 # ------------------------------------------------------------------ disks
 
@@ -32,7 +33,7 @@ def test_log_resumes_without_gap_or_fork_after_power_loss(seed: int) -> None:
     cluster.run_until_converged(20)
     log = cluster.peers[0].replica.logs[cluster.peers[2].peer_id]
     assert log.length == 3 + 5 * 2 + (5 - lost), "what was lost left no gap and no fork"
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.parametrize("store", ["stale", "lost"])
@@ -51,7 +52,7 @@ def test_peer_with_stale_or_lost_store_confirms_its_log_head_before_signing(stor
     receipt = cluster.submit(3, limit())
     assert receipt.command_id.seq == 10
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
     for peer in cluster.peers:
         assert peer.proofs() == []
 
@@ -101,7 +102,7 @@ def test_peer_restarted_in_a_partition_signs_nothing_until_a_peer_replies() -> N
     cluster.submit(2, limit())
     cluster.run_until_converged(10)
     assert all(peer.proofs() == [] for peer in cluster.peers)
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_false_log_head_claim_cannot_keep_a_restarted_peer_from_signing() -> None:
@@ -113,7 +114,7 @@ def test_false_log_head_claim_cannot_keep_a_restarted_peer_from_signing() -> Non
     cluster.run_for(6)  # the others must detect that the previous process is dead
     assert cluster.submit(0, limit()).command_id.seq == 4
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_fork_is_detected_if_an_empty_peer_confirms_a_wrong_log_head() -> None:
@@ -136,7 +137,7 @@ def test_fork_is_detected_if_an_empty_peer_confirms_a_wrong_log_head() -> None:
     cluster.run_until_converged(20)
     for peer in cluster.peers:
         assert [proof.author for proof in peer.proofs()] == [cluster.peers[3].peer_id]
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_full_disk_refuses_submissions_without_using_up_a_sequence_number() -> None:
@@ -154,7 +155,7 @@ def test_full_disk_refuses_submissions_without_using_up_a_sequence_number() -> N
     assert again.command_id.seq == first.command_id.seq + 1
     cluster.run_until_converged(10)
     assert cluster.counters.writes_failed >= 3
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_entries_not_persisted_on_a_full_disk_are_refetched_after_restart() -> None:
@@ -168,7 +169,7 @@ def test_entries_not_persisted_on_a_full_disk_are_refetched_after_restart() -> N
     trade(cluster, 20, at=[0, 2])
     cluster.run_until_converged(20)
     assert cluster.peers[1].entry_count == 40
-    check_all(cluster)
+    judge(cluster)
 
 
 # ------------------------------------------------------------------ clocks
@@ -187,7 +188,7 @@ def test_clock_offset_within_the_skew_limit_is_corrected() -> None:
         assert abs(peer.running.local_ms - true_ms) < 300
         assert events_of(cluster, peer.index, gb.ClockSkew) == []
     assert len(receipts) == 40
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
@@ -206,7 +207,7 @@ def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
     assert not events_of(cluster, 1, gb.ClockSkew)[-1].beyond_bound
     cluster.submit(1, limit())
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_peer_holds_back_entries_while_its_clock_is_minutes_behind() -> None:
@@ -225,7 +226,7 @@ def test_peer_holds_back_entries_while_its_clock_is_minutes_behind() -> None:
     cluster.submit(1, limit())
     cluster.run_until_converged(10)
     assert cluster.peers[1].replica.delivery.held_count == 0
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.parametrize(
@@ -263,7 +264,7 @@ def test_future_dated_entries_are_held_back_until_their_timestamp() -> None:
     cluster.run_for(0.3)
     assert cluster.peers[0].order(receipt.order_id) is not None
     cluster.run_until_converged(5)
-    check_all(cluster)
+    judge(cluster)
 
 
 def test_clocks_jumping_back_and_forth_cause_no_fork() -> None:
@@ -281,7 +282,7 @@ def test_clocks_jumping_back_and_forth_cause_no_fork() -> None:
     cluster.run_for(60)
     cluster.run_until_converged(30)
     check_no_false_forks(cluster)
-    check_all(cluster)
+    judge(cluster)
 
 
 # ------------------------------------------------------------------ witnesses

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from oracles.judge import watch
+
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim.checkers import OwnWordsFirst, SealsAgree
 
 GENESIS = gb.Genesis("scenario", [gb.Market("ONE"), gb.Market("TWO")])
 WITNESSES = 0
@@ -21,8 +22,7 @@ def cluster_of(
     """
     options = {"witnesses": min(WITNESSES, peers), **options}
     cluster = gb.sim.Cluster(GENESIS, peers=peers, seed=seed, **options)  # type: ignore[arg-type]
-    cluster.on_step(OwnWordsFirst())
-    cluster.on_step(SealsAgree())
+    watch(cluster)
     cluster.run_for(settled_s)
     return cluster
 

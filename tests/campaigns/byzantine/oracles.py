@@ -10,11 +10,18 @@ from contextlib import contextmanager
 
 from campaigns.byzantine.case import TRADER, TRADER_NAME
 from campaigns.fuzz import bounds
+from oracles.certificates import check_certificates, check_checkpoint_certificates
+from oracles.exemptions import (
+    FILLER,
+    LATE_ACTIVATION,
+    SAMPLED,
+    UNCONVERGED,
+)
+from oracles.judge import judge
 
 from gossipbook.errors import HistoryForgotten
 from gossipbook.log.author_log import MAX_WAITING_BYTES
 from gossipbook.log.entry import MAX_PAYLOAD_BYTES
-from gossipbook.log.seal import votes_needed
 from gossipbook.replica.names.statements import Kind
 from gossipbook.sim import checkers
 
@@ -66,44 +73,28 @@ class Safety:
     def check(self, cluster):
         with _reported_as("history"):
             self._seals_agree(cluster)
-        for peer in cluster.correct_peers:
-            self._check_certificates(peer)
-
-    def _check_certificates(self, peer):
-        """Check that each certificate that a peer holds would convince another peer."""
-        genesis, known = peer.network, peer.running.checkpoints
-        for number, certificate in known.certificates.items():
-            if certificate.votes and certificate not in self._verified:
-                # A certificate can arrive before that of an earlier change of witnesses.
-                local = {kept.number: kept.signers for kept in peer.replica.checkpoints}
-                signers = local.get(number) or known.signers_of(number)
-                is_valid = certificate.is_certified(genesis, signers)
-                require(is_valid, "certificate", f"of checkpoint {number} at peer {peer.index}")
-                self._verified.add(certificate)
+        with _reported_as("certificate"):
+            check_checkpoint_certificates(cluster, self._verified)
 
 
-def check_stores(cluster):
-    """Check the final seals' certificates, the ledgers, and that no honest key is forked."""
+def check_volatile_state(cluster):
+    """Check what a restart or pruning would hide from the judge, and that no honest key is forked,
+    even after the loss of its store.
+    """
     for peer in cluster.correct_peers:
-        _check_seal_certificates(peer)
+        peer.root  # noqa: B018  (applies the seals, which completes the checkpoints)
         require(not peer.running.own.guard.is_forked, "fork", f"peer {peer.index} is disabled")
+    with _reported_as("certificate"):
+        check_certificates(cluster)
     with _reported_as("history"):
-        checkers.check_ledger(cluster)
         checkers.check_books(cluster)
         checkers.check_rebuilds(cluster)
 
 
-def _check_seal_certificates(peer):
-    genesis, checkpoints = peer.network, peer.replica.checkpoints
-    peer.root  # noqa: B018  (applies the seals, which completes the checkpoints)
-    for final in peer.final_seals:
-        number = final.seal.number
-        before = [checkpoint for checkpoint in checkpoints if checkpoint.number < number]
-        witnesses = before[-1].witnesses
-        is_valid = final.is_certified(
-            witnesses, votes_needed(genesis, witnesses), genesis.network_id
-        )
-        require(is_valid, "certificate", f"of seal {number} at peer {peer.index}")
+def check_end(cluster):
+    late = [LATE_ACTIVATION] if cluster.world.activates_late else []
+    with _reported_as("history"):
+        judge(cluster, UNCONVERGED, FILLER, SAMPLED, *late)
 
 
 def check_whole_ledger(cluster, reader, market, *, expected):

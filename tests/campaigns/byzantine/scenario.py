@@ -87,6 +87,7 @@ def play(case):
     with patch.object(own_log, "sign_entry", scenario.cluster.liar.sign_entry):
         try:
             is_complete = scenario.run()
+            oracles.check_end(scenario.cluster)
         except Violation as error:
             violation = error
         except Exception as error:
@@ -299,7 +300,7 @@ class Scenario:
             oracles.require(is_same, "history", f"final trade {number} has changed")
 
     def _check_state(self):
-        oracles.check_stores(self.cluster)
+        oracles.check_volatile_state(self.cluster)
         oracles.check_roster(self.cluster)
         oracles.check_memory(self.cluster)
 

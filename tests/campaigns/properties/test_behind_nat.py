@@ -3,15 +3,14 @@
 from collections import Counter
 
 import pytest
-from hypothesis import HealthCheck, Phase, given, seed, settings
+from campaigns.simulated.schedules import play_and_check, play_drawn
 from hypothesis import strategies as st
+from oracles.judge import judge, watch
 from support.scenario import GENESIS as USUAL
 from support.scenario import limit
-from support.schedules import play_and_check
 
 from gossipbook import testing
 from gossipbook.sim.adversaries import LyingWitness
-from gossipbook.sim.checkers import OwnWordsFirst, SealsAgree, check_all
 from gossipbook.sim.strategies import ScheduleRun, fault_schedules
 
 GENESIS = USUAL.changed(checkpoint_every=64)
@@ -25,32 +24,24 @@ witnesses tolerate a Byzantine witness or a lost store, but not both.
 """
 
 
-def play_drawn(play, schedules, *, count, draws=0):
+def play_behind_nat(play, schedules, *, count):
     """Run fault schedules in which most peers are behind NAT, and count the faults and tunnels."""
     counts = Counter()
 
-    @seed(draws)
-    @settings(
-        max_examples=count,
-        phases=[Phase.generate, Phase.shrink],
-        suppress_health_check=list(HealthCheck),
-    )
-    @given(schedule=PUBLIC.flatmap(schedules), cluster_seed=st.integers(0, 65_535))
     def play_schedule(schedule, cluster_seed):
         cluster = play(schedule, cluster_seed)
         assert tuple(peer.index for peer in cluster.peers if peer.dialable) == schedule.dialable
         counts.update(type(fault).__name__ for fault in schedule.faults)
         counts["relayed"] += cluster.counters.relayed_bytes > 0
 
-    play_schedule()
+    play_drawn(play_schedule, draws=0, count=count, schedule=PUBLIC.flatmap(schedules))
     return counts
 
 
 def play_until_final(schedule, cluster_seed, *, has_byzantine_witness=False):
     run = ScheduleRun(schedule, GENESIS, cluster_seed)
     cluster = run.cluster
-    cluster.on_step(OwnWordsFirst())
-    cluster.on_step(SealsAgree())
+    watch(cluster)
     cluster.run_for(2)
     if has_byzantine_witness:
         LyingWitness(cluster, cluster_seed % 4, interval_s=0.25).begin()
@@ -59,7 +50,7 @@ def play_until_final(schedule, cluster_seed, *, has_byzantine_witness=False):
     author = next(peer for peer in cluster.correct_peers if peer.can_submit)
     author.place(limit("buy", 1), deadline=30)
     cluster.run_until_converged()
-    check_all(cluster)
+    judge(cluster)
     return cluster
 
 
@@ -84,17 +75,17 @@ def play_with_byzantine_witness(schedule, cluster_seed):
 @pytest.mark.long
 @pytest.mark.parametrize("faults", [testing.FAULT_KINDS, ["absence", "membership", "lost_store"]])
 def test_orders_become_final_after_faults_behind_nat(faults):
-    counts = play_drawn(play_until_final, schedules_of(faults), count=10)
+    counts = play_behind_nat(play_until_final, schedules_of(faults), count=10)
     assert counts["relayed"] >= 5 and counts["Crash"], counts
 
 
 @pytest.mark.long
 def test_byzantine_witness_behind_nat_or_as_relay_preserves_safety_and_liveness():
-    counts = play_drawn(play_with_byzantine_witness, schedules_of(KEEPING_VOTES), count=6)
+    counts = play_behind_nat(play_with_byzantine_witness, schedules_of(KEEPING_VOTES), count=6)
     assert counts["relayed"] >= 3, counts
 
 
 @pytest.mark.long
 def test_adversaries_and_corruption_behind_nat_preserve_invariants():
-    counts = play_drawn(play_rough, rough_schedules, count=16)
+    counts = play_behind_nat(play_rough, rough_schedules, count=16)
     assert counts["relayed"] >= 5 and counts["Adversary"] + counts["Equivocate"], counts

@@ -7,10 +7,11 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from campaigns.simulated.witnesses import play_changing_scenario
+from oracles.judge import judge
+from oracles.stores import VotesAgree
 from support.repetition import repeated
 from support.scenario import trade
-from support.store_checks import VotesAgree
-from support.witness_scenarios import play_changing_scenario
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
@@ -20,7 +21,7 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.sim import Cluster
 from gossipbook.sim.adversaries import FalseStates
-from gossipbook.sim.checkers import SealsAgree, check_all
+from gossipbook.sim.checkers import SealsAgree
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk
 
@@ -57,7 +58,7 @@ def test_network_survives_replacement_of_all_founding_members() -> None:
     members = replace_all(cluster, [0, 1, 2, 3], loss=0.1)
     assert members == [4, 5, 6, 7]
     cluster.run_until_converged(20)
-    check_all(cluster)
+    judge(cluster)
     newcomer = cluster.peers[cluster.join()]  # its genesis lists only members that have left
     for index in members:
         cluster.approve(index, gb.Admit(newcomer.peer_id))
@@ -65,7 +66,7 @@ def test_network_survives_replacement_of_all_founding_members() -> None:
     assert newcomer.caught_up and newcomer.can_submit
     trade(cluster, 20, at=[*members, newcomer.index])
     cluster.run_until_converged(20)
-    check_all(cluster)
+    judge(cluster)
     assert newcomer.membership == cluster.peers[4].membership
 
 
@@ -95,7 +96,7 @@ def test_trusted_checkpoint_defeats_long_range_attack_by_former_witnesses() -> N
     cluster.heal()
     cluster.run_until_converged(20)
     assert protected.membership == cluster.peers[0].membership
-    check_all(cluster)
+    judge(cluster)
 
 
 @pytest.mark.long

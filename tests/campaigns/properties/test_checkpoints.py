@@ -10,14 +10,15 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
+from campaigns.simulated.schedules import count_fault_effects, play_and_check, play_drawn
+from oracles.judge import judge
 from support.repetition import repeated
 from support.scenario import trade
-from support.schedules import count_fault_effects, play_and_check, play_drawn
 
 import gossipbook as gb
 from gossipbook.genesis import Genesis
 from gossipbook.sim import Cluster
-from gossipbook.sim.checkers import SealsAgree, check_all
+from gossipbook.sim.checkers import SealsAgree
 from gossipbook.sim.strategies import RunFor, Schedule, make_genesis
 
 GENESIS = Genesis("checkpoints", make_genesis(2).markets, checkpoint_every=6)
@@ -66,7 +67,7 @@ def test_new_peer_installs_a_checkpoint_without_fetching_older_entries() -> None
     cluster.run_for(2)
     assert newcomer.caught_up
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)
     assert newcomer.entry_count == cluster.peers[0].entry_count == 400
     held = sum(len(log.entries) for log in newcomer.replica.logs.values())
     assert held < 100

@@ -7,6 +7,10 @@ from dataclasses import dataclass
 import pytest
 from hypothesis import event, example, given
 from hypothesis import strategies as st
+from oracles.exemptions import (
+    UNCONVERGED,
+)
+from oracles.judge import judge
 from support.scenario import cluster_of, limit
 
 import gossipbook as gb
@@ -132,6 +136,7 @@ def test_accurate_clocks_outvote_clocks_that_jump_drift_and_restart(
         event(kind)
         scenario.play(kind, at, seconds)
         scenario.check()
+    judge(scenario.cluster, UNCONVERGED)
 
 
 @pytest.mark.long

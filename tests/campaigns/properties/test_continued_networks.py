@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from support.last_words import play_with_last_words
-from support.listing_scenarios import play_listing_scenario
+from campaigns.simulated.last_words import play_with_last_words
+from campaigns.simulated.listings import play_listing_scenario
 from support.repetition import repeated
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 30, 3), in_ci=4))
 def test_witnesses_that_overlap_every_quorum_can_continue_the_network(first: int) -> None:
-    assert sum(play_with_last_words(seed) for seed in range(first, first + 3)) > 50
+    assert sum(play_with_last_words(seed)["groups"] for seed in range(first, first + 3)) > 50
 
 
 @pytest.mark.long

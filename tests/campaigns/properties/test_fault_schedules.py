@@ -8,14 +8,14 @@ every receipt. Each shard also asserts that its faults took effect, so it cannot
 from collections import Counter
 
 import pytest
-from support.repetition import repeated
-from support.schedules import (
+from campaigns.simulated.schedules import (
     check_shape,
     count_fault_effects,
     missing_effects,
     play_and_check,
     play_drawn,
 )
+from support.repetition import repeated
 
 from gossipbook.sim.strategies import Schedule, make_genesis
 

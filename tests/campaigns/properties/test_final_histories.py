@@ -1,6 +1,6 @@
 """Reads of final trades form one consistent history, across peers, time and faults.
 
-The checker sees only the recorded reads (``support/final_histories.py``).
+The checker sees only the recorded reads (``oracles/final_histories.py``).
 """
 
 import json
@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
-from support.final_histories import FinalReads, find_anomalies
+from campaigns.simulated.schedules import play_drawn, play_observed
+from oracles.final_histories import FinalReads, find_anomalies
 from support.repetition import repeated
 from support.scenario import cluster_of, trade
-from support.schedules import play_drawn
 
 from gossipbook.sim.strategies import Schedule, ScheduleRun, make_genesis
 
@@ -27,10 +27,7 @@ def test_final_trades_form_one_history_under_any_fault_schedule(shard: int) -> N
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
         run, reads = ScheduleRun(schedule, GENESIS, cluster_seed, witnesses=4), FinalReads(shard)
-        run.cluster.on_step(reads)
-        run.play_steps()
-        run.end_faults()
-        run.cluster.run_for(5)
+        play_observed(run, reads, calm_s=5)
         assert find_anomalies(reads.lines) == []
         counts.append(reads.trade_count)
 

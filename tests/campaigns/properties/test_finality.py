@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from campaigns.simulated.schedules import count_fault_effects, play_and_check, play_drawn
+from campaigns.simulated.witnesses import play_scenario, play_store_loss_scenario
+from oracles.judge import judge
 from support.repetition import repeated
 from support.scenario import cluster_of, trade
-from support.schedules import count_fault_effects, play_and_check, play_drawn
-from support.witness_scenarios import play_scenario, play_store_loss_scenario
 
-from gossipbook.sim.checkers import check_all
 from gossipbook.sim.strategies import Schedule, make_genesis
 
 GENESIS = make_genesis(2)
@@ -35,7 +35,8 @@ def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -
 @pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(8, 104, 12), in_ci=4))
 def test_witness_that_repeatedly_loses_its_store_never_equivocates(first: int) -> None:
-    assert sum(play_store_loss_scenario(number) for number in range(first, first + 12)) > 30
+    tallies = map(play_store_loss_scenario, range(first, first + 12))
+    assert sum(tally["lost stores"] for tally in tallies) > 30
 
 
 @pytest.mark.long
@@ -66,4 +67,4 @@ def test_wiped_witness_votes_again_if_the_quorum_needs_all_witnesses() -> None:
     assert [len(peer.running.consensus.witnesses) for peer in cluster.correct_peers] == [3] * 4
     assert all(peer.replica.oldest_unsealed_ms() is None for peer in cluster.correct_peers)
     cluster.run_until_converged(10)
-    check_all(cluster)
+    judge(cluster)

@@ -1,6 +1,6 @@
 """Under faults and market changes, every peer's ledger and positions equal an independent replay.
 
-``support/ledger_scenarios.py`` has the schedules, and a command that runs thousands of them.
+``campaigns/simulated/ledger.py`` has the schedules.
 """
 
 from __future__ import annotations
@@ -11,8 +11,9 @@ from typing import Any
 from unittest.mock import ANY
 
 import pytest
+from campaigns.simulated.ledger import play_ledger_scenario
+from oracles.judge import judge
 from support.late_activation import RollingUpgrade
-from support.ledger_scenarios import play_ledger_scenario
 from support.scenario import limit
 
 import gossipbook as gb
@@ -24,7 +25,6 @@ from gossipbook.replica.history.unwritten_blocks import UnwrittenBlocks
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sim.adversaries import Adversary
-from gossipbook.sim.checkers import check_all
 from gossipbook.sync.checkpoints import Checkpoints
 
 
@@ -73,7 +73,7 @@ def test_new_market_ignores_an_unsealed_order_from_a_removed_author() -> None:
     cluster.run_for(2)
     assert witness.replica.is_closed(author.peer_id)
     assert witness.commands("NEW") == []
-    check_all(cluster)
+    judge(cluster)
 
 
 # ==================================================================== mutation tests

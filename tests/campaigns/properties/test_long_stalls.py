@@ -3,6 +3,10 @@
 import os
 
 import pytest
+from oracles.exemptions import (
+    UNCONVERGED,
+)
+from oracles.judge import judge
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
@@ -54,6 +58,7 @@ def seconds_until_final(seed: int, kind: str, *, minutes: int) -> float:
     while not all(peer.replica.oldest_unsealed_ms() is None for peer in cluster.peers):
         assert cluster.now < back_s + 60, cluster.transcript()
         cluster.run_for(0.05)
+    judge(cluster, UNCONVERGED)
     return cluster.now - back_s
 
 

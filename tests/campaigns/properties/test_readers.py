@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from campaigns.simulated.schedules import play_drawn, play_observed
 from support.readers import FinalOrders, Readers
 from support.repetition import repeated
-from support.schedules import play_drawn
 from support.web_readers import WebReaders
 
 from gossipbook.genesis import Genesis
@@ -41,11 +41,7 @@ def test_readers_reconstruct_the_book_under_any_fault_schedule(
         nonlocal expiries, resumed
         run = ScheduleRun(schedule, genesis(checkpoint_every), cluster_seed, witnesses=witnesses)
         readers, web_readers = Readers(run.cluster, shard), WebReaders(run.cluster, shard)
-        run.cluster.on_step(readers)
-        run.cluster.on_step(web_readers)
-        run.play_steps()
-        run.end_faults()
-        run.cluster.run_for(8)
+        play_observed(run, readers, web_readers, calm_s=8)
         expiries, resumed = expiries + readers.expiries, resumed + readers.resumed
         web.update(web_readers.seen)
 
@@ -64,10 +60,7 @@ def test_final_order_status_is_stable_under_any_fault_schedule(shard: int) -> No
         nonlocal expired
         run = ScheduleRun(schedule, genesis(16_384), cluster_seed, witnesses=4)
         orders = FinalOrders(shard)
-        run.cluster.on_step(orders)
-        run.play_steps()
-        run.end_faults()
-        run.cluster.run_for(8)
+        play_observed(run, orders, calm_s=8)
         expired += orders.expired
 
     play_drawn(play, draws=shard, count=SCHEDULES_PER_SHARD, min_peers=4)

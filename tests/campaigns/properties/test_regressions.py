@@ -1,13 +1,13 @@
 """Regression tests: minimized fault schedules that once failed. Comments describe the failure."""
 
 import pytest
+from campaigns.simulated.schedules import check_run
+from oracles.judge import judge
 from support.scenario import cluster_of, limit
-from support.schedules import check_run
 
 import gossipbook as gb
 from gossipbook.protocol.messages import GetEntries, decode_message
 from gossipbook.sim import adversaries
-from gossipbook.sim.checkers import check_replay
 from gossipbook.sim.strategies import (
     Begin,
     CancelNth,
@@ -88,7 +88,7 @@ def test_only_correct_peer_among_equivocators_repairs_its_corrupt_book() -> None
     )
     for seed in range(5):
         run = played(*steps, seed=seed)
-        check_replay(run.cluster)  # ``check_run`` tolerates undetectable corruption
+        judge(run.cluster)  # ``check_run`` tolerates undetectable corruption
         check_run(run)
 
 

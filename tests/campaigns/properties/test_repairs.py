@@ -5,6 +5,8 @@ from typing import NamedTuple
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
+from oracles.exemptions import FILLER
+from oracles.judge import judge
 from support.scenario import cluster_of, events_of, limit
 
 import gossipbook as gb
@@ -78,6 +80,7 @@ def play(
         assert not blamed & honest
         links = [link for link in cluster.peers[index].links() if link.peer_id in honest]
         assert [link.book_equal for link in links] == [True] * (peers - 1)
+    judge(cluster, FILLER)
 
 
 def corrupt_and_await_repair(cluster: gb.sim.Cluster, victim: int, strike: Strike) -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 
 import pytest
+from oracles.judge import judge
 from support.repetition import repeated
 
 import gossipbook as gb
@@ -73,6 +74,7 @@ class Scenario:
                     break
                 self.cluster.run_for(0.5)
         self.cluster.run_until_converged(600)
+        judge(self.cluster)
 
     # ---------------------------------------------------------------- steps
 
@@ -176,6 +178,7 @@ class Scenario:
             cluster.set_store_failing(program.index, failing=False)
             self.restart(program)
         cluster.run_until_converged(600)
+        judge(self.cluster)
 
     # ---------------------------------------------------------------- invariants
 

@@ -10,6 +10,10 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 import pytest
+from oracles.exemptions import (
+    UNCONVERGED,
+)
+from oracles.judge import judge
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom
@@ -50,6 +54,7 @@ class Scenario:
             self.cluster.run_for(self.random.choice((0.01, 0.5)))
             for call in self.calls:
                 self.check(call)
+        judge(self.cluster, UNCONVERGED)
 
     # ---------------------------------------------------------------- steps
 

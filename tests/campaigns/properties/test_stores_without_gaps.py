@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from hypothesis import given, seed, settings
-from hypothesis import strategies as st
+from campaigns.simulated.schedules import check_run, play_drawn
+from oracles.judge import judge
+from oracles.stores import StoresWithoutGaps
 from support.repetition import repeated
 from support.scenario import cluster_of, limit
-from support.schedules import check_run
-from support.store_checks import StoresWithoutGaps
 
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim.checkers import check_all
 from gossipbook.sim.strategies import Schedule, ScheduleRun, fault_schedules, make_genesis
 
 GENESIS = make_genesis(1)
@@ -24,12 +22,6 @@ def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
     """A failed write also fails the writes queued after it, so nothing is stored beyond a gap."""
     effects: Counter[str] = Counter()
 
-    @seed(20260101)
-    @settings(max_examples=40)
-    @given(
-        schedule=fault_schedules(min_peers=3, markets=1, min_orders=30, min_faults=3),
-        cluster_seed=st.integers(0, 65_535),
-    )
     def play_schedule(schedule: Schedule, cluster_seed: int) -> None:
         run = ScheduleRun(schedule, GENESIS, cluster_seed)
         run.cluster.on_step(StoresWithoutGaps())
@@ -38,7 +30,8 @@ def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
         effects["failed"] += run.cluster.counters.writes_failed > 0
         effects["lost"] += run.cluster.counters.unpersisted_entries_lost > 0
 
-    play_schedule()
+    schedules = fault_schedules(min_peers=3, markets=1, min_orders=30, min_faults=3)
+    play_drawn(play_schedule, draws=20260101, count=40, schedule=schedules)
     assert effects["failed"] >= 3 and effects["lost"] >= 5, effects
 
 
@@ -68,10 +61,10 @@ def test_no_store_has_a_gap_under_frequent_disk_failures(number: int) -> None:
             cluster.restart(peer.index)
     cluster.run_until_converged(30)
     assert cluster.counters.writes_failed > 5 and cluster.counters.crashes > 0
-    check_all(cluster)
+    judge(cluster)
     for peer in cluster.peers:  # crash all at once, so that only stored state survives
         cluster.crash(peer.index)
     for peer in cluster.peers:
         cluster.restart(peer.index)
     cluster.run_until_converged(30)
-    check_all(cluster)
+    judge(cluster)

@@ -13,11 +13,14 @@ from typing import ClassVar
 
 import pytest
 import trio
-from hypothesis import Phase, given, seed, settings
-from hypothesis import strategies as st
+from campaigns.simulated.schedules import (
+    play_drawn,
+)
+from hypothesis import Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
+from oracles import against_reference as reference
+from oracles.receipts import missing_receipts
 from reference.replay import replay_of
-from support.schedules import forked_log_lengths, valid_receipts
 from support.trio_harness import TrioHarness, play_on_trio
 
 import gossipbook as gb
@@ -35,7 +38,6 @@ from gossipbook.sim.strategies import (
     Schedule,
     ScheduleRun,
     Submit,
-    fault_schedules,
     make_genesis,
 )
 from gossipbook.storage.memory import OpenMemoryStore
@@ -126,28 +128,20 @@ def adapted_for_trio(schedule: Schedule) -> Schedule:
 
 
 def check_against_reference(harness: TrioHarness) -> None:
-    first, *others = harness.running
-    entries = [entry for log in first.replica.logs.values() for entry in log.entries]
-    references = replay_of(first, until_ms=1 << 46)
+    first = harness.running[0]
+    replay = replay_of(first, until_ms=1 << 46)
     assert first.replica.delivery.held_count == 0, "everything has been applied"
-    for peer in (first, *others):
-        for symbol, naive in references.items():
-            assert [record.command_id for record in peer.commands(symbol)] == [
-                events[0].command_id for events in naive.events
-            ]
-            assert peer.book(symbol).root == naive.root()
-            assert peer.trades(symbol) == first.trades(symbol)
+    for peer in harness.running:
+        reference.check_books(peer, replay)
+        reference.check_outcomes(peer, replay)
+        reference.check_positions(peer, replay)
     disk_lost = {peer.keypair.peer_id for peer in harness.peers if peer.disk_lost}
     equivocators = {proof.author for proof in first.proofs()}
     assert equivocators <= disk_lost, "nobody else can have signed a seq twice"
-    held = {entry.id for entry in entries}
-    for receipt in valid_receipts(
-        harness.receipts,
-        max_lengths=forked_log_lengths(first),
-        disk_lost=disk_lost,
-        disks=[peer.on_disk for peer in harness.peers],
-    ):
-        assert receipt.entry_id in held, f"an order with a receipt is gone: {receipt}"
+    sources = {peer.keypair.peer_id for peer in harness.peers} - disk_lost
+    disks = [peer.on_disk for peer in harness.peers]
+    missing = missing_receipts(harness.receipts, harness.running, sources=sources, disks=disks)
+    assert not missing, f"an order with a receipt is gone: {missing[0]}"
 
 
 def play_power_failure(store: str, check: Callable[[TrioHarness], None]) -> None:
@@ -200,12 +194,6 @@ def test_checker_detects_orders_missing_from_an_intact_disk(
 def test_fault_schedules_converge_to_the_reference_on_trio_peers() -> None:
     tally: Counter[str] = Counter()
 
-    @seed(2)
-    @settings(single_failure, max_examples=25)
-    @given(
-        schedule=fault_schedules(min_peers=3, markets=2, min_orders=30, min_faults=3),
-        cluster_seed=st.integers(0, 65_535),
-    )
     def play_schedule(schedule: Schedule, cluster_seed: int) -> None:
         run = ScheduleRun(adapted_for_trio(schedule), GENESIS, cluster_seed)
         run.play_steps()
@@ -221,5 +209,5 @@ def test_fault_schedules_converge_to_the_reference_on_trio_peers() -> None:
 
         play_on_trio(run.cluster, schedule.link, check, seed=cluster_seed)
 
-    play_schedule()
+    play_drawn(play_schedule, draws=2, count=25)
     assert all(tally[kind] for kind in ("receipts", "refused", "lost", "cut", "undone")), tally

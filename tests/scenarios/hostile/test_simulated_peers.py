@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 import pytest
+from oracles.judge import judge
 from reference.authors import TestAuthor
 from support.scenario import GENESIS, cluster_of, limit, trade
 
@@ -38,7 +39,6 @@ from gossipbook.protocol.messages import (
     encode_message,
 )
 from gossipbook.sim.adversaries import FalseBlocks, FalseUpgrades
-from gossipbook.sim.checkers import check_all
 
 BYZANTINE, NON_WITNESS = 3, 4
 """The indices of the Byzantine witness, and of the peer that is not a witness."""
@@ -104,7 +104,7 @@ class Harness:
             assert correct <= {peer.peer_id, *peer.peers()}
             lost = {event.peer_id for event in peer.events if isinstance(event, gb.PeerDown)}
             assert not lost & correct
-        check_all(self.cluster)
+        judge(self.cluster)
 
 
 # ==================================================================== protocol violations

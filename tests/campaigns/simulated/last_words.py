@@ -4,9 +4,14 @@ enough witnesses can continue the network without losing a seal that any peer re
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import suppress
 
-from support.witness_scenarios import STEPS, ChangingScenario, WitnessScenario
+from campaigns.simulated.witnesses import STEPS, ChangingScenario, WitnessScenario
+from oracles.exemptions import (
+    UNCONVERGED,
+)
+from oracles.judge import judge
 
 from gossipbook.continuation.last_word import LastWord, last_words_needed
 from gossipbook.continuation.migration import last_word_in, replica_of
@@ -22,9 +27,9 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 GROUPS_PER_STEP = 4
 
 
-def play_with_last_words(seed: int) -> int:
+def play_with_last_words(seed: int) -> Counter[str]:
     """Run a witness scenario, and check after each step that small groups of witnesses could
-    continue the network if all others were lost. Return the number of groups checked.
+    continue the network if all others were lost.
     """
     kind = (WitnessScenario, ChangingScenario)[seed % 2]
     scenario, reported, count = kind(seed), ReportedSeals(), 0
@@ -33,7 +38,8 @@ def play_with_last_words(seed: int) -> int:
     for _ in range(scenario.random.between(*STEPS)):
         scenario.step()
         count += reported.check_last_words(scenario.cluster, random, groups=GROUPS_PER_STEP)
-    return count
+    judge(scenario.cluster, UNCONVERGED)
+    return Counter(groups=count)
 
 
 class ReportedSeals:

@@ -1,16 +1,11 @@
 """Fault schedules for market changes and the ledger, checked against an independent replay.
 
 Witnesses list and revise markets while members change, peers fail or stay offline past pruning, and
-some are Byzantine. Half of the networks begin without the upgrade seal. To run many::
-
-    PYTHONPATH=tests python -m support.ledger_scenarios 2000
+some are Byzantine. Half of the networks begin without the upgrade seal.
 """
 
 from __future__ import annotations
 
-import argparse
-import time
-import traceback
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta
@@ -18,11 +13,17 @@ from decimal import Decimal
 from typing import Any
 from unittest.mock import patch
 
-from reference.replay import Replay, replay_of
+from campaigns.simulated.witnesses import ChangingScenario
+from oracles.against_reference import check_own_orders
+from oracles.exemptions import (
+    BACKFILLING,
+    LATE_ACTIVATION,
+    LOST_POSITIONS,
+)
+from oracles.judge import judge
+from reference.replay import Replay
 from reference.revisions import LARGEST, POLICIES
 from support.late_activation import RollingUpgrade
-from support.ledger_checks import check_against_replay, check_own_orders, missing_blocks
-from support.witness_scenarios import ChangingScenario
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import (
@@ -46,8 +47,7 @@ def play_ledger_scenario(seed: int) -> Counter[str]:
     """Run one schedule, and return event counts. Raise AssertionError if an invariant fails."""
     scenario = LedgerScenario(seed)
     with patch("gossipbook.ledger.builder.MAX_ROWS", scenario.random.choice([2, 512])):
-        for _ in range(scenario.random.between(*STEPS)):
-            scenario.step()
+        scenario.run_steps(*STEPS)
         scenario.end()
     return scenario.tally
 
@@ -264,28 +264,24 @@ class LedgerScenario(ChangingScenario):
 
         self._wait(is_repaired, "no checkpoint is certified at a corrupted peer")
 
-    def _check_against_reference(self, members: list[SimulatedPeer]) -> None:
-        cluster = self.cluster
+    def _judge(self) -> None:
+        cluster, members = self.cluster, self.cluster.correct_peers
+        self._await_history()
         self._wait(
-            lambda: (
-                not any(
-                    missing_blocks(peer) or peer.running.backfill.is_running for peer in members
-                )
-            ),
+            lambda: not any(BACKFILLING.covers(cluster, peer) for peer in members),
             "backfill is incomplete",
             within_s=BACKFILL_S,
         )
-        now_ms = (cluster.epoch_us + cluster.now_us) // 1_000
-        replay = replay_of(members[0], until_ms=now_ms, others=cluster.peers)
+        exemptions = [LATE_ACTIVATION]
         if cluster.has_lost_positions:  # they may restart at zero, at all peers alike
+            exemptions.append(LOST_POSITIONS)
             self.tally["positions lost before activation"] += 1
             number = members[0].replica.checkpoints[-1].number
             assert len({peer.replica.pruned_history.digest_at(number) for peer in members}) == 1
+        replay = judge(cluster, *exemptions).of(members[0])
         for peer in members:
-            check_against_replay(peer, replay, positions=not cluster.has_lost_positions)
-            if not peer.rolled_back:
-                known_from = cluster.unledgered.get(peer.index, 0)
-                self.tally["own orders"] += check_own_orders(peer, replay, known_from=known_from)
+            if not peer.rolled_back:  # this cluster knows which orders each peer has skipped
+                check_own_orders(peer, replay, known_from=cluster.unledgered.get(peer.index, 0))
         for symbol, page in self.pages:
             assert page == replay[symbol].all_trades()[page.first : page.next], "a page was wrong"
         self._check_no_approval_is_lost(members, replay)
@@ -329,26 +325,3 @@ _TERMS = (
 
 def _finer(size: Decimal, divisor: int) -> Decimal:
     return size / divisor if size > Decimal("0.01") else size
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description="Play fault schedules, and check the ledger.")
-    parser.add_argument("count", type=int)
-    parser.add_argument("--first", type=int, default=0, help="the first seed")
-    arguments = parser.parse_args()
-    tally: Counter[str] = Counter()
-    failed = []
-    for seed in range(arguments.first, arguments.first + arguments.count):
-        try:
-            tally += play_ledger_scenario(seed)
-        except Exception:
-            failed.append(seed)
-            print(f"seed {seed} failed:\n{traceback.format_exc(limit=-3)}", flush=True)
-    for kind, count in sorted(tally.items()):
-        print(f"{count:>10,}  {kind}")
-    print(f"{arguments.count} schedules, {time.process_time():.0f} s CPU; failed seeds: {failed}")
-    return bool(failed)
-
-
-if __name__ == "__main__":
-    raise SystemExit(main())

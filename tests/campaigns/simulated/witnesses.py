@@ -5,29 +5,19 @@ crash, lose their stores or are partitioned.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 
-from reference.replay import replay_of
+from oracles.judge import judge, watch
+from oracles.stores import VotesAgree
 from support.scenario import cluster_of, limit
-from support.store_checks import VotesAgree
 
 import gossipbook as gb
 from gossipbook.identity import PeerId
-from gossipbook.peer_view import PeerView
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.membership import Membership, new_key
 from gossipbook.replica.stored import NEVER
 from gossipbook.sim.adversaries import Adversary, Equivocator, FalseStates, LyingWitness
-from gossipbook.sim.checkers import (
-    OwnWordsFirst,
-    SealsAgree,
-    check_books,
-    check_equal,
-    check_ledger,
-    check_no_false_forks,
-    check_replay,
-)
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 STEPS = 10, 40
@@ -43,9 +33,9 @@ def play_scenario(seed: int) -> Counter[str]:
     return scenario.tally
 
 
-def play_store_loss_scenario(seed: int) -> int:
+def play_store_loss_scenario(seed: int) -> Counter[str]:
     """Repeatedly crash one of four witnesses, often losing its store. A second witness crashes too,
-    so that the quorum needs the first one's vote. Return the number of lost stores.
+    so that the quorum needs the first one's vote.
     """
     random, lost_count = SeededRandom(seed), 0
     link = gb.sim.Link(latency=(0.01, 0.05), loss=random.choice([0, 0.2]))
@@ -69,7 +59,8 @@ def play_store_loss_scenario(seed: int) -> int:
     cluster.run_for(FINAL_AFTER_S)
     waiting = [peer for peer in cluster.peers if peer.replica.oldest_unsealed_ms() is not None]
     assert not waiting, f"some entries are not final at {waiting}"
-    return lost_count
+    judge(cluster)
+    return Counter({"lost stores": lost_count})
 
 
 class FaultScenario:
@@ -190,12 +181,19 @@ class WitnessScenario(FaultScenario):
             assert cluster.now < until_s, "some entries are not final"
             cluster.run_for(0.05)
         cluster.run_until_converged(60)
-        check_equal(cluster)
-        check_replay(cluster)
-        check_books(cluster)
-        check_no_false_forks(cluster)
-        check_ledger(cluster)
         self.tally["seals"] += cluster.peers[self.honest[0]].replica.sealed.number
+        self._judge()
+
+    def _judge(self) -> None:
+        self._await_history()
+        judge(self.cluster)
+
+    def _await_history(self) -> None:
+        members = self.cluster.correct_peers
+        self._wait(
+            lambda: all(peer.replica.pruned_history.is_certified for peer in members),
+            "a peer lacks the certified trade totals of its pruned history",
+        )
 
 
 def play_changing_scenario(seed: int) -> Counter[str]:
@@ -240,8 +238,7 @@ class ChangingScenario(WitnessScenario):
         cluster = self.CLUSTER(
             genesis, peers=peers, seed=seed, witnesses=witnesses, link=link, keypairs=keys
         )
-        cluster.on_step(OwnWordsFirst())
-        cluster.on_step(SealsAgree())
+        watch(cluster)
         cluster.on_step(VotesAgree())
         cluster.run_for(0.5)
         return cluster
@@ -341,9 +338,7 @@ class ChangingScenario(WitnessScenario):
     # ---------------------------------------------------------------- final checks
 
     def end(self) -> None:
-        """Complete the pending membership change, add a new peer, and compare all peers with the
-        reference model.
-        """
+        """Complete the pending membership change, add a new peer, and judge the run."""
         self._end_faults()
         self._make_change()
         self.change = gb.Admit(self._join(), False)
@@ -363,11 +358,6 @@ class ChangingScenario(WitnessScenario):
                 self.cluster.leave(index)
                 self.cluster.restart(index)  # as an operator would, with new bootstrap addresses
         super().end()
-        self._wait(
-            lambda: all(peer.replica.pruned_history.is_certified for peer in members),
-            "a peer lacks the certified trade totals of its pruned history",
-        )
-        self._check_against_reference(members)
         self.tally["checkpoints"] += len(members[0].running.checkpoints.certificates) - 1
         self.tally["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in members)
         self.tally["lies"] += sum(getattr(peer.cheat, "lies", 0) for peer in self.cluster.peers)
@@ -384,33 +374,3 @@ class ChangingScenario(WitnessScenario):
             return self.change is None
 
         self._wait(is_made, f"the change did not take effect: {self.change}")
-
-    def _check_against_reference(self, members: list[SimulatedPeer]) -> None:
-        now_ms, peer = (self.cluster.epoch_us + self.cluster.now_us) // 1_000, members[0]
-        for symbol, naive in replay_of(peer, until_ms=now_ms, others=self.cluster.peers).items():
-            trades = [event for events in naive.events for event in events]
-            for member in members:
-                check_positions(member, symbol, trades)
-            book = [
-                (order.order_id, order.side, order.price, order.quantity)
-                for order in peer.book(symbol).orders
-            ]
-            assert book == naive.orders(), f"{symbol}: the book differs from the reference model"
-            assert peer.book(symbol).root == naive.root(), (
-                f"{symbol}: the root differs from the reference model"
-            )
-
-
-def check_positions(peer: PeerView, symbol: str, events: Iterable[object]) -> None:
-    """Assert that each author's position at the peer equals the sum of its fills in ``events``."""
-    sums: dict[PeerId, Counter[str]] = {}
-    for trade in events:
-        if isinstance(trade, gb.Trade):
-            for fill in trade.fills:
-                of_author = sums.setdefault(fill.order_id.author, Counter())
-                of_author[fill.side] += fill.quantity
-                of_author[f"{fill.side} for"] += fill.quantity * fill.price
-    for author in {peer.peer_id, *peer.replica.logs}:
-        known = sums.get(author, Counter())
-        expected = known["buy"], known["sell"], known["buy for"], known["sell for"]
-        assert tuple(peer.position(symbol, author)) == expected, f"{symbol}: a wrong position"

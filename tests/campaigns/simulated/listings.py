@@ -8,11 +8,11 @@ from collections import Counter
 from contextlib import suppress
 from decimal import Decimal
 
-from support.witness_scenarios import FaultScenario
+from campaigns.simulated.witnesses import FaultScenario
+from oracles.judge import judge
 
 import gossipbook as gb
 from gossipbook.sim import Cluster, SimulatedPeer
-from gossipbook.sim.checkers import check_equal, check_ledger
 
 STEPS = 10, 30
 PENDING = gb.Market("PENDING")
@@ -157,5 +157,4 @@ class ListingScenario(FaultScenario):
             } == self.resting, peer
             assert {trade.taker: trade.quantity for trade in ledger} == self.traded, peer
             assert (len(book), len(ledger)) == (len(self.resting), len(self.traded))
-        check_equal(cluster)
-        check_ledger(cluster)
+        judge(cluster)

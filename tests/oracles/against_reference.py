@@ -1,0 +1,142 @@
+"""Compares a peer with the reference model, which replays its history once, without rollback."""
+
+from collections import Counter
+from decimal import MAX_PREC, localcontext
+
+from reference.replay import Replay, replay_of
+
+import gossipbook as gb
+from gossipbook.genesis import time_at
+from gossipbook.ledger.tree import Reference, decode_block
+from gossipbook.peer_view import PeerView
+from gossipbook.sim import Cluster, SimulatedPeer
+from gossipbook.sim.runner import NEVER_MS
+
+
+class Replays:
+    """The replays of a cluster's peers. Peers with the same history share one."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._by_history: dict[object, Replay] = {}
+
+    def of(self, peer: SimulatedPeer) -> Replay:
+        replica, now_ms = peer.replica, peer.running.local_ms
+        early = frozenset(
+            entry.id
+            for author, log in replica.logs.items()
+            for entry in log.between(replica.delivery.applied_length(author), log.length)
+            if entry.effective_hlc >> 16 > now_ms
+        )
+        history = peer.frontier_root, replica.sealed.id, early
+        if history not in self._by_history:
+            self._by_history[history] = replay_of(
+                peer, until_ms=now_ms + NEVER_MS, others=self._cluster.peers, without=early
+            )
+        return self._by_history[history]
+
+
+def check_markets(peer: PeerView, replay: Replay) -> None:
+    assert list(peer.genesis.revisions) == replay.listings.revisions, f"{peer}: wrong markets"
+    listings = peer.replica.table.pending(peer.membership.quorum)
+    assert set(peer.listings) <= set(listings)  # it omits those whose change has been made
+    pending = {listing.market: listing.approved_by for listing in listings}
+    assert pending == replay.listings.pending(), f"{peer}: wrong pending listings"
+
+
+def check_books(peer: PeerView, replay: Replay) -> None:
+    """Check the resting orders, the Merkle roots, the trades, and the kind of each outcome."""
+    for symbol, naive in replay.items():
+        book, where = peer.book(symbol), f"{peer}, {symbol}"
+        orders = [
+            (order.order_id, order.side, order.price, order.quantity) for order in book.orders
+        ]
+        assert orders == naive.orders(), f"{where}: wrong book"
+        assert book.root == naive.root(), f"{where}: wrong root"
+        assert _retains(peer, peer.trades(symbol), naive.all_trades()), f"{where}: wrong trades"
+        kinds = [(record.command_id, type(record.outcome)) for record in peer.commands(symbol)]
+        expected = [(outcome.command_id, type(outcome)) for outcome, *_ in naive.events]
+        assert _retains(peer, kinds, expected), f"{where}: wrong commands"
+
+
+def check_outcomes(peer: PeerView, replay: Replay) -> None:
+    for symbol, naive in replay.items():
+        outcomes = [record.outcome for record in peer.commands(symbol)]
+        expected = [outcome for outcome, *_ in naive.events]
+        assert _retains(peer, outcomes, expected), f"{peer}, {symbol}: wrong outcomes"
+
+
+def _retains(peer: PeerView, actual: list, expected: list) -> bool:
+    """Return whether the lists are equal, except for old items that a checkpoint has pruned."""
+    may_prune = peer.replica.checkpoints[-1].number > 0
+    return actual == (expected[len(expected) - len(actual) :] if may_prune else expected)
+
+
+def check_ledger(peer: SimulatedPeer, replay: Replay) -> None:
+    for symbol, naive in replay.items():
+        where, trades = f"{peer}, {symbol}", naive.all_trades()[: naive.final_count]
+        ledger = peer.ledger(symbol)
+        assert (ledger.first, ledger.next) == (naive.ledger_first, len(trades)), f"{where}: extent"
+        assert ledger == trades[ledger.first :], f"{where}: wrong ledger"
+
+
+def missing_blocks(peer: SimulatedPeer) -> list[Reference]:
+    """Return the blocks of the peer's latest checkpoint that are not on its disk."""
+    extension = peer.replica.checkpoints[-1].extension
+    unread = [root for ledger in extension.ledgers for root in ledger.roots] if extension else []
+    missing = []
+    while unread:
+        reference = unread.pop()
+        if reference.id in peer.store.blocks:
+            unread += decode_block(peer.store.blocks[reference.id].data)[0]
+        else:
+            missing.append(reference)
+    return missing
+
+
+def check_positions(peer: PeerView, replay: Replay) -> None:
+    for symbol, naive in replay.items():
+        trades = naive.all_trades()
+        _check_positions(peer, symbol, trades, final=False)
+        if peer.genesis.witnesses:
+            _check_positions(peer, symbol, trades[: naive.final_count], final=True)
+
+
+def _check_positions(peer: PeerView, symbol: str, trades: list[gb.Trade], *, final: bool) -> None:
+    sums: Counter[tuple[bytes, str]] = Counter()
+    with localcontext(prec=MAX_PREC):
+        for trade in trades:
+            buyer, seller = trade.taker.author, trade.maker.author
+            if trade.taker_side == "sell":
+                buyer, seller = seller, buyer
+            value = trade.quantity * trade.price
+            sums.update({(buyer, "bought"): trade.quantity, (buyer, "spent"): value})
+            sums.update({(seller, "sold"): trade.quantity, (seller, "received"): value})
+    for author in {peer.peer_id, *peer.replica.logs, *(author for author, _ in sums)}:
+        expected = [sums[author, field] for field in ("bought", "sold", "spent", "received")]
+        position = [*peer.position(symbol, author, final=final)]
+        assert position == expected, f"{peer}, {symbol}: wrong position"
+
+
+def check_own_orders(peer: SimulatedPeer, replay: Replay, *, known_from: int = 0) -> None:
+    """Check the outcome of each of the peer's orders.
+
+    After state sync a peer may not know why an unfilled order closed, and reports it as cancelled
+    without a reason. Orders in entries before ``known_from`` may be unknown.
+    """
+    now = time_at(peer.running.local_ms)
+    for naive in replay.values():
+        for key, expected in naive.all_statuses().items():
+            if key[0] != peer.peer_id:
+                continue
+            status, outcome = peer.order(expected.order_id), (expected.state, expected.reason)
+            if status is None:
+                assert key[1] < known_from, f"{peer} has no status for {expected}"
+                continue
+            allowed = [outcome]
+            if expected.state in ("cancelled", "rejected"):
+                allowed.append(("cancelled", None))
+            elif expected.expires is not None and expected.expires <= now:
+                allowed = [("cancelled", "expired")]  # the replay waits for the next command
+            is_right = (status.state, status.reason) in allowed and status.filled == expected.filled
+            assert is_right, f"{peer} reports {status}, expected {expected}"
