@@ -103,23 +103,24 @@ $(VENV)/.docs-installed: $(STAMP)
 	@$(PIP) --editable '.[docs]'
 	@touch $@
 
-soak: $(STAMP)  ## fault schedules by the hour, simulated, on real peers and with a Byzantine peer; resumable (SOAK_HOURS=1 SOAK_ONLY=)
-	$(BIN)/python -m tests.soak --hours $(or $(SOAK_HOURS),1) $(if $(SOAK_ONLY),--only $(SOAK_ONLY))
+soak: $(STAMP)  ## every campaign that runs in one process, by the hour; resumable (SOAK_HOURS=1 SOAK_ONLY=)
+	$(BIN)/python -m tests.campaigns $(or $(SOAK_ONLY),in-process) --minutes $$($(BIN)/python -c 'print(60 * $(or $(SOAK_HOURS),1))')
 
 soak-tests: $(STAMP)  ## the further seeds and statistical tests for which CI has no time
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m soak
 
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
-	$(BIN)/python -m tests.campaigns.crash.soak --kills $(or $(CRASH_KILLS),1000) $(if $(CRASH_SCRIPTS),--scripts)
+	$(BIN)/python -m tests.campaigns crash --count $(or $(CRASH_KILLS),1000)
+	$(if $(CRASH_SCRIPTS),$(BIN)/python -m tests.campaigns crash-scripts --count 20)
 
 soak-network: $(STAMP)  ## five peer processes trade while links fail and processes are killed (NETWORK_MINUTES=10)
-	$(BIN)/python -m tests.campaigns.e2e.year --network --rate 10 --minutes $(or $(NETWORK_MINUTES),10)
+	$(BIN)/python -m tests.campaigns network --minutes $(or $(NETWORK_MINUTES),10)
 
 soak-year: $(STAMP)  ## peers trade while disks, keys and clocks fail, and are repaired as their errors advise (YEAR_MINUTES=60)
-	$(BIN)/python -m tests.campaigns.e2e.year --minutes $(or $(YEAR_MINUTES),60)
+	$(BIN)/python -m tests.campaigns year --minutes $(or $(YEAR_MINUTES),60)
 
 fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000)
-	$(BIN)/python -m tests.campaigns.fuzz --target $(or $(FUZZ_TARGET),all) --inputs $(or $(FUZZ_INPUTS),1000000) --corpus .fuzz
+	$(BIN)/python -m tests.campaigns fuzz --only $(or $(FUZZ_TARGET),all) --count $(or $(FUZZ_INPUTS),1000000)
 
 $(VENV)/.fuzz-installed: $(STAMP)
 	@$(PIP) --editable '.[fuzz]'

@@ -166,6 +166,15 @@ def cases_with_funds(draw) -> Case:
     )
 
 
+def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
+    """Check ``size`` cases. ``check_case(Case(...))`` reproduces one that fails."""
+    return check_cases(cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
+def play_cases_with_funds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    return check_cases(cases_with_funds(), draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
 def check_cases(
     strategy: st.SearchStrategy[Case], *, draws: int, draw_seed: int, shrinks: bool = True
 ) -> Counter[str]:

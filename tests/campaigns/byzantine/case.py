@@ -92,4 +92,4 @@ class Case(Brief):
     @property
     def command(self):
         """The shell command that replays this case."""
-        return f'PYTHONPATH=.:tests python -m campaigns.byzantine --replay "{self!r}"'
+        return f'python -m tests.campaigns byzantine --replay "{self!r}"'

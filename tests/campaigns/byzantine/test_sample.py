@@ -1,8 +1,9 @@
 """A sample of generated cases that is small enough for the quick tests."""
 
 import pytest
-from campaigns.byzantine.__main__ import main, parse_case
+from campaigns.__main__ import main
 from campaigns.byzantine.acts import Burst, Crowd, Misstate, Relink, Twin, Vanish
+from campaigns.byzantine.campaign import parse_case
 from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import draw_case
 from campaigns.byzantine.scenario import play
@@ -37,8 +38,8 @@ def test_guarantees_hold(name):
 
 @pytest.mark.long
 def test_command_plays_random_cases(capsys):
-    assert main(["3", "--first", "0"]) == 0
-    assert capsys.readouterr().out.startswith("3 runs in ")
+    assert [main(["byzantine", f"--seed={seed}"]) for seed in range(3)] == [0] * 3
+    assert capsys.readouterr().out.count("byzantine: no failure") == 3
 
 
 def test_drawn_case_is_read_back_from_its_command():

@@ -1,8 +1,4 @@
-"""Soak test with a year's worth of incidents: ``python -m tests.campaigns.e2e.year --minutes 60``.
-
-    --seed S                  repeat the same incidents in the same order (default: random)
-    --only killed,disk_lost   run only these incidents, each once
-    --network                 inject only link and process faults; odd seeds have no witnesses
+"""The campaigns on real processes: a year's worth of incidents, and a failing network.
 
 Five members start a market with the version of commit ec9ea32, and upgrade: four together, then the
 last. Then disks, keys and clocks fail, members join and leave, and markets are listed and refined,
@@ -10,28 +6,22 @@ while all keep trading. After each incident the operators follow the product's a
 network must become healthy again. At the end, every acknowledged order must be accounted for, and
 all ledgers must be equal.
 
-The first failure is printed, the folder with the logs and stores is kept, and the exit code is 1.
+After a failure, the folder with the logs and stores is kept.
 """
 
 from __future__ import annotations
 
-import argparse
-import sys
 import time
-import traceback
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
-from secrets import randbits
 from shutil import rmtree
 from tempfile import mkdtemp
 from typing import Any
 
 import trio
-
-sys.path.insert(0, str(Path(__file__).parents[2]))
-
 from campaigns.e2e.club import open_club
 from campaigns.e2e.conditions import Condition
 from campaigns.e2e.incidents import INCIDENTS, NETWORK
@@ -44,46 +34,31 @@ MIN_MEMBERS, MAX_MEMBERS = 4, 7
 """The bounds on the number of members, for admissions and removals."""
 
 
-def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.campaigns.e2e.year",
-        description="Run a market of real processes through a series of incidents.",
-    )
-    parser.add_argument("--minutes", type=float, default=10.0)
-    parser.add_argument("--seed", type=int, help="seed of the incidents (default: random)")
-    parser.add_argument("--only", help="run these incidents, each once: " + ",".join(INCIDENTS))
-    parser.add_argument("--today", action="store_true", help="start with the current version")
-    parser.add_argument("--network", action="store_true", help="only link and process faults")
-    parser.add_argument("--rate", type=float, default=2.0, help="orders/s of each peer (2)")
-    options = parser.parse_args(arguments)
-    seed = randbits(32) if options.seed is None else options.seed
-    names = [*NETWORK] if options.network else [*INCIDENTS]
+def play_year(seed: int, *, minutes: float = 10, only: str = "") -> Counter[str]:
+    """Run all kinds of incidents, or each of ``only`` once on the current version."""
+    if not only:
+        return _play(incident_names(60 * minutes, [*INCIDENTS], seed), RELEASED, seed, 2.0)
+    if unknown := {*only.split(",")} - {*INCIDENTS}:
+        raise SystemExit(f"unknown incidents {unknown}: choose from {', '.join(INCIDENTS)}")
+    return _play(only.split(","), None, seed, 2.0)
+
+
+def play_network(seed: int, *, minutes: float = 10) -> Counter[str]:
+    """Inject only link and process faults. Odd seeds have no witnesses."""
+    delay_s = Random(f"weather {seed}").choice([0.0, 0.001, 0.01, 0.05])
+    club = {"default": Condition(delay_s=(delay_s, 2 * delay_s)), "has_witnesses": seed % 2 == 0}
+    return _play(incident_names(60 * minutes, [*NETWORK], seed), None, seed, 10.0, **club)
+
+
+def _play(
+    incidents: Iterable[str], begin: str | None, seed: int, orders_per_s: float, **club: Any
+) -> Counter[str]:
     folder = Path(mkdtemp(prefix=f"gossipbook-year-{seed}-"))
-    print(f"seed {seed}, in {folder}", flush=True)
-    try:
-        only = options.only.split(",") if options.only else None
-        club = {"seed": seed, "orders_per_s": options.rate}
-        if options.network:
-            min_delay_s = Random(f"weather {seed}").choice([0.0, 0.001, 0.01, 0.05])
-            club |= {
-                "default": Condition(delay_s=(min_delay_s, 2 * min_delay_s)),
-                "has_witnesses": seed % 2 == 0,
-            }
-        trio.run(
-            partial(
-                run_year,
-                folder,
-                only or incident_names(60 * options.minutes, names, seed),
-                None if options.today or options.network else RELEASED,
-                **club,
-            )
-        )
-    except Exception:
-        traceback.print_exc()
-        print(f"the run with seed {seed} failed; its logs and stores are in {folder}")
-        return 1
+    print(f"seed {seed}; the logs and stores are in {folder}", flush=True)
+    run = partial(run_year, seed=seed, orders_per_s=orders_per_s, **club)
+    counts = trio.run(run, folder, incidents, begin)
     rmtree(folder)
-    return 0
+    return counts
 
 
 def incident_names(length_s: float, names: Sequence[str], seed: int) -> Iterator[str]:
@@ -103,7 +78,7 @@ async def run_year(
     *,
     seed: int = 0,
     **club_options: Any,
-) -> None:
+) -> Counter[str]:
     """Run these incidents. If ``begin`` is a commit, start with that version and upgrade first.
 
     Raises AssertionError if a check fails.
@@ -138,11 +113,5 @@ async def run_year(
                 continue
             await run_incident(name)
         took_s, history = await club.finish(), club.history
-        log(
-            f"{len(history.outcomes)} acknowledged orders are accounted for, and "
-            f"{len(history.trades)} final trades stand; converged after {took_s:.1f} s"
-        )
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        log(f"converged after {took_s:.1f} s")
+    return Counter(orders=len(history.outcomes), trades=len(history.trades))

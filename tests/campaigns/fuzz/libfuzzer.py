@@ -1,8 +1,8 @@
-"""Runs one target under libFuzzer: ``python -m fuzz.libfuzzer NAME [libFuzzer's arguments]``.
+"""Runs one target under libFuzzer: ``python -m tests.campaigns.fuzz.libfuzzer NAME [FLAGS]``.
 
 Only ``gossipbook`` is instrumented, so coverage of the targets and harnesses does not guide the
 fuzzer. libFuzzer exits with code 0 after the requested runs, and with another code if an input
-fails. ``python -m tests.campaigns.fuzz`` is the front end that starts this program.
+fails. ``python -m tests.campaigns fuzz`` is the front end that starts this program.
 """
 
 import sys

@@ -1,0 +1,50 @@
+"""The crash campaigns. After a violation, the trial's stores and journal are kept."""
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from campaigns.crash.child import CHECKPOINT_EVERY
+from campaigns.crash.faulty_io import build, unsupported_reason
+from campaigns.crash.fork_server import ForkServer
+from campaigns.crash.scratch import keeping_evidence, scratch
+from campaigns.crash.scripted import PREPARE, ScriptRunner
+from campaigns.crash.trials import Counts, run_random_trial
+
+KILLS_PER_TRIAL = 20
+SHARDS = 20
+"""This many consecutive seeds cover every case of the scripts, which takes an hour."""
+
+
+def play_trial(seed: int, *, count: int = KILLS_PER_TRIAL, folder: Path | None = None) -> Counter:
+    """Run one random trial of at most ``count`` kills. With an odd seed, a witness is killed."""
+    kills, every = min(count, KILLS_PER_TRIAL), CHECKPOINT_EVERY if seed % 2 else 0
+    with _serving(folder) as (server, path):
+        counts = run_random_trial(server, path / "trial", seed, kills=kills, checkpoint_every=every)
+    return _flattened(counts)
+
+
+def play_scripts(seed: int, *, only: str = "", folder: Path | None = None) -> Counter:
+    """Run one shard of the cases of every script whose name starts with ``only``."""
+    names, counts = [name for name in PREPARE if name.startswith(only)], Counts()
+    if not names:
+        raise SystemExit(f"no script starts with {only!r}: choose from {', '.join(PREPARE)}")
+    with _serving(folder) as (server, path):
+        runner = ScriptRunner(server, path)
+        for script in map(runner.script, names):
+            for case in [*script.kills(), *script.failures()][seed % SHARDS :: SHARDS]:
+                counts += runner.play(case)
+    return _flattened(counts)
+
+
+@contextmanager
+def _serving(folder: Path | None) -> Iterator[tuple[ForkServer, Path]]:
+    if reason := unsupported_reason():
+        raise SystemExit(f"cannot run: {reason}")
+    with scratch(folder) as path, ForkServer(build(path)) as server, keeping_evidence(Path.cwd()):
+        yield server, path
+
+
+def _flattened(counts: Counts) -> Counter:
+    return Counter(kills=counts.kill_count) + counts.kills + counts.events + counts.orders

@@ -1,0 +1,45 @@
+"""The table of campaigns.
+
+A campaign is a function from a seed to counts, which raises if a guarantee fails. Its keyword
+parameters name the options of ``python -m tests.campaigns`` that it takes.
+"""
+
+from collections import Counter
+from collections.abc import Callable
+from pkgutil import resolve_name
+from typing import NamedTuple
+
+
+class Campaign(NamedTuple):
+    function: str
+    summary: str
+    unit: str = "seeds"
+    """The count that ``--count`` limits."""
+
+    @property
+    def play(self) -> Callable[..., Counter[str]]:
+        return resolve_name(f"campaigns.{self.function}")
+
+
+SIMULATOR = {
+    "schedules": Campaign("simulated.schedules:play_schedules", "100 fault schedules per seed"),
+    "witnesses": Campaign("simulated.witnesses:play_scenario", "Byzantine and failing witnesses"),
+    "members": Campaign("simulated.witnesses:play_changing_scenario", "changing members"),
+    "lost-stores": Campaign("simulated.witnesses:play_store_loss_scenario", "forgotten votes"),
+    "last-words": Campaign("simulated.last_words:play_with_last_words", "continuation at any time"),
+    "listings": Campaign("simulated.listings:play_listing_scenario", "listings, then continuation"),
+    "ledger": Campaign("simulated.ledger:play_ledger_scenario", "market changes and the ledger"),
+}
+IN_PROCESS = SIMULATOR | {
+    "black-box": Campaign("blackbox.run:play_cases", "100 schedules on real peers per seed"),
+    "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
+    "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
+}
+CAMPAIGNS = IN_PROCESS | {
+    "fuzz": Campaign("fuzz.campaign:fuzz", "coverage-guided fuzzing; counts inputs", "inputs"),
+    "crash": Campaign("crash.campaign:play_trial", "a peer is killed; counts kills", "kills"),
+    "crash-scripts": Campaign("crash.campaign:play_scripts", "20 seeds fail every disk call"),
+    "network": Campaign("e2e.year:play_network", "five processes under link faults and kills"),
+    "year": Campaign("e2e.year:play_year", "an upgrade, then incidents that need an operator"),
+}
+GROUPS = {"simulator": SIMULATOR, "in-process": IN_PROCESS}
