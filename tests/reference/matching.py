@@ -471,7 +471,8 @@ class NaiveMarket:
         return ticks * self.market.tick_size if ticks else None
 
     def expiry(self, expires_ms: int) -> datetime | None:
-        return EPOCH + timedelta(milliseconds=expires_ms) if expires_ms else None
+        latest_ms = 253_402_300_799_999  # the end of the year 9999
+        return EPOCH + timedelta(milliseconds=min(expires_ms, latest_ms)) if expires_ms else None
 
     def size(self, lots: int) -> Decimal:
         return lots * self.market.lot_size

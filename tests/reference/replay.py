@@ -6,6 +6,7 @@ the signed data alone. The markets are the reference matching engines.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from itertools import product
 
 import cbor2
@@ -18,6 +19,8 @@ from gossipbook.log.entry import NO_ENTRY, Entry
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import NO_SEAL, Seal, UpgradeSeal
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.listing import decode_listing
+from gossipbook.replica.membership import decode_change
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 LAST_SEQ = (1 << 63) - 1
@@ -151,7 +154,7 @@ def _change_markets(
     is_upgrade = isinstance(seal, UpgradeSeal)
     assert not (is_upgrade and listings.is_upgraded), f"seal {seal.number} is a second upgrade"
     listings.is_upgraded |= is_upgrade
-    has_approvals = listings.count([entry for _, entry in _in_order(covered)], members.witnesses)
+    has_approvals = listings.count(_approvals(covered, decode_listing), members.witnesses)
     if has_approvals or is_upgrade:
         listings.make_changes(members.quorum, seal.time_ms, only_new=True)
     may_revise = has_approvals or is_upgrade or is_checkpoint_due
@@ -210,8 +213,8 @@ class NaiveMembers:
         """
         deciders, removed = set(self.witnesses), set()
         count, quorum = len(deciders), self.quorum
-        for _, entry in _in_order(covered):
-            if entry.kind == 1 and entry.author in deciders and cbor2.loads(entry.payload)[0] < 3:
+        for entry in _approvals(covered, decode_change):
+            if entry.author in deciders:
                 self.approvals.setdefault(entry.payload, set()).add(entry.author)
         self.witnesses = self.witnesses - closed or self.witnesses
         for data, approved in list(self.approvals.items()):
@@ -241,6 +244,15 @@ def _commands(entry: Entry, listings: NaiveListings) -> tuple[Instruction, ...]:
         return decode_payload(entry.payload, len(listings.revisions)) if entry.kind == 0 else ()
     except EncodingError:
         return ()
+
+
+def _approvals(covered: list[Dated], decode: Callable[[bytes], object]) -> Iterable[Entry]:
+    """Yield the well-formed approvals of one kind, in merge order."""
+    for _, entry in _in_order(covered):
+        if entry.kind == 1:
+            with suppress(EncodingError):
+                decode(entry.payload)
+                yield entry
 
 
 def _in_order(dated: list[Dated]) -> list[Dated]:
