@@ -3,7 +3,7 @@
 A target takes arbitrary bytes, and asserts more than the absence of crashes. Accepted input must
 re-encode to the same bytes, rejected input must raise the expected error type, and memory use must
 be proportional to the input size. Hypothesis drives the targets in CI (``test_targets``), and
-atheris in long runs (``__main__``).
+atheris in long runs (``campaign.py``).
 """
 
 from __future__ import annotations
