@@ -16,7 +16,7 @@ export PIP_BUILD_CONSTRAINT = $(CONSTRAINTS)
 # Tests start hundreds of interpreters. Without cached bytecode, each would compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-long latest lowest constraints check check-js bench docs soak soak-tests soak-crash soak-network soak-year fuzz setup clean
+.PHONY: help demo test test-long latest lowest constraints check check-js bench docs mutants soak soak-tests soak-crash soak-network soak-year fuzz setup clean
 .DEFAULT_GOAL := help
 
 help:  ## list the targets
@@ -102,6 +102,9 @@ docs: $(VENV)/.docs-installed  ## the documentation with API reference, in docs/
 $(VENV)/.docs-installed: $(STAMP)
 	@$(PIP) --editable '.[docs]'
 	@touch $@
+
+mutants: $(VENV)/.long-installed  ## check that the tests of CI kill the sampled mutants of the core; resumable
+	$(BIN)/python -m tests.mutants
 
 soak: $(STAMP)  ## every campaign that runs in one process, by the hour; resumable (SOAK_HOURS=1 SOAK_ONLY=)
 	$(BIN)/python -m tests.campaigns $(or $(SOAK_ONLY),in-process) --minutes $$($(BIN)/python -c 'print(60 * $(or $(SOAK_HOURS),1))')
