@@ -16,11 +16,11 @@ export PIP_BUILD_CONSTRAINT = $(CONSTRAINTS)
 # Tests start hundreds of interpreters. Without cached bytecode, each would compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-long latest lowest constraints check check-js bench docs mutants soak soak-tests soak-crash soak-network soak-year fuzz setup clean
+.PHONY: help demo test test-long latest lowest constraints check check-js bench docs release-check mutants soak soak-tests soak-crash soak-network soak-year fuzz setup clean
 .DEFAULT_GOAL := help
 
 help:  ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 12
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 15
 
 setup: $(STAMP)  ## create or refresh the virtual environment
 
@@ -44,7 +44,7 @@ $(STAMP): $(DEMO)
 demo: $(DEMO)  ## watch peers trade through a partition, a crash and a Byzantine peer, and converge
 	@$(BIN)/gossipbook demo
 
-test: $(STAMP)  ## the tests (about two minutes on two cores)
+test: $(STAMP)  ## the tests (under two minutes on two cores)
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m "not long"
 
 test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processes, benchmarks, docs, the page in a browser
@@ -103,14 +103,17 @@ $(VENV)/.docs-installed: $(STAMP)
 	@$(PIP) --editable '.[docs]'
 	@touch $@
 
+release-check: $(VENV)/.long-installed  ## all that CI omits: other versions, mutants, fuzzing, short soaks; resumable
+	VENV=$(VENV) .ci/release-check
+
 mutants: $(VENV)/.long-installed  ## check that the tests of CI kill the sampled mutants of the core; resumable
 	$(BIN)/python -m tests.mutants
 
 soak: $(STAMP)  ## every campaign that runs in one process, by the hour; resumable (SOAK_HOURS=1 SOAK_ONLY=)
 	$(BIN)/python -m tests.campaigns $(or $(SOAK_ONLY),in-process) --minutes $$($(BIN)/python -c 'print(60 * $(or $(SOAK_HOURS),1))')
 
-soak-tests: $(STAMP)  ## the further seeds and statistical tests for which CI has no time
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m soak
+soak-tests: $(VENV)/.long-installed  ## the further seeds and statistical tests for which CI has no time (SOAK_TESTS=)
+	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m soak $(SOAK_TESTS)
 
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
 	$(BIN)/python -m tests.campaigns crash --count $(or $(CRASH_KILLS),1000)

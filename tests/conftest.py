@@ -1,5 +1,6 @@
 """Test configuration: fixes all random seeds, so that failures reproduce. Soak tests vary them."""
 
+import gc
 import signal
 import sys
 from random import Random
@@ -31,6 +32,14 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # So does nohup with SIGHUP. An empty handler protects this process as well, and is not inherited.
 if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
+
+
+# Most objects of a run are its collected tests, which the garbage collector would keep traversing.
+gc.set_threshold(50_000, 20, 100)
+
+
+def pytest_collection_finish() -> None:
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)

@@ -50,7 +50,8 @@ def test_property_test_fails_with_a_new_client_id_at_each_start() -> None:
 def test_documented_make_targets_exist() -> None:
     makefile = (ROOT / "Makefile").read_text()
     for page in ("README.md", "CONTRIBUTING.md"):
-        for target in re.findall(r"^ *make ([a-z]+)", (ROOT / page).read_text(), re.MULTILINE):
+        calls = re.findall(r"(?:^ +|`)make((?: [a-z-]+)+)", (ROOT / page).read_text(), re.MULTILINE)
+        for target in "".join(calls).split():
             assert f"\n{target}:" in makefile
 
 
