@@ -9,7 +9,6 @@ from gossipbook.book.outcomes import (
     OUT_OF_RANGE,
     REJECTION_REASONS,
     REPLACED_TO,
-    REQUESTED,
     TOO_LATE,
     History,
     pack_code,
@@ -17,7 +16,6 @@ from gossipbook.book.outcomes import (
 from gossipbook.book.payload import Placement
 
 KEY = (b"a" * 32, 0, 0)
-WITHDRAWN = pack_code(REQUESTED, 1, 7)
 
 
 def add(history, outcome, records):

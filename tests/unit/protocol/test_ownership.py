@@ -2,7 +2,7 @@
 
 import ast
 import re
-from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import gossipbook
@@ -12,13 +12,16 @@ SUBSYSTEMS = ("gossip", "signing", "sync", "consensus", "protocol")
 FILES = sorted(file for name in SUBSYSTEMS for file in (PACKAGE / name).glob("*.py"))
 
 
-def written(path: Path) -> Iterator[tuple[str, str]]:
-    """Yield (object, attribute) for each assignment to an object other than ``self``."""
+@cache
+def written(path: Path) -> list[tuple[str, str]]:
+    """Return (object, attribute) for each assignment to an object other than ``self``."""
+    found = []
     for node in ast.walk(ast.parse(path.read_text("utf-8"))):
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
             owner = ast.unparse(node.value)
             if owner != "self":
-                yield owner, node.attr
+                found.append((owner, node.attr))
+    return found
 
 
 def test_no_component_assigns_attribute_of_another() -> None:

@@ -1,6 +1,7 @@
 """The replica: the same entries give the same state, in any order, batching and timing."""
 
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from itertools import count
 from typing import Any
 
@@ -39,6 +40,9 @@ LATER_MS = START_MS + 60_000
 """A local time at which every entry in these tests is due."""
 
 INCREASING_TIMES_US = count(1 << 40, 1 << 30)
+
+Row = tuple[int, bytes, int, Entry]
+"""An entry, preceded by its effective time, author and sequence number."""
 
 
 def second(seconds: int) -> int:
@@ -117,7 +121,7 @@ def _is_empty_replacement(instruction: Instruction) -> bool:
     return isinstance(instruction, Replacement) and not any(instruction[3:])
 
 
-def merged(entries: Sequence[Entry]) -> list[tuple[int, bytes, int, Entry]]:
+def merged(entries: Sequence[Entry]) -> list[Row]:
     """Return the non-voided entries in merge order, computed from the whole set."""
     found = []
     for author in sorted({entry.author for entry in entries}):
@@ -130,13 +134,18 @@ def merged(entries: Sequence[Entry]) -> list[tuple[int, bytes, int, Entry]]:
     return sorted(found, key=lambda row: row[:3])
 
 
-def naive_markets(
-    entries: Sequence[Entry], *, below_second: int | None = None
-) -> list[NaiveMarket]:
+def below(rows: Iterable[Row], cut_second: int) -> tuple[Row, ...]:
+    return tuple(row for row in rows if hlc_second(row[0]) < cut_second)
+
+
+@lru_cache  # most cuts cover the same entries as an earlier one
+def naive_roots(rows: tuple[Row, ...]) -> list[bytes]:
+    return [market.root() for market in naive_markets(rows)]
+
+
+def naive_markets(rows: Iterable[Row]) -> list[NaiveMarket]:
     markets = [NaiveMarket(market) for market in GENESIS.markets]
-    for effective, author, seq, entry in merged(entries):
-        if below_second is not None and hlc_second(effective) >= below_second:
-            continue
+    for effective, author, seq, entry in rows:
         try:
             instructions = decode_payload(entry.payload, 2)
         except EncodingError:
@@ -167,7 +176,7 @@ def test_any_arrival_order_and_batching_matches_the_reference_model(
             settled(replica, local_ms=local_ms)
             replica.cuts.recent(local_ms=local_ms, count=16)
     settled(replica)
-    for market, naive in zip(GENESIS.markets, naive_markets(entries), strict=True):
+    for market, naive in zip(GENESIS.markets, naive_markets(merged(entries)), strict=True):
         assert replica.queries.book(market.symbol).root == naive.root()
         history = [event for events in naive.events for event in events]
         assert [
@@ -190,9 +199,9 @@ def test_digests_at_every_cut_match_the_reference_model(
         replica.add([fresh(entry)], local_ms=LATER_MS - 30_000)
         if data.draw(st.integers(0, 3)) == 0:
             settled(replica, local_ms=LATER_MS - 30_000)
+            rows = merged(shuffled[: number + 1])
             for cut in replica.cuts.recent(local_ms=LATER_MS - 30_000, count=64):
-                naive = naive_markets(shuffled[: number + 1], below_second=cut.number)
-                expected = [market.root() for market in naive]
+                expected = naive_roots(below(rows, cut.number))
                 digests = replica.cuts._noted[cut.number].digests
                 assert [digest.root for digest in digests] == expected
                 assert cut.book_root == book_root(digests)
@@ -534,7 +543,7 @@ def test_cuts_after_a_repair_match_the_reference_model() -> None:
     cuts = replica.cuts.recent(local_ms=now_ms, count=16)
     assert second(12) in [cut.number for cut in cuts]
     for cut in cuts:
-        expected = [market.root() for market in naive_markets(entries, below_second=cut.number)]
+        expected = naive_roots(below(merged(entries), cut.number))
         assert [digest.root for digest in replica.cuts._noted[cut.number].digests] == expected
 
 
