@@ -359,13 +359,7 @@ LIVENESS_CASES = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(name, marks=[pytest.mark.long] if name == "Byzantine leader" else [])
-        for name in LIVENESS_CASES
-    ],
-)
+@pytest.mark.parametrize("name", LIVENESS_CASES)
 def test_view_with_faulty_witness_causes_no_deadlock(name: str) -> None:
     assert search(LIVENESS_CASES[name]).violation == "nothing"
 
@@ -374,13 +368,20 @@ def test_view_with_faulty_witness_causes_no_deadlock(name: str) -> None:
 @pytest.mark.parametrize(
     "network",
     [
-        pytest.param(Network(byzantine=0), id="Byzantine witness leads no view"),
+        pytest.param(
+            Network(byzantine=0), id="Byzantine witness leads no view", marks=pytest.mark.soak
+        ),
         pytest.param(
             Network(byzantine=0, restarted=restart_correctly),
             id="Byzantine witness leads no view, and the others restart",
+            marks=pytest.mark.soak,
         ),
         pytest.param(Network(byzantine=1), id="Byzantine witness leads the first view"),
-        pytest.param(Network(byzantine=2), id="Byzantine witness leads the second view"),
+        pytest.param(
+            Network(byzantine=2),
+            id="Byzantine witness leads the second view",
+            marks=pytest.mark.soak,
+        ),
         pytest.param(replace(THREE, last_words=2), id="2 of 3 decide, and all restart"),
     ],
 )
@@ -393,7 +394,9 @@ def test_no_interleaving_of_two_views_finalizes_conflicting_seals(network: Netwo
 @pytest.mark.parametrize(
     "network",
     [
-        pytest.param(Network(last_words=2), id="3 of 4 decide", marks=[pytest.mark.long]),
+        pytest.param(
+            Network(last_words=2), id="3 of 4 decide", marks=[pytest.mark.long, pytest.mark.soak]
+        ),
         pytest.param(Network(count=3, quorum=3, last_words=1), id="all decide"),
     ],
 )
@@ -529,7 +532,7 @@ SLOW = ("two accepts in a view",)
 @pytest.mark.long
 @pytest.mark.parametrize(
     "name",
-    [pytest.param(name, marks=[pytest.mark.long] if name in SLOW else []) for name in MUTANTS],
+    [pytest.param(name, marks=[pytest.mark.soak] if name in SLOW else []) for name in MUTANTS],
 )
 def test_model_checker_detects_each_broken_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     break_rule, network, expected = MUTANTS[name]

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from support.repetition import repeated
 
 MODEL = Path(__file__).with_name("seals.pml")
 VIOLATIONS = {"highest_vote[w]<=sealed[w]": "amnesia", "final<=last_seal": "lost seal"}
@@ -22,8 +23,8 @@ pytestmark = [
 ]
 
 SAFE = {
-    "two lost stores": {"LOSSES": 2},
     "a lost store and last words": {"SEALS": 4, "STOPS": 3},
+    "two lost stores": {"LOSSES": 2},
     "no rejoin while all others have a seal": {"LOSSES": 2, "REJOIN": 0, "EARLY_LOSS": 0},
 }
 
@@ -39,14 +40,14 @@ UNSAFE = {
 }
 
 
-@pytest.mark.parametrize("name", SAFE)
+@pytest.mark.parametrize("name", repeated([*SAFE], in_ci=1))
 def test_no_interleaving_repeats_a_lost_vote_or_loses_a_seal(name: str, tmp_path: Path) -> None:
     found = search(SAFE[name], tmp_path)
     assert found.violation == "nothing"
     assert found.state_count > 1_000_000
 
 
-@pytest.mark.parametrize("name", UNSAFE)
+@pytest.mark.parametrize("name", repeated([*UNSAFE], in_ci=1))
 def test_model_checker_detects_each_seeded_bug(name: str, tmp_path: Path) -> None:
     options, expected = UNSAFE[name]
     assert search(options, tmp_path).violation == expected

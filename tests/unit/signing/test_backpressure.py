@@ -135,7 +135,7 @@ def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("delay_s", [0.025, pytest.param(0.4, marks=pytest.mark.long)])
+@pytest.mark.parametrize("delay_s", [0.025, 0.4])
 def test_backpressure_window_grows_until_steady_load_is_not_throttled(delay_s):
     config = gb.GossipConfig(backlog_bytes=500)
     cluster = cluster_of(4, witnesses=4, link=gb.Link((delay_s,) * 2), config=config, settled_s=12)

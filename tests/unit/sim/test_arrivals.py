@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from support.repetition import repeated
 from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
@@ -46,7 +47,7 @@ class Observer:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_only_the_delivery_that_is_appended_counts_as_first_arrival(
     seed: int,
 ) -> None:

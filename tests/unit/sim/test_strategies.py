@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import ClassVar
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
 from support.programs import run_python
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.book.payload import to_integers
@@ -132,14 +133,10 @@ def test_same_schedule_and_seed_give_the_same_trace() -> None:
 
 
 def test_import_without_hypothesis_suggests_the_testing_extra() -> None:
-    code = "import sys; sys.modules['hypothesis'] = None; import gossipbook.sim.strategies"
-    done = run_python("-c", code)
+    code = "import sys; sys.modules['hypothesis'] = None; import gossipbook; print('imported')"
+    done = run_python("-c", f"{code}; import gossipbook.sim.strategies")
+    assert done.stdout == "imported\n", "only the strategies need Hypothesis"
     assert re.search(r"ImportError: .*pip install '\.\[testing\]'", done.stderr)
-
-
-def test_gossipbook_imports_without_hypothesis() -> None:
-    code = "import sys; sys.modules['hypothesis'] = None; import gossipbook"
-    assert run_python("-c", code).returncode == 0
 
 
 # ---------------------------------------------------------------- the machine
@@ -244,7 +241,8 @@ def test_invariant_failure_is_not_masked_by_teardown_errors() -> None:
 
 
 @pytest.mark.long
-def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
+@pytest.mark.parametrize("examples", repeated([30, 80], in_ci=1))
+def test_bot_peer_never_crashes_and_gets_only_the_bots_orders(examples: int) -> None:
     class WithBot(RecordingMachine):
         bot_peers = (1,)
 
@@ -252,7 +250,7 @@ def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
             self.turns = getattr(self, "turns", 0) + 1
             self.cluster.submit(1, gb.LimitOrder("MARKET-0", "buy", price=100, quantity=1))
 
-    run_state_machine_as_test(WithBot, settings=settings(short, deadline=None, max_examples=80))
+    run_state_machine_as_test(WithBot, settings=settings(short, max_examples=examples))
     assert sum(run.cluster.counters.crashes for run in WithBot.runs) > 20
     for run in WithBot.runs:
         if not run.counted:
@@ -265,7 +263,6 @@ def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
         assert bot.incarnation == 0
 
 
-@pytest.mark.long
 def test_failure_report_shows_the_bots_calls_in_order() -> None:
     class Bot(ClusterMachine):
         bot_peers = (1,)
@@ -279,7 +276,7 @@ def test_failure_report_shows_the_bots_calls_in_order() -> None:
             assert self.turns < 3, "enough"
 
     with pytest.raises(AssertionError, match="enough") as raised:
-        run_state_machine_as_test(Bot, settings=settings(short, deadline=None))
+        run_state_machine_as_test(Bot, settings=settings(short, phases=[Phase.generate]))
     lines = [line for note in raised.value.__notes__ for line in note.splitlines()]
     stripped = [
         re.sub(r"step=.*|, MarketOrder.*?quantity=|\)+ *$", "", line).strip() for line in lines
@@ -296,6 +293,7 @@ def test_failure_report_shows_the_bots_calls_in_order() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_hypothesis_statistics_show_the_events(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         "from gossipbook.sim.strategies import ClusterMachine\n"

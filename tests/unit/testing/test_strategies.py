@@ -8,6 +8,7 @@ from math import inf
 import pytest
 import trio
 from hypothesis import HealthCheck, Phase, find, given, seed, settings
+from support.repetition import repeated
 from support.scenario import GENESIS
 
 import gossipbook as gb
@@ -206,10 +207,11 @@ def test_schedules_strategy_rejects_invalid_arguments(options, message):
 
 
 @pytest.mark.long
-def test_simulator_can_play_schedules_drawn_for_real_peers():
+@pytest.mark.parametrize("examples", repeated([12, 40], in_ci=1))
+def test_simulator_can_play_schedules_drawn_for_real_peers(examples):
     genesis, kinds = GENESIS.changed(checkpoint_every=64), Counter()
     for faults in (testing.DEFAULT_FAULTS, ["absence", "membership", "crash"]):
-        for schedule in drawn(40, genesis, peers=5, witnesses=4, faults=faults):
+        for schedule in drawn(examples, genesis, peers=5, witnesses=4, faults=faults):
             cluster = run_schedule(schedule, genesis)
             assert len(cluster.correct_peers) == 5
             kinds.update(type(fault) for fault in schedule.faults)
@@ -248,7 +250,7 @@ async def buyer(peer, bug):
                 await peer.place(order)
 
 
-def failing_schedule(bug, draw_seed, *, shrinks=False):
+def failing_schedule(bug, draw_seed, *, shrinks=False, examples=100):
     """Return the last schedule under which the buyer bought too much; None if there was none.
 
     There are no counterparties, since they would take the seller's only offer.
@@ -257,7 +259,7 @@ def failing_schedule(bug, draw_seed, *, shrinks=False):
     phases = [Phase.generate, Phase.shrink] if shrinks else [Phase.generate]
 
     @seed(draw_seed)
-    @settings(SEARCH, phases=phases)
+    @settings(SEARCH, phases=phases, max_examples=examples)
     @given(schedule=testing.schedules(TEA, peers=4, witnesses=4, orders=False))
     def never_overbuys(schedule):
         def check(peers):
@@ -280,12 +282,14 @@ def test_planted_bug_is_found_with_at_least_nine_of_ten_seeds(bug):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", ["timeout", pytest.param("restart", marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("bug", ["timeout", "restart"])
 def test_planted_bug_shrinks_to_three_faults(bug):
     shrunken = (failing_schedule(bug, draw_seed, shrinks=True) for draw_seed in range(10))
     assert len(next(filter(None, shrunken)).faults) <= 3
 
 
 @pytest.mark.long
-def test_correct_bot_never_exceeds_its_budget():
-    assert failing_schedule(None, 0) is None
+@pytest.mark.parametrize("examples", repeated([8, 100], in_ci=1))
+def test_correct_bot_never_exceeds_its_budget(examples):
+    assert failing_schedule(None, 0, examples=examples) is None
