@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 from reference.matching import NaiveMarket, random_commands
+from support.repetition import repeated
 
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.genesis import Funds, Market
@@ -14,7 +15,7 @@ COMMANDS_PER_MS = 8
 """Commands are dated slowly, so that many expiring orders are in the book at once."""
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", repeated(range(4)))
 def test_reads_at_any_time_match_the_reference_model(seed: int) -> None:
     random = SeededRandom(seed)
     commands = random_commands(random, COUNT, ending_from_ms=0)

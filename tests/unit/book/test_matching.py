@@ -56,7 +56,7 @@ def assert_equals_model(engine, model):
 
 
 @pytest.mark.parametrize("self_trade", SELF_TRADES)
-@pytest.mark.parametrize("seed", repeated(range(6), first=3))
+@pytest.mark.parametrize("seed", repeated(range(6)))
 def test_every_command_matches_reference_model(self_trade, seed):
     random = SeededRandom(seed)
     engine, model = MatchingEngine(market(self_trade)), NaiveMarket(market(self_trade))

@@ -4,6 +4,7 @@ from decimal import Decimal, localcontext
 
 import pytest
 from reference.matching import random_commands
+from support.repetition import repeated
 
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, GTC, IOC
@@ -67,7 +68,7 @@ def test_trade_list_is_returned_as_an_independent_copy():
 
 
 @pytest.mark.parametrize("self_trade", ["allow", "cancel-resting", "cancel-both"])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3)))
 def test_final_status_and_fills_ignore_tentative_commands(seed, self_trade):
     market = Market("X", "0.5", "1", self_trade=self_trade)
     commands = random_commands(SeededRandom(seed), 120, authors=3, ending_from_ms=1_000)

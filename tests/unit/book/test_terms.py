@@ -10,6 +10,7 @@ from fractions import Fraction
 import pytest
 from reference.matching import Amounts, Key, random_commands
 from reference.revisions import RevisedMarket, factors
+from support.repetition import repeated
 
 from gossipbook.book.events import Rejected
 from gossipbook.book.matching import MatchingEngine
@@ -216,7 +217,7 @@ class Comparison:
         self.check_invariants()
 
 
-@pytest.mark.parametrize("policy", SELF_TRADE_POLICIES)
+@pytest.mark.parametrize("policy", repeated(SELF_TRADE_POLICIES))
 def test_funds_and_hours_match_reference_model(policy: str) -> None:
     comparison = Comparison(SELF_TRADE_POLICIES.index(policy), policy)
     comparison.run(200)

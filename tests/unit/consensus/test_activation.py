@@ -167,7 +167,7 @@ def test_member_that_poses_as_release_0_3_is_refused_and_delays_nothing() -> Non
     assert poser.finality.seal == 0
 
 
-@pytest.mark.parametrize("adversary", range(4))
+@pytest.mark.parametrize("adversary", repeated(range(4)))
 @pytest.mark.parametrize("claims_readiness", [False, True])
 def test_plain_first_seal_is_refused(adversary: int, claims_readiness: bool) -> None:
     """It would end at a checkpoint, and the ledger would begin after its trade."""
@@ -217,6 +217,7 @@ def test_activation_needs_a_quorum_of_ready_witnesses() -> None:
 # ---------------------------------------------------------------- dropped approvals
 
 
+@pytest.mark.long
 def test_approvals_of_an_offline_witness_survive_state_sync() -> None:
     cluster = LateCluster()
     cluster.approve(3, gb.ListMarket(NEW))
@@ -277,6 +278,7 @@ def test_upgrade_completes_despite_a_proposal_with_a_false_digest(
     cluster.check_settlement()
 
 
+@pytest.mark.long
 def test_byzantine_witness_cannot_reset_positions_with_upgrade_seal() -> None:
     """The attacker's trade totals count only from the latest checkpoint. They are well-formed, but
     would erase all earlier positions.
@@ -315,6 +317,7 @@ def test_liar_and_one_witness_without_totals_cannot_change_positions(lie: str) -
     cluster.check_settlement()
 
 
+@pytest.mark.long
 def test_witnesses_without_totals_do_not_believe_one_witness() -> None:
     cluster = LateCluster()
     cluster.lose_totals([1, 2])
@@ -328,7 +331,8 @@ def test_witnesses_without_totals_do_not_believe_one_witness() -> None:
 # ---------------------------------------------------------------- missing and wrong positions
 
 
-@pytest.mark.parametrize("lacking", repeated([[*pair] for pair in combinations(range(4), 2)]))
+@pytest.mark.long
+@pytest.mark.parametrize("lacking", [[*pair] for pair in combinations(range(4), 2)])
 def test_two_of_four_witnesses_suffice_to_keep_the_positions(lacking: list[int]) -> None:
     cluster = LateCluster()
     cluster.lose_totals([*lacking, MEMBER])
@@ -337,7 +341,8 @@ def test_two_of_four_witnesses_suffice_to_keep_the_positions(lacking: list[int])
     cluster.check_settlement()
 
 
-@pytest.mark.parametrize("lacking", repeated([[0, 1, 2], [1, 2, 3], [0, 1, 2, 3, 4]]))
+@pytest.mark.long
+@pytest.mark.parametrize("lacking", [[0, 1, 2], [1, 2, 3], [0, 1, 2, 3, 4]])
 def test_positions_restart_at_all_peers_if_a_quorum_lacks_them(lacking: list[int]) -> None:
     cluster = LateCluster()
     cluster.trade(3)
@@ -351,6 +356,7 @@ def test_positions_restart_at_all_peers_if_a_quorum_lacks_them(lacking: list[int
     assert {peer.position("ONE", cluster.peers[0].peer_id).sold for peer in cluster.peers} == {4}
 
 
+@pytest.mark.long
 def test_witness_downloads_the_totals_before_it_votes_for_them() -> None:
     """Otherwise a seal could be decided that too few witnesses can commit."""
     cluster = LateCluster()
@@ -376,6 +382,7 @@ def cluster_with_restarted_totals(indexes: Iterable[int]) -> LateCluster:
     return cluster
 
 
+@pytest.mark.long
 def test_totals_that_reach_back_further_win() -> None:
     cluster = cluster_with_restarted_totals([2, 3])
     cluster.make_ready(range(4))
@@ -383,6 +390,7 @@ def test_totals_that_reach_back_further_win() -> None:
     cluster.check_settlement()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_download_running", [False, True])
 def test_witness_keeps_the_totals_of_a_seal_that_it_voted_for(is_download_running: bool) -> None:
     cluster = cluster_with_restarted_totals([3])
@@ -410,6 +418,7 @@ def test_witness_keeps_the_totals_of_a_seal_that_it_voted_for(is_download_runnin
     assert witness.running.activation._totals_digest() == (own.totals_since, own.totals_digest)
 
 
+@pytest.mark.long
 def test_continuation_keeps_the_positions_that_only_one_store_has() -> None:
     cluster = LateCluster(checks_seals=False)  # two networks share a checkpoint number
     cluster.lose_totals([1, 2, 3, MEMBER])
@@ -430,6 +439,7 @@ def test_continuation_keeps_the_positions_that_only_one_store_has() -> None:
     assert {peer.position("ONE", cluster.peers[0].peer_id).sold for peer in cluster.peers} == {5}
 
 
+@pytest.mark.long
 def test_request_for_totals_from_before_their_restart_is_ignored() -> None:
     cluster = LateCluster()
     cluster.trade()
@@ -457,7 +467,8 @@ def test_catching_up_waits_five_seconds_for_missing_positions() -> None:
             read("ONE")
 
 
-@pytest.mark.parametrize("index", repeated([3, MEMBER]))
+@pytest.mark.long
+@pytest.mark.parametrize("index", [3, MEMBER])
 def test_upgrade_seal_corrects_a_peers_wrong_positions(index: int) -> None:
     cluster = LateCluster()
     falsify_positions(cluster.peers[index])
@@ -470,6 +481,7 @@ def test_upgrade_seal_corrects_a_peers_wrong_positions(index: int) -> None:
     cluster.check_settlement()
 
 
+@pytest.mark.long
 def test_peer_joining_right_after_the_upgrade_downloads_positions() -> None:
     cluster = LateCluster()
     cluster.make_ready(range(3))
@@ -527,7 +539,8 @@ def test_repeated_chunk_cannot_stall_the_download_of_positions(
 # ---------------------------------------------------------------- restarts
 
 
-@pytest.mark.parametrize("steps", repeated(range(0, 130, 20)))
+@pytest.mark.long
+@pytest.mark.parametrize("steps", range(0, 130, 20))
 def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
     """All witnesses crash ``steps`` simulator events after the upgrade seal is first proposed.
     Witness 3 has wrong trade totals.

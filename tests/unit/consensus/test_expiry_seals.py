@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from itertools import pairwise
 
+import pytest
+
 import gossipbook as gb
 from gossipbook.sim import Cluster
 
@@ -102,6 +104,7 @@ def test_witnesses_reject_empty_seal_that_expires_no_order() -> None:
     assert seals(cluster) == [1] * 5
 
 
+@pytest.mark.long
 def test_tentative_expiry_is_rolled_back_when_fast_clock_is_corrected() -> None:
     cluster = quoting(600, witnesses=0)
     (peer, *_), order_id = cluster.peers, cluster.receipts[0].order_id

@@ -3,6 +3,7 @@
 from statistics import median
 
 import pytest
+from support.repetition import repeated
 from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
@@ -48,7 +49,7 @@ def throttled(cluster):
     return sum(peer.statistics().gossip.throttled_requests for peer in cluster.peers)
 
 
-@pytest.mark.parametrize("count", [1, 4])
+@pytest.mark.parametrize("count", repeated([1, 4]))
 def test_orders_finalize_within_milliseconds_at_zero_latency(count):
     cluster = members(count, link=INSTANT, store_delay=(0, 0))
     assert place(cluster) <= 0.005
@@ -69,7 +70,7 @@ def test_single_order_finalizes_in_four_message_delays():
         assert place(cluster) < 4 * 0.055 + 0.01
 
 
-@pytest.mark.parametrize("authors", [[0], [0, 1, 2], [0, 1, 2, 3]], ids=str)
+@pytest.mark.parametrize("authors", repeated([[0], [0, 1, 2], [0, 1, 2, 3]]), ids=str)
 def test_authors_that_wait_for_each_seal_wait_for_no_timer(authors):
     cluster = members(link=LAN, store_delay=(0, 0), config=gb.GossipConfig(requests_per_s=30))
     seals, latency = closed_loop(cluster, authors, 0.08)
@@ -92,7 +93,7 @@ def test_seals_stay_within_the_vote_limit_of_a_witness_that_needs_it():
 
 @pytest.mark.parametrize(
     ("other_is_active", "pause_s", "latency_s"),
-    [(True, 0, 0.002), (False, 0.1, 0.002), (False, 0, 0.005)],
+    repeated([(True, 0, 0.002), (False, 0.1, 0.002), (False, 0, 0.005)]),
     ids=["active", "no response", "slow links"],
 )
 def test_sole_author_of_a_seal_does_not_overtake_another_one(other_is_active, pause_s, latency_s):
@@ -109,6 +110,7 @@ def test_sole_author_of_a_seal_does_not_overtake_another_one(other_is_active, pa
         assert cluster.peers[0].trades("ONE")[-1].maker == earlier.order_id
 
 
+@pytest.mark.long
 def test_rounds_on_slow_disks_take_at_most_half_of_the_time():
     cluster = members(link=LAN, store_delay=(0.01, 0.01))
     before = cluster.peers[0].finality.seal
@@ -118,6 +120,7 @@ def test_rounds_on_slow_disks_take_at_most_half_of_the_time():
     assert cluster.peers[0].finality.seal - before <= 1 / (2 * 3 * 0.01)  # three commits a round
 
 
+@pytest.mark.long
 def test_steady_load_on_fast_links_shares_seals():
     cluster = members(link=LAN, store_delay=(0, 0))
     before = cluster.peers[0].finality.seal
@@ -146,6 +149,7 @@ def test_steady_load_is_sealed_about_ten_times_a_second():
     assert 15 <= cluster.peers[0].finality.seal - before <= 22
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_order_on_a_slow_disk_is_not_overtaken_by_a_later_one(seed):
     cluster = members(link=INSTANT, store_delay=(0.001, 0.03), seed=seed)
@@ -161,6 +165,7 @@ def test_order_on_a_slow_disk_is_not_overtaken_by_a_later_one(seed):
         assert latest.maker == earlier.receipts[0].order_id
 
 
+@pytest.mark.long
 def test_leader_waits_longest_for_entries_if_an_author_is_not_linked():
     cluster = gb.sim.Cluster(GENESIS, peers=24, witnesses=1, link=INSTANT, store_delay=(0, 0))
     cluster.run_for(4)

@@ -25,6 +25,7 @@ from itertools import combinations
 from typing import Any, NamedTuple
 
 import pytest
+from support.repetition import repeated
 
 from gossipbook.consensus.voting import VotingState
 from gossipbook.continuation.last_word import LastWord, latest_final
@@ -526,14 +527,10 @@ MUTANTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], Network, str]] = 
         "missed final seal",
     ),
 }
-SLOW = ("two accepts in a view",)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(name, marks=[pytest.mark.soak] if name in SLOW else []) for name in MUTANTS],
-)
+@pytest.mark.parametrize("name", repeated([*MUTANTS], in_ci=9))
 def test_model_checker_detects_each_broken_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     break_rule, network, expected = MUTANTS[name]
     break_rule(monkeypatch)

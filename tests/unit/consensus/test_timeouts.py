@@ -2,6 +2,7 @@
 
 import pytest
 from support.homes import group_of
+from support.repetition import repeated
 from support.scenario import cluster_of, limit
 from support.virtual_time import virtual_time
 
@@ -28,7 +29,7 @@ def test_slow_witness_needed_for_quorum_extends_timeouts_up_to_limit():
 
 
 @virtual_time
-@pytest.mark.parametrize("round_trip_s", [0.3, 1.1, 2.2, 4])
+@pytest.mark.parametrize("round_trip_s", repeated([0.3, 1.1, 2.2, 4]))
 async def test_witnesses_with_high_latency_connect_and_finalize_seals(round_trip_s):
     async with group_of(["a", "b"], latency_s=round_trip_s / 2) as group:
         await group.start("a", alone=True)
@@ -40,6 +41,7 @@ async def test_witnesses_with_high_latency_connect_and_finalize_seals(round_trip
         assert group["a"].links()[0].round_trip_s == pytest.approx(round_trip_s, rel=0.05)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_witnesses_with_high_latency_finalize_seals_through_a_tunnel():
     async with group_of(["server", "home1", "home2"], latency_s=0.55) as group:
@@ -85,6 +87,7 @@ def test_view_timeout_shrinks_when_the_links_recover():
     assert author.finality.complete, "the first view began with a timeout of 12 s"
 
 
+@pytest.mark.long
 def test_new_links_do_not_shorten_the_view_timeout_before_they_are_measured():
     cluster = cluster_of(4, witnesses=4)
     cluster.set_link(gb.Link(latency=(1.1, 1.1)))

@@ -2,6 +2,7 @@
 
 import pytest
 from support.lies import ORDER, Club, trade_at
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
@@ -96,7 +97,7 @@ def test_witness_that_has_recovered_reports_to_the_next_one():
     club.peers[A].place(ORDER, deadline=5)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", repeated(range(6)))
 def test_two_of_three_unanimous_witnesses_regain_complete_votes(seed):
     club = Club(3, witnesses=3, seed=seed)
     club.run_for(2)
@@ -173,6 +174,7 @@ def test_sole_witness_that_rejoins_waits_for_the_members_that_are_not_linked():
     assert [trade.price for trade in club.peers[A].ledger("TEA")][:1] == [10]
 
 
+@pytest.mark.long
 def test_no_claim_expires_while_a_later_checkpoint_is_certified():
     """The stale member C is chosen as the source, and B's later checkpoint cannot be fetched."""
     club = Club(3, witnesses=1, checkpoint_every=16)

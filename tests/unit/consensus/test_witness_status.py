@@ -28,6 +28,7 @@ def lose_stores(cluster: gb.sim.Cluster, *lost: int) -> None:
         cluster.restart(index, store="lost")
 
 
+@pytest.mark.long
 def test_losing_two_of_five_witness_stores_is_reported_as_unrecoverable() -> None:
     cluster = cluster_of(6, witnesses=5, settled_s=3)  # peer 5 is not a witness
     trade(cluster, 10, at=[0, 1, 2, 3, 4, 5])
@@ -78,6 +79,7 @@ def test_offline_witness_is_reported_with_time_of_disconnect() -> None:
     assert problems(cluster, 0) == [None] * 4
 
 
+@pytest.mark.long
 def test_full_disk_and_wrong_clock_are_reported_until_fixed() -> None:
     cluster = cluster_of(5, witnesses=5, settled_s=3)
     cluster.set_store_failing(1, True)
@@ -95,6 +97,7 @@ def test_full_disk_and_wrong_clock_are_reported_until_fixed() -> None:
     assert events_of(cluster, 0, gb.FinalityResumed)
 
 
+@pytest.mark.long
 def test_stall_is_reported_again_when_it_becomes_unrecoverable() -> None:
     cluster = cluster_of(4, witnesses=4, settled_s=3)
     trade(cluster, 10, at=[0, 1, 2, 3])

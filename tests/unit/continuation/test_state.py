@@ -64,6 +64,7 @@ def book_of(genesis: gb.Genesis, peer: SimulatedPeer, write) -> list[object]:  #
 # ------------------------------------------------------------------ carried-over state
 
 
+@pytest.mark.long
 @given(ticks=st.sampled_from([1, 2, 10, 25]), lots=st.sampled_from([1, 4, 100]))
 def test_resting_orders_keep_their_prices_in_finer_units(
     ended: Cluster, ticks: int, lots: int

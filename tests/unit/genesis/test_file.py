@@ -108,6 +108,7 @@ def test_network_file_survives_mail(path: Path, program: str) -> None:
         assert (loaded, loaded.names, loaded.revisions) == (sent, sent.names, sent.revisions)
 
 
+@pytest.mark.long
 def test_load_detects_any_lost_line_or_changed_character(path: Path, text: str) -> None:
     lines = text.splitlines()
     corrupt = ["\n".join(lines[:at] + lines[at + 1 :]) for at in range(len(lines))]

@@ -87,6 +87,7 @@ def test_key_ignores_case_and_variants_but_not_accents(name, key):
     assert name_key(name) == key
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(names)
 def test_spellings_are_one_name(name):

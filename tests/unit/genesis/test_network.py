@@ -494,6 +494,7 @@ def test_float_with_rounding_error_snaps_to_intended_tick(unit, first, second) -
             assert market.round_quantity(value) == meant
 
 
+@pytest.mark.long
 @given(UNITS, st.integers(0, 10**7), st.fractions("1/1000", "999/1000"))
 def test_float_between_ticks_rounds_down_for_buy_and_up_for_sell(unit, below, part) -> None:
     market, value = Market("TEA", unit, unit), float((below + part) * Fraction(unit))

@@ -4,6 +4,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import keypair, linked_peers
 from support.virtual_time import virtual_time
@@ -34,7 +35,7 @@ async def place_concurrently(peers, orders, *, rounds: int) -> None:
             nursery.start_soon(place, peer, 0.02 * number)
 
 
-@pytest.mark.parametrize("has_final_subscriber", [False, True])
+@pytest.mark.parametrize("has_final_subscriber", repeated([False, True]))
 async def test_each_order_is_matched_once_if_nobody_reads_tentative_state(has_final_subscriber):
     async with linked_peers(3, genesis=SEALED) as peers, AsyncExitStack() as stack:
         for peer in peers if has_final_subscriber else ():

@@ -126,6 +126,7 @@ async def test_sole_witness_is_not_stopped_by_refusals():
             assert witness.peers() == [] and witness.can_submit
 
 
+@pytest.mark.long
 async def test_refused_key_keeps_waiting_for_its_admission():
     at = partial(at_address, gb.MemoryNetwork(), genesis=club(1))
     async with (

@@ -94,6 +94,7 @@ def test_query_equals_a_filter_over_all_trades(count, start, limit, keys, after,
         assert rest.deferred == any(number > end and number not in later for number, _ in unread)
 
 
+@pytest.mark.long
 @given(st.integers(0, 20), st.none() | st.integers(1, 9), key_sets, st.lists(times, max_size=6))
 def test_consecutive_periods_hold_every_trade_once(count, limit, keys, ends):
     snapshot, blocks, trades = ledger(count)

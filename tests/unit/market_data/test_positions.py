@@ -7,6 +7,7 @@ from fractions import Fraction
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.market_data import Positions
@@ -23,7 +24,7 @@ MARKETS = [
 SIZES = st.integers(1, 99) | st.integers(1, MAX_UNITS)
 
 
-@pytest.mark.parametrize("digits", [8, 28])
+@pytest.mark.parametrize("digits", repeated([8, 28]))
 @given(
     st.sampled_from(MARKETS),
     st.lists(st.tuples(st.sampled_from(["buy", "sell"]), SIZES, SIZES), max_size=8),

@@ -110,6 +110,7 @@ def test_peer_still_dials_outbound_links_when_inbound_links_are_full() -> None:
     assert not outputs_of(outputs, DropLink)
 
 
+@pytest.mark.long
 def test_peer_at_its_link_limit_occasionally_makes_room_for_a_new_peer() -> None:
     peer = Peer(config=GossipConfig(crowd_limit=16))
     for number in range(2, 18):

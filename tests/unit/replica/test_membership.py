@@ -170,6 +170,7 @@ CHANGES = [Admit(NEW), Admit(MALLORY, witness=False), Remove(A), Replace(B, NEWE
 APPROVALS = [approval for change in CHANGES for approval in approved(change, *FOUR)]
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from(APPROVALS), unique=True), st.randoms(use_true_random=False))
 def test_changes_of_different_keys_may_be_approved_in_any_order(
     approvals: list[tuple[PeerId, bytes]], random: object

@@ -197,6 +197,7 @@ def random_command(random, order_ids):
     return random.choice([gb.CancelOrder(target), *replacements])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_exposure_equals_the_model_across_partitions_and_checkpoints(seed):
     cluster, random, order_ids = new_cluster(seed), Random(seed), {MAKER: [], TAKER: []}

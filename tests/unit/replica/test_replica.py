@@ -156,6 +156,7 @@ def naive_markets(rows: Iterable[Row]) -> list[NaiveMarket]:
     return markets
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(st.integers(0, 7), st.randoms(use_true_random=False), st.data())
 def test_any_arrival_order_and_batching_matches_the_reference_model(
@@ -429,6 +430,7 @@ def test_pause_after_an_expensive_replay_is_three_times_its_cost() -> None:
     assert len(replica.queries.commands("AAA")) == 202 and not replica.has_pending_work
 
 
+@pytest.mark.long
 def test_flood_of_backdated_entries_causes_bounded_replay_work() -> None:
     """A thousand backdated entries in a second, with a call of ``apply_pending`` after each."""
     replica, _ = long_log(100)

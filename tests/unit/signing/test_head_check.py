@@ -27,6 +27,7 @@ def running_club():
     return club
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", [overstated, lambda message, recipient: KeyInUse()])
 def test_lies_on_ever_new_links_do_not_stop_witnesses_that_only_vote(lie):
     club = running_club()
@@ -45,6 +46,7 @@ def test_one_link_that_reports_a_second_process_never_blocks_signing():
     assert club.seconds_until(lambda: not all(map(club.can_sign, range(4))), at_most=3) is None
 
 
+@pytest.mark.long
 def test_false_claim_delays_votes_of_restarted_witnesses_by_five_seconds():
     club = running_club()
     club.lie(LIAR, YourHead, overstated)
@@ -55,6 +57,7 @@ def test_false_claim_delays_votes_of_restarted_witnesses_by_five_seconds():
     assert not all(map(club.can_sign, range(4))), "the claim still blocks their entries"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("afterwards", ["stays", "leaves", "relinks"])
 def test_false_claim_delays_first_signature_once_by_twenty_seconds(afterwards):
     club = running_club()
@@ -132,6 +135,7 @@ def test_claim_of_the_only_link_never_expires():
         club.submit(1, ORDER)
 
 
+@pytest.mark.long
 def test_false_claim_expires_after_its_author_delivered_our_true_entries_and_left():
     club = running_club()
     club.lie(LIAR, YourHead, overstated)
@@ -243,6 +247,7 @@ def test_reports_of_a_second_process_do_not_use_up_the_time_of_a_true_claim():
     check_author_waits_for_slow_holder(club, 18)  # the holder's answer ends the dispute
 
 
+@pytest.mark.long
 def test_withdrawn_claim_does_not_use_up_the_time_of_a_much_later_one():
     club = club_whose_author_lost_an_entry(overstated)
     club.withhold(LIARS[0], News)

@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
+from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import keypair
 
@@ -68,7 +69,7 @@ def pass_checkpoints(cluster, count=4):
         cluster.run_for(0.5)
 
 
-@pytest.mark.parametrize("witnesses", [1, 4])
+@pytest.mark.parametrize("witnesses", repeated([1, 4]))
 def test_changes_in_a_row_all_take_effect(witnesses):
     cluster = cluster_of(witnesses)
     finer = listing("0.5", "1", "cancel-both")
@@ -88,7 +89,7 @@ def test_witnesses_that_approve_in_different_orders_converge():
     assert (raised(tea(cluster)), tea(cluster).closes) == ([0, 1], gb.HALTED)
 
 
-@pytest.mark.parametrize("witnesses", [1, 3])
+@pytest.mark.parametrize("witnesses", repeated([1, 3]))
 def test_new_market_can_be_revised_before_it_is_listed(witnesses):
     cluster = cluster_of(witnesses)
     jam = listing("0.1", symbol="JAM", funds={KEYS[0]: START})
@@ -154,6 +155,7 @@ def test_pending_halt_is_renewed_once_after_a_change_of_the_opening_time():
     assert (tea(cluster).opens, tea(cluster).closes) == (None, gb.HALTED)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("symbol", "changes"),
     [
@@ -258,7 +260,7 @@ def test_approval_that_force_has_withdrawn_is_not_renewed():
 # ---------------------------------------------------------------- restarts and pruning
 
 
-@pytest.mark.parametrize("delay_s", [0, 0.02, 0.05, 0.1])
+@pytest.mark.parametrize("delay_s", repeated([0, 0.02, 0.05, 0.1]))
 def test_sole_witness_completes_its_changes_after_a_crash(delay_s):
     cluster = cluster_of(1, every=5)
     approve(cluster, [0], *map(funding, range(5)), HALT)
@@ -304,6 +306,7 @@ def test_renewal_is_signed_once_a_full_disk_has_room():
     assert tea(cluster).closes == gb.HALTED
 
 
+@pytest.mark.long
 def test_renewal_does_not_supersede_a_later_change_that_is_still_queued():
     cluster = cluster_of(4)
     witness = cluster.peers[0]
@@ -332,6 +335,7 @@ def test_superseded_change_causes_no_renewal():
     assert own_log(witness).length == 2
 
 
+@pytest.mark.long
 def test_approval_whose_entry_was_pruned_is_renewed_after_a_restart():
     cluster = cluster_of(4, every=5)
     approve(cluster, [0], HALT)
@@ -346,6 +350,7 @@ def test_approval_whose_entry_was_pruned_is_renewed_after_a_restart():
     assert (raised(tea(cluster)), tea(cluster).closes) == ([0], gb.HALTED)
 
 
+@pytest.mark.long
 def test_halt_does_not_come_back_through_a_witness_that_missed_it():
     cluster = cluster_of(4, every=5)
     approve(cluster, [0], HALT)
@@ -364,7 +369,7 @@ def test_halt_does_not_come_back_through_a_witness_that_missed_it():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", repeated(range(6), in_ci=3))
 def test_changes_in_any_order_take_effect_despite_loss_and_crashes(seed):
     random = SeededRandom(seed)
     witnesses, loss = random.choice([1, 3, 4, 4]), random.choice([0, 0.1, 0.2])

@@ -45,6 +45,7 @@ def test_drawn_orders_are_multiples_of_tick_and_lot_size(order: gb.Command) -> N
     assert instruction.price == 0 or 97 <= instruction.price <= 103
 
 
+@pytest.mark.long
 @few_examples
 @given(flows(GENESIS, peers=3, min_size=5, max_size=20))
 def test_flows_use_existing_peers_and_resolve_to_valid_commands(flow) -> None:  # type: ignore[no-untyped-def]
@@ -111,6 +112,7 @@ def test_schedules_have_the_requested_orders_and_faults(schedule: Schedule) -> N
     assert schedule.overlapping_faults >= 4
 
 
+@pytest.mark.long
 @few_examples
 @given(fault_schedules(GENESIS, min_orders=5))
 def test_schedule_repr_evaluates_to_an_equal_schedule(schedule: Schedule) -> None:
@@ -118,6 +120,7 @@ def test_schedule_repr_evaluates_to_an_equal_schedule(schedule: Schedule) -> Non
     assert eval(repr(schedule), names) == schedule
 
 
+@pytest.mark.long
 def test_same_schedule_and_seed_give_the_same_trace() -> None:
     schedules: list[Schedule] = []
 
@@ -132,6 +135,7 @@ def test_same_schedule_and_seed_give_the_same_trace() -> None:
         assert len(traces) == 1
 
 
+@pytest.mark.long
 def test_import_without_hypothesis_suggests_the_testing_extra() -> None:
     code = "import sys; sys.modules['hypothesis'] = None; import gossipbook; print('imported')"
     done = run_python("-c", f"{code}; import gossipbook.sim.strategies")
@@ -211,6 +215,7 @@ def test_failure_that_requires_convergence_shrinks_to_few_steps() -> None:
     assert NobodyTradesWithOthers.runs[-1].checks <= 10
 
 
+@pytest.mark.long
 def test_cluster_machine_accepts_a_method_as_its_link() -> None:
     class Regions(RecordingMachine):
         def link(self, sender: int, receiver: int) -> gb.Link:

@@ -57,6 +57,7 @@ def trickle(club, kind, gap_s):
     club.lie(LIAR, kind, later)
 
 
+@pytest.mark.long
 def test_false_log_lengths_on_ever_new_links_do_not_keep_a_peer_behind():
     club = club_without_newcomer()
     club.withhold(LIAR, News, AllHeads)

@@ -269,6 +269,7 @@ def test_forged_chunk_is_rejected_and_fetched_from_another_peer() -> None:
     check_all(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "within_s"), [(Handovers, 3), (Chunk, 9)])
 def test_unresponsive_links_delay_state_sync_only_briefly(kind: type, within_s: int) -> None:
     """Each unresponsive link costs one chunk timeout of four seconds."""

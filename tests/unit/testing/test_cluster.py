@@ -126,6 +126,7 @@ async def test_open_cluster_adapts_members_and_clocks_to_the_genesis():
         assert (await cluster.peers[2].place(limit())).order.time.year == 2031
 
 
+@pytest.mark.long
 async def test_membership_changes_wait_for_offline_witnesses():
     async with testing.open_cluster(CLUB, 4, witnesses=4) as cluster:
         old_id = cluster.peers[3].peer_id

@@ -63,6 +63,7 @@ def test_only_the_selected_fault_kind_is_drawn(kind, types):
     assert not any(schedule.order_count for schedule in schedules)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("witnesses", "quorum", "tolerated"),
     [(1, "two-thirds", 0), (3, "two-thirds", 0), (4, "two-thirds", 1), (5, "majority", 2)],
@@ -76,6 +77,7 @@ def test_no_more_witnesses_lose_their_stores_than_consensus_tolerates(witnesses,
     assert max(counts) == tolerated
 
 
+@pytest.mark.long
 def test_default_schedules_end_every_fault_and_protect_program_peers():
     for schedule in drawn(50, witnesses=4):
         state = FaultState(schedule.peers)
@@ -141,6 +143,7 @@ def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
     assert not any(schedule.faults for schedule in schedules)
 
 
+@pytest.mark.long
 def test_counterparties_trade_before_during_and_after_faults():
     moments = Counter()
     for schedule in drawn(20, faults=["partition"]):
@@ -158,6 +161,7 @@ def test_schedules_without_orders_have_only_faults_and_pauses():
     assert kinds == {Begin, End, RunFor}
 
 
+@pytest.mark.long
 def test_drawn_cancels_and_replaces_follow_an_order_of_their_counterparty():
     amendments = 0
     for schedule in drawn(25, faults=[], max_episodes=3):

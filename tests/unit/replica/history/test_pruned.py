@@ -85,6 +85,7 @@ SELL = gb.LimitOrder("ONE", "sell", price=9, quantity=1)
 BUY = gb.MarketOrder("ONE", "buy", quantity=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("syncs", [False, True])
 @pytest.mark.parametrize(("market", "count"), [("ONE", 4), ("TWO", 4), ("ONE", 64)])
 def test_old_order_keeps_its_status_until_enough_others_have_closed_after_it(

@@ -146,6 +146,7 @@ NAMES = st.builds(
 )
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from([*WITNESSES, MEMBER]), NAMES), min_size=8, max_size=30))
 def test_greatest_claim_that_two_witnesses_made_at_one_time_holds(history):
     roster, latest, agreed = Roster(), {}, {MEMBER: [NO_CLAIM], OTHER: [NO_CLAIM]}

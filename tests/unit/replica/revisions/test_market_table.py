@@ -48,6 +48,7 @@ def sign_raw(cluster, index, commands=(), approval=b""):
     cluster._driver.give(cluster.peers[index], Submit(-1, commands, approval))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("market", [SOL, FINER])
 def test_listing_under_load_delivers_each_final_trade_once(market):
     cluster = cluster_of(5)
@@ -134,6 +135,7 @@ def test_unsealed_entry_is_matched_once_its_market_revision_is_known(market):
         assert [order.price for order in peer.book(market.symbol).orders] == [5 * market.tick_size]
 
 
+@pytest.mark.long
 def test_pending_approvals_survive_checkpoints_and_state_sync():
     cluster = cluster_of(every=20)
     approve(cluster, SOL, (0, 1))
