@@ -17,7 +17,9 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from support.programs import run_python
+from click.testing import CliRunner
+
+from gossipbook.cli.app import gossipbook
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "gossipbook"
@@ -30,10 +32,14 @@ NAME_PATTERN = re.compile(r"(?![A-Z]+\.)([A-Za-z_]\w*(?:\.\w+)*)(?:\([^()]*\))?"
 DEFINITION_PATTERN = re.compile(r"^(?:async def|def|class) (\w+)", re.MULTILINE)
 
 
-@pytest.mark.parametrize("file", FILES, ids=lambda file: str(file.relative_to(PACKAGE)))
-def test_names_in_backquotes_exist(file: Path) -> None:
-    missing = [name for name in names_in_backquotes(file) if not exists(name, file)]
-    assert not missing, f"{file} refers to names that do not exist: {', '.join(missing)}"
+def test_names_in_backquotes_exist() -> None:
+    missing = [
+        f"{file}: {name}"
+        for file in FILES
+        for name in names_in_backquotes(file)
+        if not exists(name, file)
+    ]
+    assert not missing, "these names do not exist:\n" + "\n".join(missing)
 
 
 @pytest.mark.parametrize(
@@ -63,7 +69,7 @@ def exists(code: str, file: Path) -> bool:
         return True
     first, *rest = name[1].split(".")
     local_words = words_of(file.parent)
-    if first in local_words | definitions().keys():
+    if first in local_words or first in definitions():
         known = local_words.union(*(words_of(folder) for folder in definitions().get(first, [])))
         if known.issuperset(rest):
             return True
@@ -107,5 +113,5 @@ def is_docstring(token: tokenize.TokenInfo) -> bool:
 @cache
 def commands() -> list[str]:
     """Return the subcommands that ``gossipbook --help`` lists."""
-    done = run_python("-m", "gossipbook", "--help")
+    done = CliRunner().invoke(gossipbook, ["--help"])
     return re.findall(r"^  ([a-z-]+)  ", done.stdout, re.MULTILINE)

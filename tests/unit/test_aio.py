@@ -28,6 +28,7 @@ from support.co_op import CO_OP, FILLER, FINER_TEA, pass_live_checkpoints, tea
 from support.programs import ROOT, run_python
 from support.scenario import GENESIS, limit
 from support.trio_peers import keypair
+from support.trio_peers import until as until_in_trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 import gossipbook as gb
@@ -510,7 +511,8 @@ async def test_listing_is_pending_with_a_reason_until_a_quorum_approves(
     ):
         await bob.wait_until_caught_up()
         await alice.approve(gb.ListMarket(FINER_TEA))
-        await until(bob, lambda peer: peer.listings)
+        # Polling from this thread would keep trio's thread busy, and so stop its clock.
+        await bob.call(lambda peer: until_in_trio(lambda: peer.listings, "Bob has the approval"))
         (listing,) = await bob.listings()
         assert await bob.why_pending(listing) == "it lacks 1 of the 2 approvals needed"
         assert await bob.upgrade() == gb.UpgradeStatus(is_active=True, outdated=(), ready=())

@@ -44,7 +44,6 @@ def _restore_process_settings() -> Iterator[None]:
     yield
     _LOG.handlers = log
     _LOG.setLevel(logging.NOTSET)
-    gc.unfreeze()
     gc.set_threshold(*thresholds)
     sys.setswitchinterval(interval_s)
 
@@ -197,8 +196,9 @@ async def test_non_member_prints_admit_command_and_logs_admission(
 async def test_garbage_collector_is_frozen_after_startup() -> None:
     async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
         assert gc.isenabled() and gc.get_threshold() == (50_000, 20, 100)
-        assert gc.get_freeze_count() > 0
+        assert not any(tracked is front_end for tracked in gc.get_objects())
 
+    gc.set_threshold(700, 10, 10)
     CliRunner().invoke(gossipbook, ["peer", "--help"])  # the command sets the thresholds
     await run_peer(opening(), front_end)
 
@@ -308,14 +308,14 @@ def test_two_processes_driven_through_pipes_reach_the_same_state(files: Files) -
 def test_signal_before_end_of_input_sets_exit_status(
     files: Files, number: int, status: int
 ) -> None:
-    with process(files, "alice", 1) as alice:
+    with process(files, "alice", 1, "--alone") as alice:
         assert alice.ask("status")["command"] == "status"
         assert status_after(number, alice) == status
 
 
 @pytest.mark.long
 def test_peer_exits_when_stdout_is_closed(files: Files) -> None:
-    with process(files, "alice", 1) as alice:
+    with process(files, "alice", 1, "--alone") as alice:
         alice.process.stdout.close()
         alice.send_line("help\nbuy 1 50")
         assert alice.process.wait(SOON_S) == 1
@@ -341,7 +341,7 @@ def without_nohup() -> Iterator[None]:
 def test_service_answers_on_control_socket_and_reopens_log(files: Files) -> None:
     """Run as under a service manager: stdin is closed, and the log file is rotated."""
     store, log = files.folder / "alice.db", files.folder / "log"
-    with process(files, "alice", 1, "--serve", "--log-file", str(log)) as alice:
+    with process(files, "alice", 1, "--alone", "--serve", "--log-file", str(log)) as alice:
         alice.process.stdin.close()
         wait_for(Path(f"{store}.socket"))
         log.rename(files.folder / "log.1")

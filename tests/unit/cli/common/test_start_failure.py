@@ -44,15 +44,15 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
     gb.Genesis("tea", [gb.Market("TEA")]).save("tea.network")
     keypair(1).save("me.key")
     call = ["peer", "--network", "tea.network", "--key", "me.key", "--store", "me.db"]
-    call += ["--log-level", "error"]
+    call += ["--alone", "--log-level", "error"]
 
     log = logging.getLogger("gossipbook")
     handlers, thresholds, interval_s = log.handlers, gc.get_threshold(), sys.getswitchinterval()
     monkeypatch.setattr(gc, "collect", lambda: 0)  # slow in a process full of tests
+    monkeypatch.setattr(gc, "freeze", lambda: None)
     yield lambda *options: CliRunner().invoke(gossipbook, [*call, *options], catch_exceptions=False)
     log.handlers = handlers
     log.setLevel(logging.NOTSET)
-    gc.unfreeze()
     gc.set_threshold(*thresholds)
     sys.setswitchinterval(interval_s)
 
