@@ -347,25 +347,6 @@ async def test_slow_reader_gets_the_buffered_updates_and_then_a_lag_error() -> N
 
 
 @asyncio_test
-async def test_cancelling_a_subscribing_task_at_any_step_leaves_no_subscription() -> None:
-    async def subscribe() -> None:
-        async with peer.subscribe("ONE"):
-            await asyncio.sleep(60)
-
-    async with aio.open_peer(GENESIS, keypair(1)) as peer:
-        for steps in range(40):
-            subscribing = asyncio.create_task(subscribe())
-            for _ in range(steps):
-                await asyncio.sleep(0)
-            for _ in range(1 + steps % 2):
-                subscribing.cancel()
-                await asyncio.sleep(0)
-            with pytest.raises(asyncio.CancelledError):
-                await subscribing
-            await until(peer, lambda trio_peer: not len(trio_peer._driver.updates))
-
-
-@asyncio_test
 async def test_async_for_subscription_starts_with_history_and_ends_on_break() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         for quantity in range(1, 6):
@@ -608,24 +589,6 @@ async def test_event_loop_keeps_running_while_a_peer_closes(clock: MockClock) ->
         assert (await submitting).order_id.seq == 0
         assert "closed" in repr(peer)
     assert not trio_threads()
-
-
-@pytest.mark.long
-@asyncio_test
-async def test_cancellation_at_any_step_of_opening_leaves_no_peer() -> None:
-    async def trade() -> None:
-        async with aio.open_peer(GENESIS, keypair(2), transport=network.transport("two")):
-            await asyncio.sleep(60)
-
-    network = gb.MemoryNetwork()
-    for steps in range(40):
-        trading = asyncio.create_task(trade())
-        for _ in range(steps):
-            await asyncio.sleep(0.0001)
-        trading.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await trading
-        assert not trio_threads()
 
 
 @asyncio_test

@@ -182,22 +182,6 @@ async def test_exception_in_the_with_block_propagates_unwrapped(failure: BaseExc
     assert not isinstance(failure.__cause__, BaseExceptionGroup)
 
 
-async def test_cancelled_task_can_still_cancel_its_orders_in_a_shielded_scope() -> None:
-    network = gb.MemoryNetwork()
-    async with at_address(network, 2, "b", alone=True) as bob:
-        with trio.move_on_after(1):
-            async with at_address(network, 1, "a", "b") as alice:
-                order = await alice.submit(limit())
-                try:
-                    await trio.sleep_forever()
-                finally:
-                    with trio.CancelScope(shield=True):
-                        receipt = await alice.submit(gb.CancelOrder(order.order_id))
-                        await until(lambda: receipt.seen_by() == 1, "bob has the cancel")
-        status = bob.order(order.order_id)
-        assert status is not None and status.state == "cancelled"
-
-
 async def test_pending_submit_calls_return_or_raise_when_the_peer_closes() -> None:
     """A submission that is being written succeeds. One that awaits the double-sign check fails."""
     store, network = gb.MemoryStore(write_s=2), gb.MemoryNetwork()

@@ -6,12 +6,11 @@ from pathlib import Path
 
 import pytest
 import trio
-from click.testing import CliRunner, Result
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
+from unit.cli.ledgers import run
 
 import gossipbook as gb
-from gossipbook.cli.app import gossipbook
 from gossipbook.replica.stored import Write
 from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite.database import LogFile
@@ -19,10 +18,6 @@ from gossipbook.storage.sqlite.database import LogFile
 KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
 MEMBERS = {f"p{number}": key.peer_id for number, key in enumerate(KEYS)}
 CLUB = gb.Genesis("club", [gb.Market("TEA")], MEMBERS)
-
-
-def run(*arguments: object) -> Result:
-    return CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])
 
 
 @pytest.fixture

@@ -11,12 +11,11 @@ from typing import Any, cast
 
 import pytest
 import trio
-from click.testing import CliRunner, Result
 from support.trio_peers import at_address, keypair
 from trio.testing import MockClock
+from unit.cli.ledgers import run
 
 import gossipbook as gb
-from gossipbook.cli.app import gossipbook
 from gossipbook.randomness import SeededRandom
 
 KEYS = [keypair(1), keypair(2)]
@@ -25,10 +24,6 @@ NETWORKS = {
     "open": gb.Genesis("audited", MARKETS),
     "witnesses": gb.Genesis("audited", MARKETS, [keypair.peer_id for keypair in KEYS]),
 }
-
-
-def run(*arguments: object) -> Result:
-    return CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])
 
 
 @pytest.fixture(scope="module", params=NETWORKS)

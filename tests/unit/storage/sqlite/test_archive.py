@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 import trio
-from click.testing import CliRunner, Result
 from reference.authors import GENESIS
 from support.store_files import (
     OWNER,
@@ -24,9 +23,9 @@ from support.store_files import (
 )
 from support.trio_peers import at_address, keypair
 from trio.testing import MockClock
+from unit.cli.ledgers import run
 
 import gossipbook as gb
-from gossipbook.cli.app import gossipbook
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.reader import owner_of
@@ -34,12 +33,6 @@ from gossipbook.storage.sqlite.reader import owner_of
 KEY = keypair(1)
 NETWORK = gb.Genesis("archived", [gb.Market("TEA")], witnesses=[KEY.peer_id], checkpoint_every=4)
 BAD_ADDRESS = "INSERT INTO peers VALUES (x'01', x'02', x'03')"
-
-
-@pytest.fixture
-def tmp_path() -> Iterator[Path]:
-    with folder_in_memory() as folder:
-        yield folder
 
 
 async def place(peer: gb.Peer, trades: int, price: int) -> None:
@@ -89,10 +82,6 @@ def load(store: Path) -> StoredState:
     """Open and load the store with the default setting, keep="recent"."""
     with closing(LogFile(store, *owner_of(store))) as file:
         return file.load()
-
-
-def run(*arguments: object) -> Result:
-    return CliRunner().invoke(gossipbook, list(map(str, arguments)), catch_exceptions=False)
 
 
 def prices_on(tape: Path | str) -> list[int]:

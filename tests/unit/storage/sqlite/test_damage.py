@@ -42,7 +42,6 @@ from support.store_files import (
     contents_of,
     encoded,
     filled,
-    folder_in_memory,
     opened,
     peer_at,
     proof_against,
@@ -366,12 +365,6 @@ def check_whole(path: Path, expected: Contents) -> None:
 
 
 # ------------------------------------------------------------------ the tests
-
-
-@pytest.fixture
-def tmp_path() -> Iterator[Path]:
-    with folder_in_memory() as folder:
-        yield folder
 
 
 AT_LEAST = {

@@ -12,7 +12,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -33,7 +33,6 @@ from support.store_files import (
     consensus_write_of,
     contents_of,
     filled,
-    folder_in_memory,
     opened,
     overwrite,
     peer_at,
@@ -53,12 +52,6 @@ from gossipbook.storage.sqlite.database import LogFile
 
 OTHER = TestAuthor(2).author
 THIRD = TestAuthor(3).author
-
-
-@pytest.fixture
-def tmp_path() -> Iterator[Path]:
-    with folder_in_memory() as folder:
-        yield folder
 
 
 @pytest.fixture

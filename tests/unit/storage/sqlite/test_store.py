@@ -11,7 +11,7 @@ import itertools
 import logging
 import sqlite3
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -24,7 +24,6 @@ from support.store_files import (
     OWNER,
     checkpoint_after,
     filled,
-    folder_in_memory,
     overwrite,
     proof_against,
     tamper,
@@ -44,12 +43,6 @@ from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite import database
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.store import OpenSqliteStore
-
-
-@pytest.fixture
-def tmp_path() -> Iterator[Path]:
-    with folder_in_memory() as folder:
-        yield folder
 
 
 class BreakableStore(gb.SqliteStore):
