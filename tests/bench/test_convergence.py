@@ -10,6 +10,7 @@ from bench import convergence
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_peers_and_loss_options_run_the_spread_scenario(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

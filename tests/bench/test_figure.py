@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from support.bench_rows import ROWS, row
+from support.repetition import repeated
 
 from bench import scenario
 from bench.figure import STYLE, draw_figure, draw_grid, save_figure
@@ -24,7 +25,7 @@ CURVES = [
 LISTS = [row(link__loss=loss, delivery_s=[0.1, 0.2 + loss, 0.4]) for loss in (0.0, 0.2)]
 
 
-@pytest.mark.parametrize("ending", ["png", "svg", "pdf"])
+@pytest.mark.parametrize("ending", repeated(["png", "svg", "pdf"], in_ci=1))
 @pytest.mark.parametrize(
     ("rows", "wanted"),
     [

@@ -13,6 +13,7 @@ pytest.importorskip("matplotlib")
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_push_function_example_prints_its_documented_table(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -45,6 +45,7 @@ REPORTS = """\
 2,7,1,7,101"""
 
 
+@pytest.mark.long
 def test_tape_report_hash_matches_the_expected_lines(tmp_path: Path) -> None:
     records = [
         RECORD.pack(kind, side, ioc, quantity, seq, order, price)

@@ -157,6 +157,7 @@ def test_list_command_shows_settings_that_come_from_a_dataclass(
     assert "any field of gossipbook.gossip.config.GossipConfig" in capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_run_id_depends_on_settings_seed_and_code() -> None:
     code = archive_code()
     run = Run("simulated", {"peers": 3}, 1, code)
@@ -191,6 +192,7 @@ def test_against_option_runs_another_commit_with_the_current_harnesses(tmp_path:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_comparison_with_the_previous_release_prints_ratios(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -273,6 +275,7 @@ def test_code_directory_of_another_user_is_refused(
         rows.measure(b"", "digest", "{}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("client", "message"),
     [
@@ -290,6 +293,7 @@ def test_unusable_dask_cluster_fails_with_the_remedy(
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_dask_workers_without_a_checkout_give_the_same_results(tmp_path: Path) -> None:
     pytest.importorskip("distributed")
     options = ["--seeds", "1", "--set", "peers=2,3"]
@@ -314,6 +318,7 @@ def test_dask_workers_without_a_checkout_give_the_same_results(tmp_path: Path) -
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_scenario_with_panels_prints_a_table_for_each_and_saves_one_figure(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

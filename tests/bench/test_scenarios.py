@@ -4,14 +4,18 @@ import importlib.util
 import sys
 
 import pytest
+from support.repetition import repeated
 
 from bench import scenario
 from bench.__main__ import main
 from bench.measures import CAPTIONS
 
+IN_CI = ["convergence", "capacity", "faults", "finality", "fork", "network", "relay", "topologies"]
+OTHERS = [name for name in scenario.names() if name not in IN_CI]
+
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", scenario.names())
+@pytest.mark.parametrize("name", repeated(IN_CI + OTHERS, in_ci=len(IN_CI)))
 def test_scenario_produces_every_measure_that_it_shows(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

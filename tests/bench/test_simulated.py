@@ -63,6 +63,7 @@ def test_arrivals_take_at_least_the_hops_of_the_shortest_path() -> None:
     assert all(arrival.hops >= distance[arrival.peer] for arrival in arrivals)
 
 
+@pytest.mark.long
 def test_measures_are_deterministic_for_a_seed() -> None:
     first, same, other = (
         measured(seed, peers=8, link={"loss": 0.2}, follow=3) for seed in (1, 1, 2)
@@ -71,6 +72,7 @@ def test_measures_are_deterministic_for_a_seed() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_partition_yields_two_books_that_converge_after_healing() -> None:
     at = [{"s": 5, "do": "split"}, {"s": 15, "do": "heal"}]
     load = {"seconds": 20.0, "rest_s": 5.0}
@@ -104,6 +106,7 @@ def test_all_members_are_witnesses_unless_configured_otherwise(
     assert len(cluster.genesis.witnesses) == expected
 
 
+@pytest.mark.long
 def test_votes_and_seals_are_counted_as_consensus_traffic() -> None:
     load = {"orders_per_s": 10.0, "seconds": 2.0}
     plain, sealed = (measured(peers=4, members=members, load=load) for members in (False, True))
@@ -128,6 +131,7 @@ def test_crash_delays_no_delivery_and_is_detected_without_false_alarms() -> None
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("crash_s", [0.0, 1.2])
 def test_downtime_is_not_counted_as_delivery_time(crash_s: float) -> None:
     """Links take 0.3 s, so some orders are in flight to the peer when it crashes."""
@@ -138,12 +142,14 @@ def test_downtime_is_not_counted_as_delivery_time(crash_s: float) -> None:
     assert 0.3 < found["worst_s"] < 0.32 and max(found["delivery_s"]) < 0.32
 
 
+@pytest.mark.long
 def test_peer_that_is_up_but_cut_off_makes_deliveries_late() -> None:
     load, at = {"orders_per_s": 5.0, "seconds": 1.0, "rest_s": 2.0}, [{"s": 0, "do": "split"}]
     found = measured(peers=2, load=load, at=at, watch=["deliveries"])
     assert found["late_share"] == 1 and min(found["all_s"]) > 2
 
 
+@pytest.mark.long
 def test_churn_crashes_peers_at_its_rate_and_restarts_each() -> None:
     cluster = quiet_cluster(4, latency=(0.01, 0.01))
     churn(cluster, SeededRandom(1), share_per_s=1.0, down_s=0.2, seconds=5.0)
@@ -174,6 +180,7 @@ def test_push_model_uses_the_successful_pushes_and_the_mean_latency() -> None:
     assert found["push_model_s"] == pytest.approx(0.01 * (1 + 0.6931), rel=1e-4)  # log2 2 + ln 2
 
 
+@pytest.mark.long
 def test_each_repeated_corruption_is_detected_and_repaired() -> None:
     """A peer rehashes 16 of the 32 price levels in a second, and compares its root every second."""
     load, at = {"orders_per_s": 0.0, "seconds": 15.0}, [{"s": 0, "do": "corrupt", "every_s": 5}]
@@ -184,6 +191,7 @@ def test_each_repeated_corruption_is_detected_and_repaired() -> None:
     assert found["unrepaired"] == 0
 
 
+@pytest.mark.long
 def test_corruption_that_no_other_peer_can_notice_is_reported_as_unrepaired() -> None:
     load, at = {"orders_per_s": 0.0, "seconds": 5.0}, [{"s": 0, "do": "corrupt"}]
     found = measured(peers=1, resting=5, load=load, at=at, watch=["repairs"])
@@ -212,6 +220,7 @@ def test_python_file_supplies_a_topology_and_a_push_function(
     assert max(found["hops"]) == 2 and pushes and all(0 in pair for pair in pushes)
 
 
+@pytest.mark.long
 def test_order_is_final_when_its_author_holds_the_seal() -> None:
     """A single witness needs no link, only three disk writes of 100 ms: the entry and two votes.
 
@@ -224,6 +233,7 @@ def test_order_is_final_when_its_author_holds_the_seal() -> None:
     assert found["drained_s"] == found["final_s"][-1]
 
 
+@pytest.mark.long
 def test_orders_without_a_quorum_are_never_final() -> None:
     load, at = {"seconds": 1.0, "rest_s": 1.0}, [{"s": 0, "do": "crash", "count": 2}]
     found = measured(peers=4, members=True, load=load, at=at, watch=["finality"])
@@ -231,6 +241,7 @@ def test_orders_without_a_quorum_are_never_final() -> None:
     assert found["orders"] - 1 <= found["not_final"] <= found["orders"] > 5  # one before the crash
 
 
+@pytest.mark.long
 def test_without_witnesses_each_receiver_verifies_one_signature_per_order() -> None:
     is_good, link = Vote.is_good, {"latency_ms": [0, 0]}
     found = measured(peers=4, link=link, load={"seconds": 2.0}, watch=["work"])
@@ -238,11 +249,13 @@ def test_without_witnesses_each_receiver_verifies_one_signature_per_order() -> N
     assert Vote.is_good is is_good
 
 
+@pytest.mark.long
 def test_author_awaiting_receipts_sends_one_batch_per_disk_write() -> None:
     load = {"orders_per_s": 1_000.0, "batch": 5, "waits": True, "seconds": 1.0}
     assert measured(peers=1, disk_ms=[250, 250], load=load)["orders"] == 4 * 5
 
 
+@pytest.mark.long
 def test_poisson_load_reaches_the_requested_rate_even_in_a_short_run() -> None:
     load = {"orders_per_s": 20.0, "poisson": True, "seconds": 3.0}
     assert measured(peers=1, load=load)["orders"] == 1 + 3 * 20  # one at the very start

@@ -132,6 +132,7 @@ def test_public_names_of_simulator_modules_in_the_reference_have_docstrings(name
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_site_builds_without_warnings(tmp_path: Path) -> None:
     for needed in ("sphinx", "myst_parser", "furo"):
         if importlib.util.find_spec(needed) is None:

@@ -21,6 +21,8 @@ from click.testing import CliRunner
 
 from gossipbook.cli.app import gossipbook
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "gossipbook"
 FILES = sorted(PACKAGE.rglob("*.py"))

@@ -25,6 +25,7 @@ from hypothesis import Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 from support.notebook import run_cell
 from support.programs import run_python
+from support.repetition import repeated
 from support.virtual_time import virtual_time
 from trio.testing import MockClock
 
@@ -183,10 +184,11 @@ def test_example_prints_expected_output(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("example", IN_VIRTUAL_TIME, ids=NAMES)
+@pytest.mark.parametrize("run_count", repeated([1, 5], in_ci=1))
 def test_example_prints_expected_output_in_virtual_time(
-    example: ModuleType, capsys: pytest.CaptureFixture[str]
+    example: ModuleType, run_count: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    for _ in range(5):
+    for _ in range(run_count):
         trio.run(example.main, clock=MockClock(autojump_threshold=0))
         check_output(Path(str(example.__file__)).name, capsys.readouterr().out)
 

@@ -51,6 +51,7 @@ def output_of(program: str, *arguments: str) -> set[str]:
     return set(done.stdout.split())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statements", "expected"),
     [
@@ -75,6 +76,7 @@ def test_running_peer_imports_nothing() -> None:
     assert output_of(TRADING, *in_memory, *in_folder, "continue_network", "last_word") == set()
 
 
+@pytest.mark.long
 def test_modules_are_attributes_after_a_plain_import() -> None:
     paths = ["log.entry", "book.events", "histogram", "ledger.tree", "market_data.windows"]
     program = "import gossipbook as gb\n" + "\n".join(f"print(gb.{p}.__name__)" for p in paths)
@@ -108,6 +110,7 @@ def test_unknown_name_raises_attribute_error(package: str, name: str) -> None:
         getattr(import_module(package), name)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "unused"),
     [

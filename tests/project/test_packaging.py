@@ -4,12 +4,14 @@ import re
 import tomllib
 from pathlib import Path
 
+import pytest
 from support.floors import floors_of, untested
 
 ROOT = Path(__file__).parents[2]
 TEXT_SUFFIXES = {".py", ".md", ".ipynb", ".html", ".js", ".mjs", ".service", ".toml"}
 
 
+@pytest.mark.long
 def test_no_install_hint_installs_gossipbook_from_package_index() -> None:
     """The package name is not registered on the index, so anybody could claim it."""
     from_index = re.compile(

@@ -40,6 +40,7 @@ def test_property_test_passes() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_property_test_fails_with_a_new_client_id_at_each_start() -> None:
     with pytest.raises(AssertionError, match="check"):
         run_property_test(

@@ -464,6 +464,7 @@ async def test_ledger_read_raises_peer_closed_during_and_after_closing(
         await peer.ledger("TEA")
 
 
+@pytest.mark.long
 @asyncio_test
 async def test_reading_trades_beyond_the_retention_raises_history_forgotten(
     jumping_clock: None,
@@ -768,6 +769,7 @@ def test_import_with_a_trio_too_old_for_anyio_names_both_versions(
         import_module("gossipbook.aio")
 
 
+@pytest.mark.long
 def test_calls_start_in_the_order_in_which_they_were_made():
     async def main():
         started = []

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 import pytest
 from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from support.lockstep import Cancelling, Lockstep, finish, run_steps
+from support.repetition import repeated
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -29,13 +30,9 @@ CALLS = {name for name, method in METHODS.items() if inspect.iscoroutinefunction
 CALLS -= {"wait_until_closed"}  # this market never closes; see peer/test_states.py
 WRITES = {"submit", "place", "cancel_orders", "approve"}
 
-every_way = pytest.mark.parametrize(
-    "way",
-    [
-        pytest.param(way, marks=[] if way == "twice" else pytest.mark.long)
-        for way in Cancelling.WAYS
-    ],
-)
+WAYS_IN_CI = ["twice", "scope"]
+OTHER_WAYS = [way for way in Cancelling.WAYS if way not in WAYS_IN_CI]
+every_way = pytest.mark.parametrize("way", repeated(WAYS_IN_CI + OTHER_WAYS, in_ci=len(WAYS_IN_CI)))
 
 
 def test_every_awaitable_of_the_module_is_covered():
@@ -122,6 +119,7 @@ def run(lockstep, way):
 # ---------------------------------------------------------------- reads
 
 
+@pytest.mark.long
 @every_way
 def test_cancelled_read_leaves_nothing_and_can_be_repeated(run):
     @run
@@ -146,6 +144,7 @@ def test_cancelled_wait_until_equal_leaves_nothing(run):
             assert task.cancelled() or task.result() is None
 
 
+@pytest.mark.long
 @every_way
 def test_cancelled_read_of_stored_ledger_blocks_can_be_repeated(run):
     @run
@@ -170,6 +169,7 @@ def test_error_of_a_call_does_not_replace_its_cancellation(run):
 # ---------------------------------------------------------------- writes
 
 
+@pytest.mark.long
 @every_way
 @pytest.mark.parametrize("name", ["submit", "place"])
 def test_receipts_tell_whether_a_cancelled_order_was_placed(run, way, name):
@@ -207,6 +207,7 @@ def test_call_that_its_caller_has_abandoned_never_overtakes_the_next_one(run):
             assert (await bench.quantities()).count(number) == len(receipts)
 
 
+@pytest.mark.long
 @every_way
 def test_cancelled_cancel_orders_can_be_repeated(run):
     @run
@@ -281,6 +282,7 @@ def test_subscription_works_after_its_start_was_cancelled(run, kind, first):
             updates = SUBSCRIPTIONS[kind](peer, start)
 
 
+@pytest.mark.long
 @every_way
 @pytest.mark.parametrize("kind", ["final", "aggregate"])
 def test_cancelled_read_neither_loses_nor_repeats_nor_delays_an_item(run, kind):
@@ -323,6 +325,7 @@ def test_read_that_overlaps_an_abandoned_one_shares_its_subscription_and_its_ite
         await bench.finish(updates.__aexit__(None, None, None))
 
 
+@pytest.mark.long
 @every_way
 def test_cancelled_subscribing_block_ends_its_subscription(run):
     @run
@@ -378,6 +381,7 @@ def run_workers(monkeypatch):
     return run_workers
 
 
+@pytest.mark.long
 @every_way
 @pytest.mark.parametrize("is_refused", [False, True])
 def test_cancelled_opening_or_closing_releases_thread_store_and_address(

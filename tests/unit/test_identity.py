@@ -60,6 +60,7 @@ def test_one_flipped_bit_anywhere_breaks_the_signature(field: str) -> None:
         assert not verify(**{**good, field: bytes(altered)})
 
 
+@pytest.mark.long
 @given(
     st.binary(max_size=70) | st.binary(min_size=32, max_size=32),
     st.binary(max_size=70),

@@ -154,6 +154,7 @@ def test_keys_with_31_byte_common_prefix_match_reference() -> None:
     assert_same(tree, items)
 
 
+@pytest.mark.long
 def test_keys_diverging_at_every_nibble_match_reference() -> None:
     longest = bytes(128)
     items = {longest: bytes(32)}

@@ -207,6 +207,7 @@ async def test_peers_compare_unequal_while_their_entries_or_books_differ(disturb
         assert alice.entry_count == bob.entry_count == 1
 
 
+@pytest.mark.long
 def test_divergences_and_forks_are_counted() -> None:
     cluster = cluster_of(3, seed=2)
     for number in range(6):
@@ -289,6 +290,7 @@ def test_entries_beyond_a_fork_count_as_neither_ahead_nor_behind() -> None:
         assert (status.entries_ahead, status.entries_behind) == expected
 
 
+@pytest.mark.long
 def test_link_status_shows_whether_the_books_are_equal() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     for number in range(6):

@@ -68,6 +68,7 @@ def test_chance_is_exact_at_probability_zero_and_one() -> None:
     assert random.bits(64) == other.bits(64)
 
 
+@pytest.mark.long
 @given(seeds, st.lists(st.integers(), max_size=20, unique=True), st.integers(0, 25))
 def test_sample_is_distinct_and_capped_at_population_size(seed, items, count) -> None:
     sample = SeededRandom(seed).sample(items, count)
@@ -85,6 +86,7 @@ def test_ordered_samples_are_uniform() -> None:
     assert all(880 <= count <= 1120 for count in counts.values())
 
 
+@pytest.mark.long
 @given(seeds, st.lists(st.integers(), max_size=20))
 def test_shuffle_preserves_items(seed, items) -> None:
     shuffled = items.copy()

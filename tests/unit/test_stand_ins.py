@@ -98,6 +98,7 @@ def test_peer_key_refuses_anything_but_an_index():
         peer_key(-1)
 
 
+@pytest.mark.long
 def test_printed_schedule_reproduces_its_market_listings():
     steps = Begin(KeyLoss(2)), End(0), RunFor(2000)
     steps += (

@@ -56,6 +56,7 @@ async def test_submit_before_admission_raises_not_a_member() -> None:
 # ------------------------------------------------------------------ store retention
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keep", ["recent", "all"])
 async def test_keep_option_affects_disk_pruning_and_leaves_books_unchanged(
     keep: Any, tmp_path: Path

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import at_address, drain_events
 from support.virtual_time import virtual_time
@@ -45,7 +46,7 @@ class Peers(AsyncExitStack):
         return await self.enter_async_context(peer), clock
 
 
-@pytest.mark.parametrize("healthy_count", [1, 3])
+@pytest.mark.parametrize("healthy_count", repeated([1, 3]))
 @pytest.mark.parametrize("off_s", [-2 * HOURS, -110, 110, 2 * HOURS])
 async def test_new_peer_reports_clock_skew_and_stays_behind_if_its_clock_is_slow(
     healthy_count: int, off_s: float
@@ -82,6 +83,7 @@ async def test_future_dated_entry_does_not_prevent_others_from_catching_up() -> 
         assert late.order(offer.order_id) is None and late.statistics().held_back_entries == 1
 
 
+@pytest.mark.long
 async def test_peer_is_not_caught_up_once_its_clock_lags_the_majority() -> None:
     async with Peers() as network:
         maker, _ = await network.open()

@@ -249,6 +249,7 @@ async def test_stalled_reader_is_dropped_early_if_all_queues_exceed_their_limit(
         assert alice.statistics().gossip.links_lost == 1
 
 
+@pytest.mark.long
 async def test_stalled_reader_blocks_nobody_and_is_eventually_disconnected() -> None:
     network = gb.MemoryNetwork()
     async with (
@@ -334,6 +335,7 @@ async def test_closing_waits_a_bounded_time_to_send_goodbye_to_a_slow_reader(
     assert reads_after_s == inf or isinstance(slow.received[-1], Goodbye)
 
 
+@pytest.mark.long
 async def test_unanswered_dial_is_retried_without_leaking_tasks() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(2, network=network) as (alice, bob):

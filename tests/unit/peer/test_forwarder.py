@@ -113,6 +113,7 @@ async def test_bandwidth_is_limited_per_tunnel_and_in_total(limits, expected_s):
             assert forwarder.relayed_bytes == 100_000
 
 
+@pytest.mark.long
 async def test_tunnels_of_a_removed_witness_are_closed():
     async with group_of(["server", *HOMES]) as group:
         server = await group.start("server")

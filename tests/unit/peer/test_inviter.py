@@ -6,6 +6,7 @@ import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.repetition import repeated
 from support.trio_peers import keypair, until
 from trio.testing import MockClock
 from unit.cli.desks import ALICE, BOB, CAROL, MEMBERS, linked
@@ -71,6 +72,7 @@ async def test_guest_becomes_a_named_plain_member_with_the_default_funds(autojum
     assert gb.Genesis.load(tmp_path / "got") == ALONE
 
 
+@pytest.mark.long
 @pytest.mark.trio
 async def test_simultaneous_guests_get_no_more_uses_than_there_are(autojump_clock):
     async with door() as ann:
@@ -175,7 +177,7 @@ async def test_guest_waits_for_the_other_witnesses_and_learns_their_names(autoju
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize("name", ["witness", "force", "as", "for", "member"])
+@pytest.mark.parametrize("name", repeated(["witness", "force", "as", "for", "member"]))
 async def test_command_for_the_other_witnesses_works_whatever_the_guest_is_called(
     autojump_clock, name
 ):
@@ -244,6 +246,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=25)
 @given(st.lists(STEPS, min_size=5, max_size=15))
 def test_members_and_refusals_match_a_model_of_the_invitations(steps):

@@ -30,6 +30,7 @@ async def test_one_server_accepts_all_members_by_default(count):
         await group.final_after(homes(count)[-1])
 
 
+@pytest.mark.long
 async def test_member_refused_by_a_full_server_learns_why_and_connects_later():
     config = gb.GossipConfig(**SMALL, crowd_limit=4)
     async with group_of(["server", *homes(5)], ["server"]) as group:

@@ -111,6 +111,7 @@ async def test_options_apply_to_every_peer_and_exceptions_propagate_unwrapped() 
         await peers[0].submit(limit())
 
 
+@pytest.mark.long
 async def test_peers_that_cannot_link_raise_not_converged() -> None:
     network = gb.MemoryNetwork()
     network.partition(["peer-0"])

@@ -86,6 +86,7 @@ async def first_start_after_continue(tmp_path):
         yield member, store
 
 
+@pytest.mark.long
 async def test_receipts_include_orders_resubmitted_to_a_continued_network(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         assert len(await member.receipts(3)) == 1

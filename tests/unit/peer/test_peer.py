@@ -260,6 +260,7 @@ async def test_partition_emits_peer_down_and_healing_emits_peer_up() -> None:
         assert await drain_events(events, gb.PeerUp) == [gb.PeerUp(BOB)]
 
 
+@pytest.mark.long
 async def test_refusing_address_is_reported_only_once_until_it_accepts_a_link() -> None:
     network = gb.MemoryNetwork()
     elsewhere = gb.Genesis("elsewhere", GENESIS.markets)
@@ -320,6 +321,7 @@ async def test_dialled_non_member_receives_no_orders() -> None:
 # ------------------------------------------------------------------ waiting, and time
 
 
+@pytest.mark.long
 async def test_wait_until_equal_raises_if_a_closed_peer_would_have_to_change() -> None:
     async with peer_alone() as alice:
         async with gb.open_peer(GENESIS, keypair(2)) as bob:
@@ -345,6 +347,7 @@ async def test_entries_are_timestamped_by_the_system_clock_in_real_time() -> Non
         assert (entry.hlc >> 16) / 1000 == pytest.approx(time.time(), abs=1)
 
 
+@pytest.mark.long
 async def test_address_passed_to_join_is_redialled_indefinitely() -> None:
     """Like a bootstrap address, an address passed to ``join`` is kept even while unreachable."""
     network = gb.MemoryNetwork()

@@ -78,6 +78,7 @@ async def test_order_survives_a_timeout_and_is_found_by_client_id() -> None:
         assert again.receipt == receipt and again.state == "open" and alice.entry_count == 1
 
 
+@pytest.mark.long
 async def test_placed_orders_get_final_results_although_rollbacks_are_throttled(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

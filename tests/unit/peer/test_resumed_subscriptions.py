@@ -54,7 +54,7 @@ async def record(peer: gb.Peer, rows: Rows, *, saves: bool) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(8), first=2))
+@pytest.mark.parametrize("seed", repeated(range(8), in_ci=1))
 async def test_restarted_recorder_never_overwrites_a_candle_with_a_partial_one(
     seed: int, tmp_path: Path
 ) -> None:
@@ -86,6 +86,7 @@ async def test_restarted_recorder_never_overwrites_a_candle_with_a_partial_one(
     assert from_scratch.candles.keys() <= expected.candles.keys()
 
 
+@pytest.mark.long
 async def test_resuming_an_aggregate_from_pruned_history_raises_history_forgotten(
     tmp_path: Path,
 ) -> None:
@@ -123,6 +124,7 @@ def opening(network: gb.MemoryNetwork, folder: Path) -> AbstractAsyncContextMana
     return at_address(network, 2, "two", "0", genesis=SEALED, store=folder / "store")
 
 
+@pytest.mark.long
 async def test_resuming_from_a_pruned_cursor_raises_history_forgotten() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         while not peer.replica.market("ONE").retained.pruned_count:

@@ -3,6 +3,7 @@
 import pytest
 import trio
 from support.homes import group_of
+from support.repetition import repeated
 from support.virtual_time import virtual_time
 
 from gossipbook.transport.memory import MemoryEndpoint
@@ -10,6 +11,7 @@ from gossipbook.transport.memory import MemoryEndpoint
 pytestmark = virtual_time
 
 
+@pytest.mark.long
 async def test_address_is_gossiped_if_a_dial_succeeds_after_its_timeout():
     # The first dial takes 4.5 s, and cancels the second, which began after its timeout of 3 s.
     async with group_of(["first", "second", "home1"], ["first"], latency_s=1.5) as group:
@@ -20,7 +22,7 @@ async def test_address_is_gossiped_if_a_dial_succeeds_after_its_timeout():
         await group.until_meshed(["first", "home1"], within_s=30)
 
 
-@pytest.mark.parametrize("apart_s", [30, 37, 44])
+@pytest.mark.parametrize("apart_s", repeated([30, 37, 44]))
 @pytest.mark.parametrize("handshake_s", [3.3, 7.7])  # of this transport and of TLS, at 2.2 s
 async def test_first_dial_after_a_partition_relinks_despite_a_slow_handshake(handshake_s, apart_s):
     names = ["first", "second"]

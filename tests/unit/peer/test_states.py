@@ -15,6 +15,7 @@ import pytest
 import trio
 import trio.testing
 from support.extras import import_aio
+from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import keypair
 
@@ -213,7 +214,7 @@ def under_asyncio(state, monkeypatch):
         return asyncio.run(main(world, aio.Peer(world.peer, portal)))
 
 
-@pytest.mark.parametrize("run", [under_trio, under_asyncio])
+@pytest.mark.parametrize("run", repeated([under_trio, under_asyncio]))
 @pytest.mark.parametrize("state", STATES)
 def test_every_call_gives_a_true_answer_or_a_clear_error(run, state, monkeypatch):
     expected = dict.fromkeys(NAMES, "ok") | {row[0]: row[1 + STATES.index(state)] for row in ROWS}

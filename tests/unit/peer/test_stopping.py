@@ -3,6 +3,7 @@
 import pytest
 import trio
 from support.endings import ENDINGS, ended_by
+from support.repetition import repeated
 from support.scenario import GENESIS, limit
 from support.trio_peers import at_address, keypair, raw_connection, until
 from support.virtual_time import virtual_time
@@ -17,7 +18,7 @@ def warnings_in(caplog):
     return [record.commands for record in caplog.records if hasattr(record, "commands")]
 
 
-@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("ending", repeated(ENDINGS))
 @pytest.mark.parametrize("is_push_lost", [False, True])
 async def test_cancels_in_finally_reach_the_link(ending, is_push_lost, caplog):
     network = gb.MemoryNetwork()

@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import GENESIS, limit
 from support.trio_peers import at_address, keypair
 from support.virtual_time import virtual_time
@@ -37,7 +38,7 @@ async def restart_offline(cluster):
     return cluster.heal
 
 
-@pytest.mark.parametrize("begin_fault", [fill_disk, set_clock_back, restart_offline])
+@pytest.mark.parametrize("begin_fault", repeated([fill_disk, set_clock_back, restart_offline]))
 async def test_calls_outlast_a_fault_and_are_placed_once_in_their_order(begin_fault, caplog):
     async with testing.open_cluster(GENESIS, 3, witnesses=1) as cluster:
         end_fault = await begin_fault(cluster)
@@ -58,6 +59,7 @@ async def test_calls_outlast_a_fault_and_are_placed_once_in_their_order(begin_fa
     assert caplog.text.count("keeps retrying a call") == 1
 
 
+@pytest.mark.long
 async def test_retry_waits_for_an_admission_and_ends_at_a_removal():
     network, key = gb.MemoryNetwork(), keypair(2).peer_id
     async with (
@@ -80,6 +82,7 @@ async def test_retry_waits_for_an_admission_and_ends_at_a_removal():
             await bot.submit(limit(), client_id=3, retry=True)
 
 
+@pytest.mark.long
 async def test_retry_needs_a_client_id_and_takes_no_pruned_one_for_success():
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         for call in peer.submit, peer.place:
@@ -140,6 +143,7 @@ async def test_retry_ends_when_the_peer_closes():
         await trio.sleep(1.1)
 
 
+@pytest.mark.long
 async def test_receipts_waits_for_the_outcomes_that_closed_during_an_absence():
     async with testing.open_cluster(
         replace(GENESIS, checkpoint_every=8), 2, witnesses=1

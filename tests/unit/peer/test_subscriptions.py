@@ -51,6 +51,7 @@ async def test_cancelled_read_loses_no_items() -> None:
     assert cancelled >= 20
 
 
+@pytest.mark.long
 @given(
     snapshot=st.integers(0, 4),
     buffer=st.integers(1, 4),

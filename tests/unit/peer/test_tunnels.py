@@ -33,6 +33,7 @@ async def test_witnesses_behind_nat_link_through_a_relay(seed):
         assert await group.final_after("home2") < 0.5
 
 
+@pytest.mark.long
 async def test_witnesses_that_can_dial_each_other_open_no_tunnel():
     async with group_of(["a", "b", "c", "home1"]) as group:
         await start_all(group, ["a", "b", "c"], ["home1"])
@@ -40,6 +41,7 @@ async def test_witnesses_that_can_dial_each_other_open_no_tunnel():
         assert group.links("home1") == {"a": None, "b": None, "c": None}
 
 
+@pytest.mark.long
 async def test_members_that_are_not_witnesses_get_no_tunnel():
     async with group_of(["server", *PAIR], ["server", "home1"]) as group:
         await group.start("server")
@@ -49,6 +51,7 @@ async def test_members_that_are_not_witnesses_get_no_tunnel():
         assert group.links("home2") == {"server": None}
 
 
+@pytest.mark.long
 async def test_peer_with_relaying_disabled_is_not_used_as_a_relay():
     async with group_of(["off", "on", *PAIR], PAIR) as group:
         await group.start("off", config=NO_RELAY)
@@ -61,6 +64,7 @@ async def test_peer_with_relaying_disabled_is_not_used_as_a_relay():
         assert group.links("home1")["home2"] == "on"
 
 
+@pytest.mark.long
 async def test_witnesses_linked_to_different_relays_still_open_a_tunnel():
     apart = gb.GossipConfig(link_target=1, links_dialled=1)
     async with group_of(["east", "west", *PAIR], PAIR) as group:
@@ -83,6 +87,7 @@ async def test_tunnel_moves_to_a_direct_link_when_a_port_opens():
         assert await group.final_after("home1") < 0.5
 
 
+@pytest.mark.long
 async def test_tunnel_moves_to_another_relay_when_its_relay_crashes():
     async with group_of(["a", "b", *PAIR], PAIR) as group:
         await start_all(group, ["a", "b"], PAIR)
@@ -93,6 +98,7 @@ async def test_tunnel_moves_to_another_relay_when_its_relay_crashes():
         assert {relay, group.links("home1")["home2"]} == {"a", "b"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay_s", [3, None], ids=["delays", "drops"])
 async def test_tunnel_leaves_a_live_relay_that_delays_or_drops_its_traffic(delay_s, monkeypatch):
     async with group_of(["a", "b", *PAIR], PAIR) as group:

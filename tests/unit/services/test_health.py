@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from support.co_op import co_op, pass_checkpoints, tea
 from support.scenario import cluster_of, limit
 
 from gossipbook.services.health import problems, warnings
 
 
+@pytest.mark.long
 def test_health_check_fails_while_finality_is_stalled() -> None:
     cluster = cluster_of(3, witnesses=3)
     cluster.run_for(2)

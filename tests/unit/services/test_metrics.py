@@ -182,6 +182,7 @@ async def test_busy_peer_is_reported_as_down_without_blocking_the_scrape(
         assert value(await scrape(address), "up") == 1, "and then it is back"
 
 
+@pytest.mark.long
 @virtual_time
 async def test_reading_statistics_and_link_status_is_fast_with_many_orders() -> None:
     """Only a scan of the whole history would exceed the limit of 50 ms, which the docs quote."""

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from support.crashed_files import interrupt_write
 from support.programs import ROOT
+from support.repetition import repeated
 from support.store_files import folder_in_memory, tamper
 from support.store_ledgers import MEMBER, WITNESS, block, numbers, trade
 from support.trio_peers import at_address
@@ -97,7 +98,7 @@ def leave_crashed_files():
     interrupt_write(LEDGER)
 
 
-@pytest.mark.parametrize("source", ["stopped", "running", "crashed"])
+@pytest.mark.parametrize("source", repeated(["stopped", "running", "crashed"]))
 @pytest.mark.parametrize("place", ["empty", "crashed"])
 def test_documented_steps_restore_every_final_trade(source, place):
     if source == "running":
@@ -126,6 +127,7 @@ def test_documented_steps_restore_every_final_trade(source, place):
     assert run_in_virtual_time(read) == ([*range(30)], ())
 
 
+@pytest.mark.long
 def test_restored_peer_signs_only_after_its_later_entries_have_returned():
     async def main():
         network = gb.MemoryNetwork()
@@ -159,6 +161,7 @@ async def trade_in_next_network():
         return await numbers(alice)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("was_just_continued", [False, True])
 def test_last_peer_trades_again_in_a_continued_network(was_just_continued):
     trade_alone(4)
@@ -168,6 +171,7 @@ def test_last_peer_trades_again_in_a_continued_network(was_just_continued):
     assert run_in_virtual_time(trade_in_next_network) == [*range(25)]
 
 
+@pytest.mark.long
 def test_backup_from_before_a_continuation_does_not_sign_in_the_next_network():
     trade_alone(4)
     follow(BACK_UP + CONTINUE)
@@ -177,6 +181,7 @@ def test_backup_from_before_a_continuation_does_not_sign_in_the_next_network():
         run_in_virtual_time(trade_in_next_network)
 
 
+@pytest.mark.long
 def test_second_restore_keeps_the_files_that_the_first_replaced():
     trade_alone(4)
     follow(BACK_UP)
@@ -204,6 +209,7 @@ def test_backup_has_names_and_archives_but_no_secrets():
     assert run("audit", BACKUP / STORE).exit_code == 0
 
 
+@pytest.mark.long
 def test_peer_that_prunes_between_the_two_copies_loses_no_trade(monkeypatch):
     copy_ledger = backup._copy_ledger
 
@@ -247,6 +253,7 @@ def test_corrupt_store_leaves_no_backup():
     assert os.listdir(BACKUP.parent) == []
 
 
+@pytest.mark.long
 def test_corrupt_block_fails_the_backup():
     trade_alone(6)
     tamper(LEDGER, "UPDATE blocks SET data = x'00' WHERE rowid = 1")
@@ -266,6 +273,7 @@ def test_missing_ledger_fails_the_backup():
 # -------------------------------------------------------------------- files that do not match
 
 
+@pytest.mark.long
 def test_backup_copied_over_crashed_files_is_not_destroyed(caplog):
     trade_alone(8)
     with closing(LedgerFile(LEDGER)) as ledger:
@@ -294,6 +302,7 @@ def test_backup_copied_over_crashed_files_is_not_destroyed(caplog):
     assert LEDGER.stat().st_size >= (BACKUP / LEDGER).stat().st_size
 
 
+@pytest.mark.long
 def test_ledger_older_than_its_store_is_reported():
     trade_alone(4, then=lambda: follow(BACK_UP))
     trade_alone(6)

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 from support.crashed_files import REWRITES, interrupt_write, rewrite
+from support.repetition import repeated
 from support.store_files import folder_in_memory
 from support.store_ledgers import SOLE, WITNESS, block, flip_bit, numbers, trade
 from support.virtual_time import run_in_virtual_time
@@ -210,7 +211,7 @@ def test_reader_of_the_ledger_only_delays_pruning(store, monkeypatch, caplog):
     assert record.levelname == "WARNING" and "another program is using the file" in record.message
 
 
-@pytest.mark.parametrize("how", REWRITES)
+@pytest.mark.parametrize("how", repeated(REWRITES))
 def test_rewritten_files_are_not_repaired(store, how):
     async def main():
         async with open_witness(store) as peer:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.repetition import repeated
 from support.scenario import GENESIS, cluster_of, trade
 
 import gossipbook as gb
@@ -58,6 +59,7 @@ def test_non_tape_file_is_rejected_by_header() -> None:
         TapeReader(io.BytesIO(b"something else"))
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(length=st.integers(0, len(TAPE) - 1))
 def test_truncated_tape_raises_store_error(length: int) -> None:
@@ -238,7 +240,7 @@ def test_replay_defers_a_market_change_exactly_as_the_peer_does(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_replay_reproduces_the_books_at_every_stage_of_a_listing(tmp_path: Path, seed: int) -> None:
     genesis = GENESIS.changed(checkpoint_every=25 + 20 * seed)
     cluster = gb.sim.Cluster(genesis, peers=4, witnesses=3, seed=seed)

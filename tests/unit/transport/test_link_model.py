@@ -114,6 +114,7 @@ FROZEN_ARRIVALS = [
 ]
 
 
+@pytest.mark.long
 @given(
     st.integers(0, 1 << 64),
     st.lists(st.tuples(st.integers(0, 10_000), st.integers(0, 100_000)), max_size=40),
@@ -145,6 +146,7 @@ def test_named_random_streams_are_independent() -> None:
     assert RandomStreams(SeededRandom(2)).of(1, 2).bits(64) != draws[0]
 
 
+@pytest.mark.long
 def test_draws_are_uniform_within_and_across_streams() -> None:
     """A link model splits each random draw into four 16-bit numbers."""
     streams = RandomStreams(SeededRandom(1))
@@ -212,6 +214,7 @@ def test_link_converts_other_real_types_to_builtin_numbers() -> None:
 PEERS = range(6)
 
 
+@pytest.mark.long
 @given(st.lists(st.frozensets(st.sampled_from(PEERS)), max_size=4), st.booleans())
 def test_partition_connects_only_peers_that_share_a_group(
     groups: list[frozenset[int]], one_way: bool

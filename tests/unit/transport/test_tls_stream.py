@@ -135,6 +135,7 @@ async def test_key_updates_between_messages_lose_no_data(role: str, of_both: boo
             assert await receive_theirs(ends, 2) == bytes([number, number])
 
 
+@pytest.mark.long
 async def test_key_updates_during_bidirectional_bulk_transfer_lose_no_data(role: str) -> None:
     async def send_theirs(ends: Ends) -> None:
         for at in range(0, len(BULK), 100_000):

@@ -39,6 +39,7 @@ def test_formula_gets_an_apostrophe(text, cell):
     assert escape_formulas(text) == cell
 
 
+@pytest.mark.long
 @given(st.text('=+-@,;\t" a', max_size=8), st.booleans())
 def test_no_way_to_split_a_line_yields_a_formula(text, decimal_comma):
     line = written([text, text, "1.5"], decimal_comma=decimal_comma).splitlines()[1]

@@ -79,6 +79,7 @@ def test_vectors_match_reference_implementation() -> None:
     assert list(SIGNATURES) == EXPECTED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", EXPECTED, ids=lambda case: case.description)
 def test_each_vector_satisfies_cofactored_equation(case: SignatureVector) -> None:
     """Every vector satisfies the cofactored equation. A library can therefore reject a vector only

@@ -1,5 +1,6 @@
 """Token buckets (burst, refill and debt), and eviction of the oldest items."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -40,6 +41,7 @@ def test_penalty_debt_is_capped_at_the_burst_size() -> None:
     assert not bucket.is_empty(2_100_000)
 
 
+@pytest.mark.long
 @given(
     st.integers(1, 1_000),
     st.lists(st.tuples(st.integers(0, 300_000), st.integers(1, 50)), max_size=100),

@@ -279,12 +279,14 @@ def as_numpy(value):
     return pytest.importorskip("numpy").min_scalar_type(value).type(value)
 
 
-@pytest.mark.parametrize("convert", [as_enum, pytest.param(as_numpy, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("convert", [as_enum, as_numpy])
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_other_types_give_the_same_results_and_are_not_stored(script, convert):
     assert run(script, convert).results == run(script, None).results
 
 
+@pytest.mark.long
 def test_scripts_pass_every_public_number_and_string():
     exempt = set(" ".join(EXEMPT.values()).split())
     expected = {

@@ -76,6 +76,7 @@ def test_chunk_boundaries_do_not_affect_decoding(content, encoding, size):
                 decode_text(data + b"\xe9abc")
 
 
+@pytest.mark.long
 def test_very_long_line_is_refused():
     with pytest.raises(gb.UsageError, match="line 2 exceeds the limit of 16,777,216 characters"):
         list(decode_lines(b"a\n" + b"b" * ((16 << 20) + 1)))

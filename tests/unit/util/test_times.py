@@ -114,6 +114,7 @@ def test_iso_8601_means_what_it_means_to_python(time, separator, precision):
     assert parse_time(text) == parse_time(compact) == datetime.fromisoformat(text)
 
 
+@pytest.mark.long
 @given(TIMES, st.sampled_from(["minutes", "seconds", "auto"]))
 def test_plus_that_a_url_turned_into_a_space_is_restored(time, precision):
     text = time.isoformat(" ", precision)

@@ -97,6 +97,7 @@ def test_continuation_keeps_funds_and_hours_omitted_from_toml(folder: Path) -> N
     assert (again.exit_code, again.stdout) == (0, made.stdout)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_continuation_carries_names_and_successions(folder: Path) -> None:
     """A new store has them from the network file, and a stopped one without the file."""

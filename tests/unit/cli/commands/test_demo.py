@@ -34,6 +34,7 @@ def run(*options):
     return CliRunner().invoke(gossipbook, ["demo", "--peers", "4", "--orders", "150", *options])
 
 
+@pytest.mark.long
 def test_demo_prints_plain_lines_in_real_time(slept):
     result = run("--markets", "2")
     assert result.exit_code == 0, result.stderr

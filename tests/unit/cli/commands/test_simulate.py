@@ -4,6 +4,7 @@ import json
 
 import pytest
 from click.testing import CliRunner
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -29,6 +30,7 @@ def test_correct_peers_converge_and_same_seed_gives_same_output():
     assert "\ntrades rolled back " in first.stdout
 
 
+@pytest.mark.long
 def test_json_result_goes_to_stdout_and_narration_to_stderr():
     result = run("--json")
     assert result.exit_code == 0, result.stderr
@@ -56,7 +58,7 @@ def test_json_result_goes_to_stdout_and_narration_to_stderr():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", OTHER_NETWORKS)
+@pytest.mark.parametrize("options", repeated(OTHER_NETWORKS, in_ci=1))
 def test_small_large_and_lossy_networks_converge(options):
     result = run(*options)
     assert result.exit_code == 0, result.stderr
@@ -84,6 +86,7 @@ def test_memory_corruption_after_convergence_fails_the_run(monkeypatch, what):
     assert "hold the same books" not in result.stdout
 
 
+@pytest.mark.long
 def test_missing_fork_proof_fails_the_run(monkeypatch):
     """Equal Merkle roots are not enough: every correct peer must also hold the fork proof."""
     monkeypatch.setattr(gb.sim.Cluster, "equivocate", lambda cluster, index, branches: None)
@@ -92,6 +95,7 @@ def test_missing_fork_proof_fails_the_run(monkeypatch):
     assert "peer 0 holds no fork proof" in result.stderr
 
 
+@pytest.mark.long
 def test_convergence_timeout_exits_with_1(monkeypatch):
     monkeypatch.setattr(scenario, "CONVERGENCE_DEADLINE_S", 0.0)
     result = run()

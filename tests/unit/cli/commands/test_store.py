@@ -254,6 +254,7 @@ def test_tape_of_pruned_store_begins_with_checkpoint(
     ]
 
 
+@pytest.mark.long
 def test_audit_reports_checkpoint_whose_signers_cannot_be_verified(tmp_path: Path) -> None:
     """The witnesses have changed since the genesis, and the store has no proof of the change."""
     path = tmp_path / "peer.db"

@@ -16,6 +16,7 @@ CLUB = gb.Genesis("club", [gb.Market("TEA")], witnesses=[ALICE.peer_id], checkpo
 TRADE = [gb.LimitOrder("TEA", side, price=1, quantity=1) for side in ("buy", "sell")]
 
 
+@pytest.mark.long
 @virtual_time
 @pytest.mark.parametrize("options", [{}, {"keep": "all"}])
 async def test_store_with_statements_is_audited_and_replayed(tmp_path: Path, options) -> None:

@@ -342,6 +342,7 @@ def test_export_of_release_0_3_store_shows_where_the_ledger_begins(tmp_path: Pat
     assert contents(tmp_path) == before
 
 
+@pytest.mark.long
 def test_stored_trades_before_a_missing_block_are_still_exported(tmp_path: Path) -> None:
     store = write_store_with_anchors(tmp_path)
     result = run("trades", store)
@@ -352,6 +353,7 @@ def test_stored_trades_before_a_missing_block_are_still_exported(tmp_path: Path)
 # ------------------------------------------------------------------ a running peer
 
 
+@pytest.mark.long
 @needs_sockets
 @real_time
 async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> None:
@@ -384,6 +386,7 @@ async def test_export_omits_trades_finalized_after_it_began(store: Path) -> None
         assert len(await peer.ledger("TEA")) == 6
 
 
+@pytest.mark.long
 @needs_sockets
 @real_time
 async def test_running_peer_fetches_missing_blocks_for_export(store: Path) -> None:

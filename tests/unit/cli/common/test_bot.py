@@ -53,6 +53,7 @@ async def test_orders_follow_poisson_process_at_given_rate() -> None:
         assert peer.trades("ONE"), "it trades with itself"
 
 
+@pytest.mark.long
 async def test_seed_determines_orders_and_defaults_to_random() -> None:
     histories = []
     for seed in (7, 7, None, None):

@@ -150,6 +150,7 @@ async def test_market_symbol_may_equal_a_keyword_of_the_list_command() -> None:
         assert (await alice.do("list cash cash 5")).fields["done"]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_halting_and_reopening_work_with_staggered_approvals() -> None:
     async with linked(ALICE, BOB, genesis=TWO_DECIDE) as (alice, bob):
@@ -251,6 +252,7 @@ def run(*arguments: object) -> str:
     return result.stdout
 
 
+@pytest.mark.long
 def test_store_commands_support_funds_replaced_keys_and_halts(
     tmp_path: Path,
 ) -> None:

@@ -76,6 +76,7 @@ def test_deep_nesting_is_refused(line: str, tmp_path: Path) -> None:
         read_names(str(tmp_path / "me.db"))
 
 
+@pytest.mark.long
 def test_mutated_toml_is_read_or_refused(tmp_path: Path) -> None:
     random, accepted = Random(37), 0
     for _ in range(200):

@@ -103,6 +103,7 @@ def test_pages_are_served_on_two_consecutive_ports():
     assert narration[2].startswith(f"bob's page: http://127.0.0.1:{port + 1}/#token=")
 
 
+@pytest.mark.long
 def test_closed_stdout_raises_broken_pipe_error():
     def show(at_s, sentence):
         raise BrokenPipeError(errno.EPIPE, "closed")

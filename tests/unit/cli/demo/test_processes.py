@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 from support.programs import run_python
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -168,11 +169,14 @@ def frozen(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "status"),
-    [
-        (signal.SIGINT, 130),
-        (signal.SIGTERM, -signal.SIGTERM),
-        (signal.SIGKILL, -signal.SIGKILL),
-    ],
+    repeated(
+        [
+            (signal.SIGINT, 130),
+            (signal.SIGTERM, -signal.SIGTERM),
+            (signal.SIGKILL, -signal.SIGKILL),
+        ],
+        in_ci=1,
+    ),
 )
 def test_no_child_process_survives_a_signal(frozen, tmp_path, number, status):
     children = children_of(frozen.pid)
@@ -194,6 +198,7 @@ def test_no_child_process_survives_a_signal(frozen, tmp_path, number, status):
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_crashed_process_fails_the_run_with_its_log_tail(frozen, tmp_path):
     os.kill(min(children_of(frozen.pid)), signal.SIGABRT)
     _, errors = frozen.communicate(timeout=60)

@@ -62,6 +62,7 @@ def audited(store: Path) -> tuple[int, dict[str, Any], str]:
     return text.exit_code, report["ledger"]["markets"][0], text.stdout
 
 
+@pytest.mark.long
 def test_complete_ledger_matches_positions_after_a_tick_size_change(store: Path) -> None:
     status, tea, text = audited(store)
     assert status == 0 and "verified in the ledger: 6; the totals match the positions" in text
@@ -77,6 +78,7 @@ def test_complete_ledger_matches_positions_after_a_tick_size_change(store: Path)
     }
 
 
+@pytest.mark.long
 def test_ledger_survives_a_continuation_with_different_markets(store: Path) -> None:
     async def main() -> None:
         await trio.sleep(60)  # past the time at which the store was written
@@ -105,6 +107,7 @@ def test_absent_blocks_are_reported_but_pass_audit(store: Path) -> None:
     assert "totals match" not in text
 
 
+@pytest.mark.long
 def test_corrupt_ledger_block_fails_audit_but_allows_tape_export(store: Path) -> None:
     change_block(store, 2, CORRUPT)
     status, tea, text = audited(store)
@@ -120,6 +123,7 @@ def test_malformed_ledger_file_fails_audit(store: Path) -> None:
     assert (status, tea["corrupt"]) == (1, [[0, 3]]) and "me.db.ledger is corrupt" in text
 
 
+@pytest.mark.long
 def test_audit_passes_after_an_interrupted_ledger_write(store: Path, tmp_path: Path) -> None:
     with closing(sqlite3.connect(f"{store}.ledger")) as connection:
         connection.execute("PRAGMA cache_size = 1")  # so that changed pages reach the file
@@ -130,6 +134,7 @@ def test_audit_passes_after_an_interrupted_ledger_write(store: Path, tmp_path: P
     assert (status, tea["positions_match"]) == (0, True)
 
 
+@pytest.mark.long
 def test_audit_verifies_orphaned_blocks_through_an_older_ledger_root(
     tmp_path: Path,
 ) -> None:

@@ -187,6 +187,7 @@ def test_no_cursor_is_recommended_after_a_range_that_skipped_trades(store, writt
     assert "leave out --after" in skipped and "next export" not in skipped
 
 
+@pytest.mark.long
 def test_late_trade_is_exported_once_in_the_next_period(tmp_path, cursors):
     store, network = tmp_path / "me.db", gb.MemoryNetwork()
 
@@ -247,12 +248,14 @@ def exported(tmp_path, cursors):
     return store, older
 
 
+@pytest.mark.long
 def test_cursors_hold_in_a_continuation(exported, cursors):
     continue_from(exported[0], 1)
     result = run("trades", exported[0], "--cursors", cursors)
     assert (numbers(result), result.stderr) == ([("TEA", 2)], "TEA: read trades 2 to 2\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("new_trades", [0, 2])
 def test_cursor_is_refused_if_a_continuation_has_lost_its_last_trade(exported, cursors, new_trades):
     continue_from(exported[1], new_trades)
@@ -265,6 +268,7 @@ def test_cursor_is_refused_if_a_continuation_has_lost_its_last_trade(exported, c
     assert numbers(export()) == []
 
 
+@pytest.mark.long
 def test_cursor_that_cannot_be_checked_in_a_continuation_gets_a_warning(exported, cursors):
     continue_from(exported[0], 0)
     change_block(exported[0], 1, DELETE)

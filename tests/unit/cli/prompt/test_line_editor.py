@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+import pytest
 import trio
 from prompt_toolkit.application import create_app_session
 from prompt_toolkit.history import FileHistory
@@ -163,6 +164,7 @@ async def test_history_file_is_private_and_persistent(tmp_path: Path) -> None:
     assert list(FileHistory(str(path)).load_history_strings()) == ["quit", "market two"]
 
 
+@pytest.mark.long
 async def test_unwritable_history_falls_back_to_memory(tmp_path: Path) -> None:
     async with open_terminal(tmp_path / "nowhere" / "history") as terminal:
         await terminal.type("market two" + ENTER, until_shown="trading in TWO")

@@ -131,6 +131,7 @@ async def test_status_of_release_0_3_store_shows_the_pending_upgrade(tmp_path: P
     assert "before the network's activation" in ledger.lines[0].text
 
 
+@pytest.mark.long
 async def test_pending_halt_is_announced_as_the_command_halt() -> None:
     async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
         assert (await alice.do("halt btc-usd")).fields["change"] == "halt BTC-USD"

@@ -30,6 +30,7 @@ def quoted_words(path: Path) -> Iterator[str]:
             yield from re.findall(r"(?<![^\s(])`([a-z][\w-]*)", node.value)
 
 
+@pytest.mark.long
 def test_backquoted_advice_begins_with_a_command_or_option_of_the_prompt() -> None:
     words = {
         spelling.removeprefix("--")

@@ -84,6 +84,7 @@ FOUR = gb.Genesis("four", MARKETS, members={**MEMBERS, "dave": DAVE})
 WITNESSES = ALICE, BOB, CAROL, keypair(4)
 
 
+@pytest.mark.long
 async def test_admit_as_names_a_member_for_everybody() -> None:
     admit = f"admit {ERIN.hex()} as erin no-witness"
     async with linked(*WITNESSES, genesis=FOUR) as (alice, bob, carol, dave):
@@ -116,6 +117,7 @@ async def test_refused_admission_signs_neither_half(line: str, message: str) -> 
         assert alice.peer.entry_count == 0
 
 
+@pytest.mark.long
 async def test_admission_whose_name_lacks_approvals_says_so() -> None:
     async with linked(*WITNESSES, genesis=FOUR) as (alice, bob, carol, _):
         for witness in (alice, bob):
@@ -126,6 +128,7 @@ async def test_admission_whose_name_lacks_approvals_says_so() -> None:
         ]
 
 
+@pytest.mark.long
 async def test_name_given_by_a_witness_awaits_another_and_then_holds_everywhere() -> None:
     command = f"name {ERIN.hex()} erin"
     async with linked(*WITNESSES, genesis=FOUR) as (alice, bob, carol, _):

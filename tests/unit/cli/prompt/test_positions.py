@@ -57,6 +57,7 @@ async def test_tentative_trade_affects_the_position_but_not_final_fills() -> Non
         assert await lines_of(bob, "fills") == ["TEA: no final fills"]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_fills_command_paginates_trades_whose_entries_were_pruned() -> None:
     async with alice_and_bob(gb.MemoryNetwork()) as (alice, bob):
@@ -96,6 +97,7 @@ async def test_without_witnesses_there_is_a_position_but_no_final_fill() -> None
             await alice.do("position final")
 
 
+@pytest.mark.long
 @real_time
 async def test_ask_command_returns_the_same_json_as_the_http_api(tmp_path: Path) -> None:
     store = str(tmp_path / "me.db")

@@ -57,6 +57,7 @@ async def test_tunnel_is_reported_by_its_endpoints_its_relay_and_the_log(caplog)
         assert not any(line.startswith("not voting") for line in lines)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_stalled_finality_is_reported_with_cause_and_remedy():
     async with group_of(WITNESSES) as group:

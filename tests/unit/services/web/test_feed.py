@@ -62,6 +62,7 @@ def test_own_trade_has_the_shared_name_of_its_counterparty() -> None:
 # ---------------------------------------------------------------- candles
 
 
+@pytest.mark.long
 def test_candles_are_complete_or_omitted(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, number in (("CHARTED_TRADES", 20), ("MAX_CHARTED", 50)):
         monkeypatch.setattr(feed, name, number)
@@ -127,6 +128,7 @@ def test_candle_is_omitted_if_late_trades_evict_its_first_trade(
     assert Stream(witness, "1m").volumes() == [], "the last minute has a volume of 6, not 4"
 
 
+@pytest.mark.long
 def test_candles_that_may_lack_pruned_trades_are_left_out() -> None:
     cluster = co_op()
     witness, _ = cluster.peers

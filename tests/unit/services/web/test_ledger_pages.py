@@ -86,6 +86,7 @@ def count_loads(peer, monkeypatch):
     return loads
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keep", [KEEP, None], ids=["own retention", "denied by every link"])
 async def test_newest_fills_are_read_although_old_trades_are_gone(keep, monkeypatch):
     async with club_without_its_first_trades(keep_trades=keep) as (_, _, ben):
@@ -103,6 +104,7 @@ async def test_newest_fills_are_read_although_old_trades_are_gone(keep, monkeypa
         assert await fills(pages, author="ann", since=raised.value.since) == of_ann
 
 
+@pytest.mark.long
 async def test_trades_that_are_gone_are_requested_again_after_a_new_link_or_a_minute(monkeypatch):
     async def is_requested():
         loads.clear()
@@ -118,6 +120,7 @@ async def test_trades_that_are_gone_are_requested_again_after_a_new_link_or_a_mi
             assert await is_requested()
 
 
+@pytest.mark.long
 async def test_without_a_link_only_trades_beyond_the_own_retention_are_gone():
     async with club_without_its_first_trades() as (club, ann, ben):
         club.network.partition([ben])

@@ -36,11 +36,13 @@ def cells(text, delimiter=","):
     return list(csv.reader(io.StringIO(text, newline=""), delimiter=delimiter))
 
 
+@pytest.mark.long
 def test_page_escapes_formulas_as_the_command_line_does():
     text = written_by_the_page([{"name": text} for text in TEXTS], columns=["name"], numeric=[])
     assert cells(text)[1:] == [[escape_formulas(text)] for text in TEXTS]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("decimal_comma", "delimiter", "cash"), [(False, ",", "-1.250"), (True, ";", "-1,250")]
 )

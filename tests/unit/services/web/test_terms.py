@@ -61,6 +61,7 @@ async def get(client: httpx.AsyncClient, path: str) -> Any:
     return (await client.get(path)).raise_for_status().json()
 
 
+@pytest.mark.long
 @real_time
 async def test_api_returns_the_exposure_of_an_order_whose_cancel_is_tentative() -> None:
     async with (
@@ -126,6 +127,7 @@ async def test_rejections_cite_insufficient_funds_or_a_closed_market() -> None:
         assert (cancelled["state"], cancelled["refused"]) == ("cancelled", None)
 
 
+@pytest.mark.long
 @real_time
 async def test_peer_with_a_slow_clock_refuses_orders_with_status_503() -> None:
     genesis, network = network_of(FUNDED), gb.MemoryNetwork()
@@ -283,6 +285,7 @@ def test_late_arriving_trade_updates_the_funds_in_a_closed_market() -> None:
     assert reader.sent_after(5) == amounts(6, 400)
 
 
+@pytest.mark.long
 def test_funds_in_a_snapshot_reflect_the_trades_skipped_by_state_sync() -> None:
     cluster = classroom()
     alice, bob, _ = cluster.peers

@@ -199,6 +199,7 @@ def test_archive_copies_with_the_same_seal_number_are_both_kept(
 # ------------------------------------------------------------------ reading
 
 
+@pytest.mark.long
 def test_continued_network_is_recorded_from_its_first_seal(tmp_path: Path) -> None:
     store = tmp_path / "a.db"
     trade(store, 1, trades=1)
@@ -279,6 +280,7 @@ def test_archiving_restarts_when_keep_all_is_enabled_again(
         assert prices.count(price + 1) == 10 and "Incomplete" in warnings
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("damage", "trades_before"),
     [

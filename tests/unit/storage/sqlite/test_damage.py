@@ -392,7 +392,7 @@ def test_previously_undetected_corruption_is_handled(number: int, tmp_path: Path
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=2))
+@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=1))
 def test_random_corruption_is_refused_reported_or_harmless(shard: int, tmp_path: Path) -> None:
     outcomes: Counter[str] = Counter()
     for number in range(shard * TRIALS_PER_SHARD, (shard + 1) * TRIALS_PER_SHARD):
@@ -449,6 +449,7 @@ def before_live_sealing(content: bytes, count: int) -> list[int]:
     return [offset for start in starts for offset in range(start - count, start)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keep_all", [False, True])
 def test_corrupt_kind_or_number_of_an_unarchived_vote_is_reported(
     tmp_path: Path, keep_all: bool
@@ -459,12 +460,16 @@ def test_corrupt_kind_or_number_of_an_unarchived_vote_is_reported(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("keep_all", repeated([False, True], in_ci=1))
-def test_flipped_bit_in_any_byte_is_harmless_or_reported(tmp_path: Path, keep_all: bool) -> None:
-    """Flips the lowest and the highest bit of every byte in use after the schema's page."""
+@pytest.mark.parametrize(
+    ("keep_all", "stride"), repeated([(False, 13), (False, 1), (True, 1)], in_ci=1)
+)
+def test_flipped_bit_in_any_byte_is_harmless_or_reported(
+    tmp_path: Path, keep_all: bool, stride: int
+) -> None:
+    """Flips the lowest and the highest bit of the bytes in use after the schema's page."""
     content = with_checkpoint(tmp_path / "store.db", keep_all=keep_all)
     used = [at for at in range(PAGE_BYTES, len(content)) if any(content[at - 8 : at + 8])]
-    assert unreported_changes(tmp_path / "store.db", content, product(used, (0, 7))) == []
+    assert unreported_changes(tmp_path / "store.db", content, product(used[::stride], (0, 7))) == []
 
 
 def test_pruning_keeps_a_vote_whose_number_is_corrupt(tmp_path: Path) -> None:

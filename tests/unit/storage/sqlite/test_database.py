@@ -205,6 +205,7 @@ input()
 """
 
 
+@pytest.mark.long
 def test_store_stays_locked_against_other_processes_after_archiving(
     path: Path, full: Contents
 ) -> None:
@@ -449,6 +450,7 @@ def test_corrupt_wal_flag_in_header_loses_no_commit(
     assert contents_of(loaded) == full and loaded.own_length == 5
 
 
+@pytest.mark.long
 def test_longer_prefix_of_truncated_file_yields_more_entries(path: Path) -> None:
     """Three logs of 99 entries fill many pages, one author after another."""
     store = FilledStore(path)

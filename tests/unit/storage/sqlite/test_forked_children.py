@@ -54,6 +54,7 @@ os.kill(os.getpid(), 9)
 """
 
 
+@pytest.mark.long
 def test_lock_ends_when_the_parent_closes_the_store_or_is_killed(tmp_path: Path) -> None:
     with start(CLOSED_THEN_KILLED, tmp_path / "peer.db") as parent:
         assert parent.wait() == -9

@@ -105,7 +105,8 @@ def check_flip(path: Path, whole: bytes, at: int, bit: int) -> bool:
     return bool(file.damage)
 
 
-@pytest.mark.parametrize("count", repeated([60, 600]))
+@pytest.mark.long
+@pytest.mark.parametrize("count", repeated([60, 600], in_ci=1))
 def test_flipped_bit_loses_one_block_at_most_and_never_silently(path: Path, count: int) -> None:
     whole, random = path.read_bytes(), Random(count)
     offsets = random.sample(structural_offsets(whole), count)

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.store_files import PAGE_BYTES, folder_in_memory
 from support.store_ledgers import SOLE, block, blocks_in, flip_bit, numbers, trade
 from support.trio_peers import at_address, until
@@ -95,7 +96,7 @@ LOSSY: dict[str, Callable[[Path], object]] = {
 }
 
 
-@pytest.mark.parametrize("kind", [*LOSSLESS, *LOSSY])
+@pytest.mark.parametrize("kind", repeated([*LOSSLESS, *LOSSY]))
 async def test_corrupt_ledger_is_reported_and_refetched_in_background(
     folder: Path, kind: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -274,6 +275,7 @@ async def test_closing_wakes_a_reader_that_waits_for_the_store() -> None:
 # -------------------------------------------------------------------- a full disk, and retention
 
 
+@pytest.mark.long
 async def test_full_ledger_disk_delays_pruning_but_neither_orders_nor_finality(
     folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -295,6 +297,7 @@ async def test_full_ledger_disk_delays_pruning_but_neither_orders_nor_finality(
         assert (await numbers(witness), witness.damage) == (list(range(60)), ())
 
 
+@pytest.mark.long
 async def test_expired_blocks_are_deleted_and_not_fetched_again(folder: Path) -> None:
     path, network = folder / "member.db.ledger", gb.MemoryNetwork()
     keep = timedelta(seconds=50)

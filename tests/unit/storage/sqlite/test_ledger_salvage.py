@@ -4,6 +4,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+import pytest
 from support.store_files import PAGE_BYTES, folder_in_memory
 from support.store_ledgers import block
 
@@ -38,6 +39,7 @@ def connect_with_secure_delete(path: Path, **options) -> sqlite3.Connection:
     return connection
 
 
+@pytest.mark.long
 def test_erased_page_loses_only_the_blocks_that_have_bytes_in_it(monkeypatch) -> None:
     monkeypatch.setattr(ledger_file, "connect", connect_with_secure_delete)
     blocks = [block(time_ms, size) for time_ms in range(6) for size in (900, 9_000)]

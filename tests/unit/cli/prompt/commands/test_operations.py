@@ -57,6 +57,7 @@ async def test_duration_uses_largest_unit_with_a_value_of_at_least_two(
 # ------------------------------------------------------------------ news
 
 
+@pytest.mark.long
 async def test_trade_skipped_by_state_sync_is_not_reported_as_busted() -> None:
     """Alice is partitioned before the trade is final, and later restores a checkpoint."""
     network = gb.MemoryNetwork(link=gb.Link((0.05, 0.05)))

@@ -94,6 +94,7 @@ async def test_replaced_order_keeps_its_order_number_and_may_trade() -> None:
             await bob.do("replace 1 price 51")
 
 
+@pytest.mark.long
 async def test_cancel_all_command_applies_to_one_market_or_to_all() -> None:
     async with desk(ALICE) as alice:
         for price in range(1, 301):  # more than fit into one entry
@@ -147,6 +148,7 @@ async def test_order_number_survives_restart() -> None:
         assert (await again.do("buy 1 1")).fields["order"]["number"] == "6"
 
 
+@pytest.mark.long
 async def test_pruned_order_is_not_reported_as_still_to_come() -> None:
     members = {"alice": ALICE.peer_id, "bob": BOB.peer_id}
     genesis = gb.Genesis("short memory", MARKETS, members=members, checkpoint_every=2)
@@ -158,6 +160,7 @@ async def test_pruned_order_is_not_reported_as_still_to_come() -> None:
             await bob.do(f"order BTC-USD/{ALICE.peer_id.hex()}/0/0")
 
 
+@pytest.mark.long
 async def test_order_number_survives_pruning() -> None:
     members = {"alice": ALICE.peer_id}
     genesis = gb.Genesis("short memory", MARKETS, members=members, checkpoint_every=10)

@@ -41,6 +41,7 @@ async def test_timeout_error_of_wait_command_shows_the_current_state() -> None:
         assert trio.current_time() - began_s == pytest.approx(66)
 
 
+@pytest.mark.long
 async def test_waiting_for_equal_entries_lasts_until_the_peer_catches_up() -> None:
     """Alice's clock is behind, so she has received bob's entry but cannot apply it yet."""
     network = gb.MemoryNetwork(link=FAST_LINK)
