@@ -233,10 +233,10 @@ def check_replay(cluster: Cluster) -> None:
     """Check that state is independent of arrival order. Each correct peer's logs are merged and
     replayed from scratch. The replay must reproduce that peer's books, trades and Merkle root.
     """
-    replayed: dict[tuple[bytes, frozenset[EntryId]], dict[str, MatchingEngine]] = {}
+    replayed: dict[tuple[bytes, bytes, frozenset[EntryId]], dict[str, MatchingEngine]] = {}
     for peer in cluster.correct_peers:
         root = peer.root
-        key = (peer.frontier_root, peer.replica.delivery.held_ids())
+        key = (peer.frontier_root, peer.replica.sealed.id, peer.replica.delivery.held_ids())
         if key not in replayed:
             replayed[key] = replay(peer)
         engines = replayed[key]

@@ -64,7 +64,11 @@ def replay_of(
     entries = [entry for entry in entries if entry.id not in without]
     seals = [seal for seal, _ in peer.final_seals]
     stores = [other.store for other in others]
-    on_disk = {entry.id: entry for store in stores for entry in (*store.all_entries, *store.asides)}
+    on_disk = {
+        entry.id: entry
+        for store in stores
+        for entry in (*store.all_entries, *store.asides, *store.lost_entries)
+    }
     for log in peer.replica.logs.values():
         before = log.begin_at(log.first).head_id
         while before != NO_ENTRY:
