@@ -62,6 +62,8 @@ async def close_period(
             return
         is_in_period = end is None or all(trade.time < end for trade in page)
         require(is_in_period, "a period holds no later trade", f"{market} before {end}: {page}")
+        rule = "the ledger equals the replay"
+        require(not page or page.next > page.numbers[-1], rule, f"{page} ends at {page.next}")
         books.trades += zip(page.numbers, page, strict=True)
         books.cursor = page.next
         books.deferrals += page.deferred
