@@ -3,6 +3,7 @@ delay and false claims.
 """
 
 import pytest
+from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
@@ -28,7 +29,10 @@ def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: floa
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "loss"),
-    [(seed, loss) for seed in range(4) for loss in (0, 0.1)] + [(seed, 0.3) for seed in range(16)],
+    [
+        *repeated([(seed, loss) for seed in range(4) for loss in (0, 0.1)], in_ci=2),
+        *repeated([(seed, 0.3) for seed in range(16)], in_ci=2),
+    ],
 )
 def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed: int, loss: float) -> None:
     cluster = cluster_of(3, seed=seed, link=gb.sim.Link(latency=(0.005, 0.05), loss=loss))

@@ -50,7 +50,7 @@ def second_of_cut(cluster: gb.sim.Cluster, number: int) -> int:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(3)))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 def test_corrupt_book_is_detected_located_healed_and_reported_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
     place_distant_orders(cluster)
@@ -79,7 +79,7 @@ def test_corrupt_book_is_detected_located_healed_and_reported_under_load(seed: i
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(3)))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 def test_corrupt_trade_history_is_detected_and_healed_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
     place_distant_orders(cluster)
@@ -130,6 +130,7 @@ def test_false_merkle_roots_are_attributed_to_their_sender_and_change_nothing() 
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_false_merkle_roots_do_not_prevent_repairing_a_real_divergence() -> None:
     cluster = cluster_of(5, settled_s=1.2)
     place_distant_orders(cluster)

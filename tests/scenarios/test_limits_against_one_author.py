@@ -194,6 +194,7 @@ def test_peer_takes_sealed_entries_beyond_the_limit_although_its_clock_holds_the
     assert club.peers[4].replica.logs[club.peers[0].peer_id].sealed_length >= 20
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("witnesses", [0, 4])
 def test_backlog_of_many_times_the_limit_converges_after_a_partition(witnesses, monkeypatch):
     """Two authors alternate, so each backlog depends on the other. Their clocks are ahead."""

@@ -21,7 +21,7 @@ class DropNth:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("loser", repeated([0, 1]))
+@pytest.mark.parametrize("loser", repeated([0, 1], in_ci=1))
 def test_peers_converge_after_losing_any_single_message(loser: int) -> None:
     for n in range(1, 61):
         cluster = cluster_of(3, seed=n, settled_s=0)
@@ -32,6 +32,7 @@ def test_peers_converge_after_losing_any_single_message(loser: int) -> None:
         judge(cluster)
 
 
+@pytest.mark.long
 def test_last_order_arrives_even_if_its_gossip_message_is_lost() -> None:
     for seed in range(10):
         cluster = cluster_of(2, seed=seed, settled_s=1)

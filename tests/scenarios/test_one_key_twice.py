@@ -128,7 +128,7 @@ async def assert_submit_refused(peer: gb.Peer) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 async def test_key_never_forks_while_processes_sharing_it_start_and_stop(
     tmp_path: Path, seed: int
 ) -> None:
@@ -162,7 +162,7 @@ async def test_key_never_forks_while_processes_sharing_it_start_and_stop(
     assert sorted(signed) == list(range(len(signed))), "each seq is signed exactly once"
 
 
-@pytest.mark.parametrize("seed", repeated(range(24)))
+@pytest.mark.parametrize("seed", repeated(range(24), in_ci=8))
 async def test_key_never_forks_however_many_processes_start_together(
     tmp_path: Path, seed: int
 ) -> None:

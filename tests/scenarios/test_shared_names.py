@@ -1,6 +1,7 @@
 """Names and key successions in simulated networks: every peer has them, and keeps them."""
 
 import pytest
+from support.repetition import repeated
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -9,10 +10,6 @@ from gossipbook.sim import Cluster
 
 SIDES = "buy", "sell"
 GUEST = gb.Keypair.from_seed(b"g" * 32).peer_id
-
-
-def long(*values):
-    return [pytest.param(value, marks=pytest.mark.long) for value in values]
 
 
 def network(peers=5, witnesses=4, *, checkpoint_every=24, seed=0):
@@ -72,7 +69,7 @@ def test_name_holds_once_two_of_four_witnesses_approve():
     assert names_of(cluster, GUEST) == {"Abby"}
 
 
-@pytest.mark.parametrize("checkpoint_every", [2, 24, *long(1, 8, 9)])
+@pytest.mark.parametrize("checkpoint_every", repeated([24, 1, 2, 8, 9]))
 def test_newcomer_to_an_idle_network_gets_the_roster(checkpoint_every):
     cluster = network(checkpoint_every=checkpoint_every)
     approve(cluster, [0, 1], gb.Name(cluster.peers[4].peer_id, "erin"))
@@ -94,7 +91,7 @@ def test_network_without_a_roster_signs_nothing_unasked():
     assert list(peer.replica.logs) == [cluster.peers[0].peer_id]
 
 
-@pytest.mark.parametrize("checkpoint_every", [24, *long(1)])
+@pytest.mark.parametrize("checkpoint_every", repeated([24, 1]))
 def test_roster_survives_pruning_and_a_restart_of_every_peer(checkpoint_every):
     cluster = network(checkpoint_every=checkpoint_every)
     approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
@@ -113,7 +110,7 @@ def test_roster_survives_pruning_and_a_restart_of_every_peer(checkpoint_every):
 
 
 @pytest.mark.parametrize("store", ["kept", "lost"])
-@pytest.mark.parametrize("checkpoint_every", [24, *long(2)])
+@pytest.mark.parametrize("checkpoint_every", repeated([24, 2]))
 def test_witness_that_was_away_catches_up_on_the_roster(store, checkpoint_every):
     cluster = network(checkpoint_every=checkpoint_every)
     approve(cluster, [0, 1], gb.Name(GUEST, "gina"))

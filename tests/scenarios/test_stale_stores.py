@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import limit
 from support.store_files import PAGE_BYTES, folder_in_memory, overwrite, root_page, tamper
 from support.stored_peers import StoredPeers, back_up, delete, restore_backup, stored_peers
@@ -453,7 +454,7 @@ def inject_store_fault(store: Path, author: gb.PeerId, random: SeededRandom) -> 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", range(10))
+@pytest.mark.parametrize("number", repeated(range(10), in_ci=4))
 async def test_random_store_faults_cause_no_fork_and_lose_no_entry(
     tmp_path: Path, number: int
 ) -> None:

@@ -14,7 +14,7 @@ from gossipbook.sim.checkers import check_no_false_forks
 # ------------------------------------------------------------------ disks
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", repeated(range(5)))
 def test_log_resumes_without_gap_or_fork_after_power_loss(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, store_delay=(0.001, 0.02))
     trade(cluster, 12, at=[0, 1, 2, 3])
@@ -63,7 +63,7 @@ LOSSY = gb.sim.Link(latency=(0.05, 0.15), loss=0.3)
 
 @pytest.mark.long
 @pytest.mark.parametrize(("peers", "link"), [(2, LOSSY), (3, LOSSY), (2, WAN)])
-@pytest.mark.parametrize("seed", repeated(range(4), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_lost_store_never_forks_the_log(peers: int, link: gb.sim.Link, seed: int) -> None:
     cluster = cluster_of(peers, seed=seed, link=link, settled_s=1)
     own = cluster.peers[0].peer_id

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import pytest
@@ -18,6 +18,14 @@ def repeated(draws: Sequence[Any], *, first: int = 1, in_ci: int | None = None) 
         marks = [pytest.mark.long, pytest.mark.soak] if is_soak else [pytest.mark.long]
         later.append(pytest.param(*(draw if isinstance(draw, tuple) else (draw,)), marks=marks))
     return [*draws[:first], *later]
+
+
+def soak_except(values: Collection[Any], *in_ci: Any) -> list[Any]:
+    """Return ``values`` as the parameters of a long test, of which CI runs only ``in_ci``."""
+    assert all(value in values for value in in_ci), f"unknown parameter among {in_ci}"
+    return [
+        value if value in in_ci else pytest.param(value, marks=pytest.mark.soak) for value in values
+    ]
 
 
 def each(*rows: tuple[Any, ...]) -> list[tuple[Any, ...]]:

@@ -15,12 +15,14 @@ FINER_JAM = Begin(MarketListing(gb.Market("JAM", "0.5", "0.2")))
 FINER_TEA = Begin(MarketListing(gb.Market("TEA", "0.1", "0.1")))
 
 
+@pytest.mark.long
 def test_guarantees_hold_in_a_few_schedules():
     counts = check_cases(cases(), draws=5, draw_seed=1)
     assert counts["trades"] and counts["retries"] and counts["cancel_orders"]
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_guarantees_hold_under_all_default_faults():
     counts = check_cases(cases(), draws=150, draw_seed=2)
     effects = "trades", "retries", "refusals", "unknown outcomes", "cancel_orders"
@@ -33,10 +35,10 @@ def test_guarantees_hold_under_all_default_faults():
     ("kind", "effect"),
     [
         ("lost_store", "wipes"),
-        ("disk_full", "refusals"),
-        ("clock", "ClockOffset"),
-        ("absence", "gaps"),
-        ("membership", "ended keys"),
+        pytest.param("disk_full", "refusals", marks=pytest.mark.soak),
+        pytest.param("clock", "ClockOffset", marks=pytest.mark.soak),
+        pytest.param("absence", "gaps", marks=pytest.mark.soak),
+        pytest.param("membership", "ended keys", marks=pytest.mark.soak),
     ],
 )
 @pytest.mark.parametrize("draws", repeated([12, 25], in_ci=1))

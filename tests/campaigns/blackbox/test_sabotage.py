@@ -10,6 +10,7 @@ from campaigns.blackbox.history import Violation
 from campaigns.blackbox.run import MARKETS, case_of, check_case, search
 from campaigns.blackbox.settlement import BYSTANDERS
 from campaigns.blackbox.terms import at
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.book.balances import Balances
@@ -151,7 +152,9 @@ SABOTAGES = [
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("sabotage", "kind", "rule"), SABOTAGES, ids=[row[0].__name__ for row in SABOTAGES]
+    ("sabotage", "kind", "rule"),
+    repeated(SABOTAGES, in_ci=2),
+    ids=[row[0].__name__ for row in SABOTAGES],
 )
 def test_checker_detects_violated_guarantee(monkeypatch, sabotage, kind, rule):
     sabotage(monkeypatch.setattr)

@@ -37,6 +37,7 @@ def test_sweep_finds_head_claim_that_stops_votes(monkeypatch):
     assert first_violated_oracle(map(play, about_heads)) == "final"
 
 
+@pytest.mark.soak
 def test_sweep_finds_fork_that_voids_more_of_a_seal_than_is_kept(monkeypatch):
     def buffer_only(void_entries, entries):
         for entry in entries:

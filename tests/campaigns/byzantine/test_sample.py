@@ -1,4 +1,4 @@
-"""A sample of generated cases that is small enough for the quick tests."""
+"""A sample of generated cases that is small enough for CI."""
 
 import pytest
 from campaigns.__main__ import main
@@ -8,6 +8,7 @@ from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import draw_case
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import staged
+from support.repetition import repeated
 
 SAMPLE = {
     "votes": staged([Rule("Votes.seals.*.time_ms", "-1"), Rule("Compare.view", "max")], "witness"),
@@ -28,7 +29,7 @@ SAMPLE = {
 }
 
 
-@pytest.mark.parametrize("name", SAMPLE)
+@pytest.mark.parametrize("name", repeated([*SAMPLE]))
 def test_guarantees_hold(name):
     outcome = play(SAMPLE[name])
     outcome.check()

@@ -3,13 +3,25 @@
 import pytest
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import act_shards, field_shards, play_fields
+from support.repetition import soak_except
 
 pytestmark = pytest.mark.long
 
 FIELD_SHARDS = field_shards()
 ACT_SHARDS = act_shards()
+ACTS_IN_CI = (
+    "departures, witness",
+    "forked large bursts, member",
+    "held back, member",
+    "late activations, witness",
+    "long runs, member",
+    "lost stores, witness",
+    "misstatements, witness",
+    "twins, witness",
+)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("shard", FIELD_SHARDS)
 def test_each_field_is_mutated_and_the_guarantees_hold(shard):
     paths = FIELD_SHARDS[shard]
@@ -24,7 +36,7 @@ def test_each_field_is_mutated_and_the_guarantees_hold(shard):
     )
 
 
-@pytest.mark.parametrize("shard", ACT_SHARDS)
+@pytest.mark.parametrize("shard", soak_except(ACT_SHARDS, *ACTS_IN_CI))
 def test_guarantees_hold_under_acts_and_honest_faults(shard):
     for case in ACT_SHARDS[shard]:
         outcome = play(case)

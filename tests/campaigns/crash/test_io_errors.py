@@ -26,10 +26,10 @@ from support.repetition import repeated
         ("starting", 67),
         ("recovering", 23),
         ("checkpointing", 83),
-        ("repairing", 79),
-        ("pruning", 131),
+        pytest.param("repairing", 79, marks=pytest.mark.soak),
+        pytest.param("pruning", 131, marks=pytest.mark.soak),
         ("returning", 29),
-        ("joining", 41),
+        pytest.param("joining", 41, marks=pytest.mark.soak),
     ],
 )
 def test_io_error_at_any_disk_call_loses_no_acknowledged_order(

@@ -1,7 +1,7 @@
 """Tests that kill a peer: acknowledged orders survive, the log never forks, and retrying unanswered
 calls places each order exactly once.
 
-These tests perform a few hundred kills; ``make soak-crash`` performs a thousand or more.
+These tests are samples; ``make soak-crash`` performs a thousand kills or more.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def missing(counts: Counts, kills: int) -> list[str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kills", repeated([26, 100]))
+@pytest.mark.parametrize("kills", repeated([26, 100], in_ci=1))
 def test_each_order_is_logged_exactly_once_across_random_kills(
     server: ForkServer, folder: Path, tmp_path: Path, kills: int
 ) -> None:
@@ -54,7 +54,7 @@ def test_each_order_is_logged_exactly_once_across_random_kills(
     assert counts.orders["unanswered"] == counts.orders["too_old"] == 0
 
 
-@pytest.mark.parametrize("kills", repeated([10, 40]))
+@pytest.mark.parametrize("kills", repeated([10, 40], first=0, in_ci=1))
 def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
     server: ForkServer, folder: Path, tmp_path: Path, kills: int
 ) -> None:
@@ -67,7 +67,7 @@ def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("share", repeated([11, 2]))
+@pytest.mark.parametrize("share", repeated([11, 2], in_ci=1))
 @pytest.mark.parametrize(
     ("script", "every"),
     [

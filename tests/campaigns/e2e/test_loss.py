@@ -46,8 +46,8 @@ async def until_more_orders(club: Club, count: int) -> None:
     [
         ("killed", True),
         ("held", False),
-        pytest.param("stopped", False, marks=pytest.mark.long),
-        pytest.param("blackholed", True, marks=pytest.mark.long),
+        pytest.param("stopped", False, marks=pytest.mark.soak),
+        pytest.param("blackholed", True, marks=pytest.mark.soak),
     ],
 )
 async def test_lost_peer_is_dropped_and_reconnects(
@@ -81,6 +81,7 @@ async def test_lost_peer_is_dropped_and_reconnects(
 
 
 @pytest.mark.long
+@pytest.mark.soak
 @real_time
 async def test_peer_killed_while_fetching_resumes_from_its_store(
     tmp_path: Path,

@@ -15,11 +15,13 @@ FAILING_LINKS = ("flapping", "partitioned", "blackholed", "unreachable")
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not (TODAY / ".git").exists(), reason="the first release is in git's history")
 def test_printed_advice_resolves_each_incident_without_losing_orders(tmp_path: Path) -> None:
     trio.run(partial(run_year, tmp_path, INCIDENTS, RELEASED, seed=1))
 
 
+@pytest.mark.soak
 def test_network_without_witnesses_loses_nothing_under_link_and_process_faults(
     tmp_path: Path,
 ) -> None:

@@ -191,6 +191,7 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", DECODERS)
 def test_decoder_invariants_hold_for_arbitrary_input(name: str) -> None:
     structured = STRUCTURED[name] if name in STRUCTURED else altered(name)
@@ -211,6 +212,7 @@ def test_protocol_invariants_hold_for_arbitrary_scripts(data: bytes) -> None:
     TARGETS["protocol"].run(data)
 
 
+@pytest.mark.long
 def test_many_empty_arrays_stay_within_memory_limit() -> None:
     count = 100_000
     data = b"\x9a" + count.to_bytes(4, "big") + b"\x80" * count

@@ -34,7 +34,7 @@ OPEN = gb.Genesis("open", MARKETS, witnesses=FIRST, checkpoint_every=60)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS), in_ci=4))
+@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS), in_ci=1))
 def test_peers_converge_under_membership_changes_and_byzantine_witnesses(first: int) -> None:
     tally: Counter[str] = Counter()
     for number in range(first, first + SCENARIOS):
@@ -100,7 +100,7 @@ def test_trusted_checkpoint_defeats_long_range_attack_by_former_witnesses() -> N
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 60, 12), in_ci=2))
+@pytest.mark.parametrize("first", repeated(range(0, 60, 12), in_ci=1))
 def test_witness_with_lost_votes_does_not_equivocate_after_an_admission(first: int) -> None:
     # Regression: with three witnesses it may vote at once, since every vote is needed. It kept
     # doing so after a fourth was admitted.

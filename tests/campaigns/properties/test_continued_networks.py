@@ -7,17 +7,17 @@ from collections import Counter
 import pytest
 from campaigns.simulated.last_words import play_with_last_words
 from campaigns.simulated.listings import play_listing_scenario
-from support.repetition import repeated
+from support.repetition import repeated, soak_except
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 30, 3), in_ci=4))
+@pytest.mark.parametrize("first", soak_except(range(0, 30, 3), 3))
 def test_witnesses_that_overlap_every_quorum_can_continue_the_network(first: int) -> None:
     assert sum(play_with_last_words(seed)["groups"] for seed in range(first, first + 3)) > 50
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(0, 24, 6))
+@pytest.mark.parametrize("first", repeated(range(0, 24, 6), in_ci=1))
 def test_state_is_preserved_across_listings_and_a_continuation(first: int) -> None:
     tally: Counter[str] = Counter()
     for seed in range(first, first + 6):

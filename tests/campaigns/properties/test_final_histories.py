@@ -21,7 +21,7 @@ GENESIS = make_genesis(2)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=3))
+@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=1))
 def test_final_trades_form_one_history_under_any_fault_schedule(shard: int) -> None:
     counts: list[int] = []
 

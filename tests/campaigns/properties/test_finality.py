@@ -11,7 +11,7 @@ import pytest
 from campaigns.simulated.schedules import count_fault_effects, play_and_check, play_drawn
 from campaigns.simulated.witnesses import play_scenario, play_store_loss_scenario
 from oracles.judge import judge
-from support.repetition import repeated
+from support.repetition import repeated, soak_except
 from support.scenario import cluster_of, trade
 
 from gossipbook.sim.strategies import Schedule, make_genesis
@@ -21,7 +21,7 @@ SCENARIOS = 5
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS), in_ci=4))
+@pytest.mark.parametrize("first", soak_except(range(0, 40, SCENARIOS), 5))
 def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -> None:
     tally: Counter[str] = Counter()
     for number in range(first, first + SCENARIOS):
@@ -33,7 +33,7 @@ def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(8, 104, 12), in_ci=4))
+@pytest.mark.parametrize("first", repeated(range(8, 104, 12), in_ci=1))
 def test_witness_that_repeatedly_loses_its_store_never_equivocates(first: int) -> None:
     tallies = map(play_store_loss_scenario, range(first, first + 12))
     assert sum(tally["lost stores"] for tally in tallies) > 30

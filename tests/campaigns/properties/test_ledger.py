@@ -35,6 +35,7 @@ def test_ledger_and_positions_agree_with_a_replay_of_the_logs(seed: int) -> None
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_ledger_and_positions_agree_with_a_log_replay_under_all_faults() -> None:
     tally: Counter[str] = Counter()
     for seed in range(24):
@@ -156,6 +157,7 @@ protocol change makes that seed miss it, the following seeds are tried.
 
 
 @pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.parametrize("rule", SABOTAGE)
 def test_schedules_detect_each_injected_bug(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     target, replacement, first = SABOTAGE[rule]

@@ -7,6 +7,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from oracles.exemptions import FILLER
 from oracles.judge import judge
+from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit
 
 import gossipbook as gb
@@ -39,7 +40,9 @@ STRIKES = st.builds(
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_witnesses", [False, True])
-@pytest.mark.parametrize(("peers", "has_liar"), [(2, False), (3, False), (2, True)])
+@pytest.mark.parametrize(
+    ("peers", "has_liar"), repeated([(2, True), (2, False), (3, False)], in_ci=1)
+)
 @settings(max_examples=4, phases=[Phase.generate])  # shrinking would take many minutes
 @given(strikes=st.lists(STRIKES, min_size=3, max_size=10), seed=st.integers(0, 1_000))
 def test_every_corruption_in_a_sequence_is_repaired_promptly(

@@ -14,6 +14,7 @@ from oracles.exemptions import (
     UNCONVERGED,
 )
 from oracles.judge import judge
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom
@@ -188,12 +189,13 @@ class Scenario:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", repeated(range(30), in_ci=5))
 def test_client_id_is_accepted_for_a_retry_but_not_for_a_different_call(seed: int) -> None:
     Scenario(seed).run(steps=50)
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_scenarios_reach_pruned_orders_in_every_state() -> None:
     tally = Counter[str]()
     for seed in range(5):

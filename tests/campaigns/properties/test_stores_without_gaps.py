@@ -36,7 +36,7 @@ def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", repeated(range(20), first=4))
+@pytest.mark.parametrize("number", repeated(range(20), in_ci=8))
 def test_no_store_has_a_gap_under_frequent_disk_failures(number: int) -> None:
     """Disks are slow and intermittently full, and peers crash at random."""
     random = SeededRandom(number)

@@ -77,6 +77,7 @@ def test_peer_loads_the_state_that_the_release_stored(released: Released) -> Non
     run_in_virtual_time(main)
 
 
+@pytest.mark.long
 def test_peer_resumes_trading_and_persists_the_result(released: Released) -> None:
     """The run passes the expiry of the one-hour orders, and the next checkpoints."""
     recorded, own_id = released.recorded["peer"], released.keypair.peer_id

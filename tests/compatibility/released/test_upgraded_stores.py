@@ -28,6 +28,7 @@ FINER_BTC = gb.Market("BTC-USD", tick_size="0.001", lot_size="0.0001")
 QUANTITY = Decimal("0.0003")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 async def test_network_with_stores_of_an_old_release_activates_the_upgrade(
     release: Path, tmp_path: Path
