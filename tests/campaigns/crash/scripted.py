@@ -236,7 +236,7 @@ class ScriptRunner:
 
     def _state_sync(self, name: str, before: Callable[[Trial], object]) -> Script:
         template = self._template(f"{name}-from", before, checkpoint_every=CHECKPOINT_EVERY)
-        return Script(name, waves=3, template=template, checkpoint_every=CHECKPOINT_EVERY)
+        return Script(name, waves=6, template=template, checkpoint_every=CHECKPOINT_EVERY)
 
     def network_change(self, name: str) -> Script:
         def prepared(trial: Trial) -> None:
