@@ -153,6 +153,8 @@ def test_overdrawn_author_can_reduce_an_order() -> None:
     desk.engine = MatchingEngine(Market("X", funds=Funds(cash=10)), begin=desk.engine.snapshot())
     assert desk.change(A, 0, reduce_by=1) is None
     assert desk.left(A) == [Funds(0, -50)]
+    assert desk.change(A, 0, at=30, lots=2) is None, "it costs the same"
+    assert desk.change(A, 0, at=31) == UNCOVERED
 
 
 @pytest.mark.parametrize(

@@ -68,6 +68,7 @@ def test_clock_is_out_of_bounds_if_half_of_all_clocks_are_far_off() -> None:
         ([2_000_001], 2_000_001, True),
         ([-7_200_000_000], -7_200_000_000, True),
         ([-7_200_000_000, 0], 0, False),
+        ([3_000_000, 3_200_000, 4_000_000], 3_100_000, False),
     ):
         clock.update(offsets_us)
         assert (clock.skew_us, clock.out_of_bounds) == (skew_us, out_of_bounds)

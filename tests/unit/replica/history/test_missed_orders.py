@@ -10,6 +10,7 @@ from support.scenario import limit
 
 import gossipbook as gb
 from gossipbook.replica.history import pruned
+from gossipbook.replica.history.missed_orders import MissedOrders
 from gossipbook.sim import Cluster, peer_key
 
 WITNESS, MEMBER = 0, 1
@@ -168,6 +169,18 @@ def test_order_outcome_stays_unknown_until_the_ledger_blocks_arrive(
     assert member.order(order_id) is None
     cluster.crash(MEMBER)
     disk.blocks = blocks
+    assert restart_member(cluster).order(order_id).filled == 3
+
+
+def test_ledger_block_that_is_read_twice_counts_once(filled_while_offline, monkeypatch):
+    note = MissedOrders.note
+
+    def note_twice(missed, rows):
+        note(missed, rows)
+        note(missed, rows)
+
+    monkeypatch.setattr(MissedOrders, "note", note_twice)
+    cluster, order_id = filled_while_offline
     assert restart_member(cluster).order(order_id).filled == 3
 
 

@@ -147,3 +147,24 @@ def test_tentatively_closed_orders_do_not_displace_final_ones_in_state_sync(
     cluster.run_until_converged()
     assert member.trades("ONE") == []
     assert member.order(filled.order_id) == filled
+
+
+def test_one_interval_of_exactly_checkpoint_every_commands_is_enough_history() -> None:
+    cluster = two_peers()
+    for _ in range(3):
+        cluster.peers[0].place(misses("ONE", 64))
+        cluster.run_for(0.5)
+    assert len(cluster.peers[0].commands("ONE")) == 64
+
+
+def test_order_that_closed_after_the_synced_checkpoint_is_not_recorded_as_pruned() -> None:
+    cluster = two_peers()
+    witness, member = cluster.peers
+    cluster.partition([1])
+    cluster.submit(1, misses("ONE", 1))
+    for _ in range(4):
+        witness.place(misses("TWO", 64))
+    cluster.heal()
+    cluster.run_until_converged(30)
+    assert not member.replica.pruned_history.closed(member.replica.checkpoints[0].number)
+    assert len(member.orders(closed=True)) == 1

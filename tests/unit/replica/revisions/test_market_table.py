@@ -11,6 +11,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Placement
 from gossipbook.encoding import encode
 from gossipbook.gossip.interface import Submit
+from gossipbook.replica.approvals.own_listings import OwnListings
 from gossipbook.replica.checkpointer import MAX_HISTORY_INTERVALS
 from gossipbook.replica.membership import approvals_in
 from gossipbook.replica.revisions.market_table import MAX_PENDING
@@ -292,3 +293,21 @@ def test_listing_approval_is_not_a_membership_change():
 def test_impossible_listing_is_refused_with_the_reason(market, message):
     with pytest.raises(gb.UsageError, match=message):
         cluster_of().approve(0, gb.ListMarket(market))
+
+
+def test_market_with_funds_needs_no_conversion_while_no_key_is_replaced():
+    cluster = cluster_of(1, witnesses=1)
+    approve(cluster, gb.Market("TEA", funds={cluster.peers[0].peer_id: gb.Funds(5, 500)}))
+    replica = cluster.peers[0].replica
+    assert not replica.table.changes(replica.genesis.market("TEA"))
+
+
+def test_pending_approval_is_behind_only_until_new_revisions_are_followed():
+    cluster = cluster_of(2, witnesses=2)
+    approve(cluster, FINER)
+    listings = OwnListings(cluster.peers[0].replica, cluster.peers[0].peer_id)
+    assert not listings.is_behind
+    approve(cluster, SOL, witnesses=(0, 1))
+    assert listings.is_behind
+    listings.follow_revisions()
+    assert not listings.is_behind
