@@ -87,6 +87,7 @@ def loaded_functions() -> dict[tuple, FunctionType]:
     for file in _files():
         name = file.removesuffix(".py").removesuffix("/__init__")
         importlib.import_module("gossipbook." + name.replace("/", "."))
+    gc.unfreeze()  # frozen objects are not listed
     functions = [value for value in gc.get_objects() if type(value) is FunctionType]
     return {_place(function.__code__): function for function in functions}
 

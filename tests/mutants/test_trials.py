@@ -5,9 +5,10 @@ from mutants import sample
 from support.programs import run_python
 
 TESTS = """
-import os, time
+import gc, os, time
 from gossipbook.log.clock import hlc_second
 
+gc.freeze()  # as conftest.py does
 def test_passes(): hlc_second(0)
 def test_always_fails(): assert False
 def test_fails_once():
