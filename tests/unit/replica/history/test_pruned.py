@@ -152,9 +152,9 @@ def test_tentatively_closed_orders_do_not_displace_final_ones_in_state_sync(
 def test_one_interval_of_exactly_checkpoint_every_commands_is_enough_history() -> None:
     cluster = two_peers()
     for _ in range(3):
-        cluster.peers[0].place(misses("ONE", 64))
+        cluster.peers[0].place(misses("ONE", 63))  # the seal counts as one more
         cluster.run_for(0.5)
-    assert len(cluster.peers[0].commands("ONE")) == 64
+    assert len(cluster.peers[0].commands("ONE")) == 63
 
 
 def test_order_that_closed_after_the_synced_checkpoint_is_not_recorded_as_pruned() -> None:
