@@ -1,6 +1,7 @@
 """Queries for order status, fills and trades."""
 
 from decimal import Decimal, localcontext
+from unittest.mock import patch
 
 import pytest
 from reference.matching import random_commands
@@ -134,3 +135,19 @@ def test_amounts_are_exact_and_have_the_decimals_of_their_unit(size, count):
     amounts = status.price, status.quantity, status.filled
     expected = [market.ticks_to_price(units).as_tuple() for units in (count, count, 0)]
     assert [amount.as_tuple() for amount in amounts] == expected
+
+
+def test_rollback_does_not_index_earlier_commands_again():
+    engine = engine_after(*[((A, seq, 0), Placement(0, BUY, 10, 1, GTC)) for seq in range(3)])
+    assert engine.order((A, 2, 0)).state == "open"
+    engine.rewind(2)
+    assert list(engine._index._positions) == [(A, 0, 0), (A, 1, 0)]
+
+
+def test_status_of_an_unchanged_order_needs_no_lookup_of_its_final_state():
+    engine, key = engine_after(), (A, 0, 0)
+    engine.apply(key, Placement(0, BUY, 10, 1, GTC, 2_000), 1_000)
+    with patch.object(MatchingEngine, "final_order", wraps=engine.final_order) as final_order:
+        engine.final_position = 1
+        assert engine.order(key, 3_000, 3_000).reason == "expired"
+    final_order.assert_not_called()

@@ -253,3 +253,16 @@ def test_late_partial_fill_corrects_the_quantity_of_an_emitted_expiry() -> None:
     (update,) = updates_at(replica, now_ms)
     assert [quantity for _, quantity in expiries(update.undone)] == [4]
     assert [quantity for _, quantity in expiries(update.events)] == [3]
+
+
+def test_installing_a_checkpoint_does_not_undo_an_emitted_expiry() -> None:
+    scenario = Scenario(0, sealed=True)
+    replica, now_ms = scenario.replica, scenario.now_ms
+    entry = scenario.authors[0].write(Placement(0, 0, 5, 1, 0, now_ms + 100), hlc=now_ms << 16)
+    replica.add([entry], local_ms=now_ms)
+    scenario.apply_pending()
+    scenario.now_ms += 200
+    scenario.apply_pending()
+    assert isinstance(scenario.updates[-1].events[-1], Cancelled)
+    (update,) = replica.install_checkpoint(replica.checkpoints[0], local_ms=scenario.now_ms)
+    assert not update.undone and not update.events

@@ -1,10 +1,13 @@
 """A witness is notified once of each change that awaits it, at a limited rate."""
 
+from unittest.mock import Mock
+
 import pytest
 from support.scenario import limit
 from support.trio_peers import keypair
 
 import gossipbook as gb
+from gossipbook.signing import approval_requests
 from gossipbook.sim import Cluster
 
 KEY, OTHER = keypair(8).peer_id, keypair(9).peer_id
@@ -100,3 +103,22 @@ def test_byzantine_witness_can_neither_flood_a_witness_nor_crowd_out_another():
     before = len(requests(cluster.peers[3]))
     cluster.run_for(120)
     assert len(requests(cluster.peers[3])) == before + 2
+
+
+def test_change_beyond_the_rate_is_announced_when_its_retry_is_due(monkeypatch):
+    cluster = cluster_of()
+    approve(cluster, [0], gb.Name(KEY, "kim"), gb.Name(OTHER, "lee"))
+    monkeypatch.setattr(approval_requests, "AT_ONCE", 1)
+    monkeypatch.setattr(approval_requests, "INTERVAL_S", 1)
+    witness, outbox = cluster.peers[1], Mock()
+    announcer = approval_requests.ApprovalRequests(
+        own_id=witness.peer_id,
+        replica=witness.replica,
+        outbox=outbox,
+        own=Mock(unsealed_approvals=[]),
+        renewals=Mock(),
+    )
+    for now_us, count in ((0, 1), (4_999_999, 1), (5_000_000, 2)):
+        outbox.now_us = now_us
+        announcer.after_step()
+        assert outbox.emit.call_count == count

@@ -1,6 +1,7 @@
 """The outcomes of a peer's own orders survive pruning."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 from support.repetition import repeated
@@ -168,3 +169,28 @@ def test_order_that_closed_after_the_synced_checkpoint_is_not_recorded_as_pruned
     cluster.run_until_converged(30)
     assert not member.replica.pruned_history.closed(member.replica.checkpoints[0].number)
     assert len(member.orders(closed=True)) == 1
+
+
+def test_state_sync_keeps_the_closed_orders_of_a_corrupt_engine() -> None:
+    cluster = two_peers()
+    witness, member = cluster.peers
+    (result,) = member.place(misses("ONE", 1))
+    member.place(SELL)
+    cluster.partition([1])
+    witness.place(misses("TWO", 64))
+    engine = member.replica.market("ONE").engine
+    engine._states[member.peer_id, result.order.order_id.seq + 1, 0].remaining = None
+    checkpoint = witness.replica.checkpoints[-1]
+    member.replica.install_checkpoint(checkpoint, local_ms=witness.replica.sealed.time_ms)
+    assert member.replica.rebuilt_count == 1
+    assert member.orders(closed=True) == [result.order]
+
+
+def test_tentatively_closed_order_is_kept_only_if_placed_before_the_checkpoint() -> None:
+    witness, member = two_peers().peers
+    before = member.place(misses("ONE", 1))[0].order
+    witness.place(misses("TWO", 64))
+    after = member.place(misses("ONE", 1))[0].order
+    closed = replace(before, final=False), replace(after, final=False)
+    history = pruned.PrunedHistory(member.replica.genesis, member.peer_id)
+    assert history._still_closed(closed, member.replica.checkpoints[-1]) == closed[:1]
