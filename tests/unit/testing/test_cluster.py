@@ -223,3 +223,11 @@ async def test_proposed_name_reaches_every_peer():
         cluster.propose(gb.Name(key, "dave"))
         await cluster.wait_until_converged()
         assert {peer.all_names[key] for peer in cluster.peers} == {"dave"}
+
+
+async def test_peers_can_be_read_while_another_is_joining():
+    async with testing.open_cluster(GENESIS, 1) as cluster, trio.open_nursery() as nursery:
+        nursery.start_soon(cluster.join)
+        while len(cluster.peers) == 1:
+            await trio.lowlevel.checkpoint()
+        assert cluster.peers == cluster.members
