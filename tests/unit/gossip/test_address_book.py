@@ -217,3 +217,13 @@ def test_peer_needed_for_finality_is_redialled_quickly_and_never_evicted() -> No
         book.record_failure(B[:1], now_us, needed=[B])
         now_us += 1_000_000
         assert B[:1] in addresses(book, now_us)
+
+
+def test_sample_prefers_verified_addresses_only_if_it_cannot_hold_all() -> None:
+    book = new_book()
+    book.learn(A, b"a")
+    book.learn(B, b"b")
+    book.record_success(C, b"c")
+    assert book.sample(3, leave_out=OWN) == [(A, b"a"), (B, b"b"), (C, b"c")]
+    samples = {frozenset(dict(book.sample(2, leave_out=OWN))) for _ in range(20)}
+    assert samples == {frozenset([A, C]), frozenset([B, C])}

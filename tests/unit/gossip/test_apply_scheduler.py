@@ -112,3 +112,14 @@ async def test_orders_stop_waiting_for_their_seal_when_finality_stalls(is_watche
             await peer.submit(CROSSING)
         await trio.sleep(0.01 if is_watched else 0.2)
         assert matched(peer) == 8 * 256
+
+
+async def test_unwatched_orders_are_matched_once_per_seal_gap_while_finality_stalls():
+    async with linked_peers(2, genesis=SEALED) as (peer, _):
+        await peer.submit(limit())
+        await trio.sleep(STALL_US / 1e6 + 0.01)
+        await peer.submit(limit())
+        await trio.sleep(0.08)
+        assert matched(peer) == 1
+        await trio.sleep(0.02)
+        assert matched(peer) == 2

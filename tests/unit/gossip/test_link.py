@@ -1,7 +1,7 @@
 """Per-link state: the clock offset estimate, known log lengths, and the bulk transfer allowance."""
 
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link
+from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link, RoundTrips
 from gossipbook.identity import PeerId
 
 
@@ -54,3 +54,11 @@ def test_silence_timeout_is_extended_while_bulk_transfer_is_pending() -> None:
         link.trips.on_pong(token, 40)
         allowances_us.append(link.transfer_us)
     assert allowances_us == [0, 8_000_000, 0]
+
+
+def test_pong_counts_once_and_supersedes_only_earlier_pings() -> None:
+    trips = RoundTrips()
+    for token in (1, 2, 3, 4):
+        trips.sent(token, 10 * token)
+    assert [trips.on_pong(token, 100) for token in (2, 2, 1, 3, 4)] == [80, None, None, 70, 60]
+    assert trips.typical_us == 70 and not trips.is_awaited
