@@ -214,6 +214,18 @@ def test_activation_needs_a_quorum_of_ready_witnesses() -> None:
     cluster.check_settlement()
 
 
+def test_leader_pauses_five_seconds_after_proposing_the_upgrade_seal() -> None:
+    cluster = LateCluster()
+    cluster.lost_kinds = {"Votes"}
+    cluster.make_ready(range(4))
+    key = cluster.peers[0].running.consensus.voting.leader(0)
+    (leader,) = [peer.running for peer in cluster.peers if peer.peer_id == key]
+    cluster.run_until(lambda: leader.consensus.voting.signed)
+    proposed_s = cluster.now
+    cluster.run_until(lambda: leader.activation.is_due)
+    assert cluster.now - proposed_s == pytest.approx(5, abs=0.5)
+
+
 # ---------------------------------------------------------------- dropped approvals
 
 
@@ -369,6 +381,20 @@ def test_witness_downloads_the_totals_before_it_votes_for_them() -> None:
     cluster.lost_kinds.clear()
     cluster.run_until_active(30)
     cluster.check_settlement()
+
+
+def test_reset_of_the_totals_is_stored_before_its_seal_is_committed() -> None:
+    cluster = LateCluster()
+    peer = cluster.peers[MEMBER]
+    genesis, sealed, latest = peer.genesis, peer.replica.sealed, peer.replica.checkpoints[-1]
+    empty_totals = TradeTotals.beginning(genesis, latest.number, latest.state(genesis).time_ms)
+    digest = digest_of(genesis, latest.number, empty_totals.encode())
+    plain = Seal.make(genesis.network_id, sealed.number + 1, sealed.id, sealed.time_ms, ())
+    reset = UpgradeSeal.of(plain, genesis.network_id, latest.number, digest)
+    assert peer.running.totals_download.obtain(reset)
+    cluster.leave(MEMBER)
+    cluster.restart(MEMBER)
+    assert peer.position("ONE", cluster.peers[0].peer_id).sold == 0
 
 
 def cluster_with_restarted_totals(indexes: Iterable[int]) -> LateCluster:

@@ -1,10 +1,15 @@
 """The consensus engine: witnesses resume voting after lost messages, restarts and lost stores."""
 
+from collections import Counter
+
 import pytest
+from support.lies import ORDER, Club
 from support.scenario import cluster_of, trade
 
 import gossipbook as gb
-from gossipbook.consensus.messages import MAX_VOTES
+from gossipbook.consensus.messages import MAX_VOTES, Votes
+from gossipbook.gossip.anti_entropy import AllHeads, Compare
+from gossipbook.gossip.fetching import GetEntries
 from gossipbook.log.entry import encode_run, sign_entry
 from gossipbook.protocol.messages import KINDS, News, YourHead, encode_message
 
@@ -111,3 +116,51 @@ def test_returning_witness_receives_backlog_of_votes_larger_than_one_frame() -> 
     cluster.restart(3)
     cluster.run_for(10)
     assert [peer.replica.oldest_unsealed_ms() for peer in cluster.correct_peers] == [None] * 3
+
+
+def club_by_turn(witnesses: int) -> tuple[Club, list[gb.sim.SimulatedPeer]]:
+    """Return an idle network, and its witnesses in the order in which they lead."""
+    club = Club(witnesses, witnesses=witnesses)
+    club.run_for(1)
+    voting, by_key = club.peers[0].running.consensus.voting, {p.peer_id: p for p in club.peers}
+    return club, [by_key[voting.leader(view)] for view in range(witnesses)]
+
+
+def test_lost_vote_is_resent_to_three_witnesses_and_then_to_all() -> None:
+    club, (leader, *_) = club_by_turn(5)
+    club.run_for(2)
+    for peer in club.peers:
+        club.withhold(peer.index, Compare)  # it is also answered with votes
+    sent_s = []
+    club.lie(leader.index, Votes, lambda *_: sent_s.append(club.now))
+    club.submit(leader.index, ORDER)
+    club.run_for(0.55)
+    assert list(Counter(sent_s).values()) == [4, 3, 4]
+
+
+def test_further_votes_do_not_repeat_the_fetch_of_proposed_entries() -> None:
+    club, (leader, voter, lacking, silent) = club_by_turn(4)
+    club.withhold(silent.index, Votes)
+    for peer in club.peers:
+        club.lie(peer.index, News, lambda news, to: None if to == lacking.index else news)
+    engine, fetches = lacking.running.consensus, []
+    engine._fetching.expect = lambda _, author, length: fetches.append((author, length))
+    club.submit(leader.index, ORDER)
+    assert club.seconds_until(lambda: voter.running.consensus.voting.signed, at_most=1)
+    club.run_for(0.05)
+    assert len(engine.voting.lacking(0)) == 2
+    assert fetches == [(leader.peer_id, 1)]
+
+
+def test_missing_entries_of_a_seal_are_requested_from_the_member_that_forwarded_it() -> None:
+    club = Club(3, witnesses=1)
+    club.crash(2)
+    club.partition({0, 1}, {1, 2})
+    club._start(club.peers[2], [1])
+    club.run_for(2)
+    club.withhold(1, News, Compare, AllHeads)
+    asked = []
+    club.lie(2, GetEntries, lambda _, to: asked.append(to))
+    club.peers[0].place(ORDER)
+    club.run_for(0.2)
+    assert set(asked) == {1}

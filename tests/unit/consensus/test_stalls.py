@@ -162,6 +162,9 @@ OFFLINE = gb.WitnessStatus(D, "away", absence="offline")
         (gb.WitnessStatus(C, "away", absence="indirect"), {}, "unknown"),
         (gb.WitnessStatus(C, "away", absence="indirect"), {"seeking": [C]}, "unreachable"),
         (gb.WitnessStatus(C, "away", absence="offline"), {}, "offline"),
+        (gb.WitnessStatus(C, "away", absence="unknown"), {}, "unknown"),
+        (gb.WitnessStatus(C, "new store"), {"has_links": False}, "no links"),
+        (gb.WitnessStatus(C, "unconfirmed"), {"has_links": False}, "no links"),
     ],
 )
 def test_diagnosis_picks_the_problem_that_prevents_a_quorum(third, more, cause):

@@ -295,3 +295,13 @@ def test_sole_witness_decides_alone() -> None:
     witness.voting.begin(1, [A], 1)
     assert witness.votes() == [accept(X), final(X)]
     assert witness.voting.decided() is not None
+
+
+def test_state_of_a_seal_is_dropped_when_the_next_one_begins() -> None:
+    witness = Witness(B)
+    voting = witness.voting
+    assert witness.votes() == [accept(X)]
+    voting.begin(1, WITNESSES, 3)
+    assert voting.signed == {(1, 0, ACCEPT): X.id} and voting.votes and voting.seals
+    voting.begin(2, WITNESSES, 3)
+    assert voting.signed == voting.votes == voting.seals == {}

@@ -6,6 +6,7 @@ import pytest
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
+from gossipbook.consensus.witness_status import WIRE_PROBLEMS, CannotVote
 from gossipbook.genesis import EPOCH
 from gossipbook.gossip.events import LAST_RESORT, can_recover
 
@@ -123,3 +124,14 @@ def test_healthy_network_reports_no_witness_problems(witnesses: int) -> None:
     trade(cluster, 10, at=range(witnesses))
     cluster.run_for(1)
     assert problems(cluster, 0) == [None] * witnesses
+
+
+@pytest.mark.parametrize(("reason", "problem"), [(2, "disk"), (len(WIRE_PROBLEMS), "unknown")])
+def test_reported_problem_expires_after_three_ping_intervals(reason: int, problem: str) -> None:
+    cluster = cluster_of(2, witnesses=1)
+    member = cluster.peers[1].running
+    monitor, (link,) = member.consensus.witness_monitor, member.links
+    monitor.on_cannot_vote(link, CannotVote(reason))
+    for delay_us, expected in (2_999_999, problem), (1, None):
+        monitor._outbox.now_us += delay_us
+        assert [witness.problem for witness in monitor.witnesses()] == [expected]

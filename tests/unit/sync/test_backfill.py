@@ -1,5 +1,7 @@
 """Ledger backfill: peers fetch missing blocks from each other, and every read has a deadline."""
 
+from itertools import pairwise
+
 import pytest
 from support.scenario import limit
 
@@ -146,6 +148,16 @@ def test_ledger_block_requests_are_rate_limited_separately_from_votes():
     assert cluster.peers[0].statistics().gossip.sent_count["Block"] <= 100
     (link,) = cluster.peers[0].running.links
     assert link.requests.refused_count == 0
+
+
+def test_block_requests_on_a_fast_link_are_five_milliseconds_apart():
+    cluster, _ = traded(1, rounds=6)
+    cluster.set_link(gb.Link(latency=(0.0001, 0.0001)))
+    asked_us = []
+    cluster.on_message(lambda sent: sent.kind == "GetBlock" and asked_us.append(cluster.now_us))
+    cluster.join()
+    cluster.run_for(2)
+    assert min(later - earlier for earlier, later in pairwise(asked_us)) == 5_000
 
 
 def test_archive_serves_its_trades_even_if_later_ones_are_unavailable():

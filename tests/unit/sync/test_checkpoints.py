@@ -5,7 +5,10 @@ from support.lies import ORDER, Club
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.sync.state_sync import Handovers
+from gossipbook.consensus.messages import Seals
+from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.sync.checkpoints import StateVotes
+from gossipbook.sync.state_sync import GetChunk, Handovers
 
 INTERVAL = [ORDER] * 8
 
@@ -45,6 +48,46 @@ def test_newcomer_is_sent_only_the_certificate_of_the_latest_intact_checkpoint(f
     expected = oldest if falls_back else latest
     assert [certificate.number for certificate in sent[0].certificates] == [0, expected.number]
     assert club.peers[1].replica.checkpoints[0].number == expected.number
+
+
+def test_request_for_a_pruned_chunk_is_answered_with_a_checkpoint_that_is_then_retained():
+    club = Club(2, witnesses=1, checkpoint_every=len(INTERVAL))
+    club.run_for(2)
+    witness, offers = club.peers[0], []
+    club.withhold(1, Compare)  # its seal number would release the checkpoint
+    club.lie(0, Handovers, lambda message, _: offers.append(message.certificates[-1].number))
+    for _ in range(4):
+        witness.place(INTERVAL)
+    club.run_for(0.5)
+    club.send(1, GetChunk(1, 0))
+    club.run_for(0.5)
+    assert offers == [4]
+    club.crash(1)
+    for _ in range(3):
+        witness.place(INTERVAL * 16)
+    club.run_for(1)
+    assert witness.replica.checkpoints[0].number == 4
+    club.run_for(60)
+    assert witness.replica.checkpoints[0].number > 4
+
+
+def test_certificate_that_arrives_before_its_seal_also_covers_earlier_checkpoints():
+    club = Club(2, witnesses=1, checkpoint_every=len(INTERVAL))
+    club.run_for(2)
+    witness, member = club.peers
+    club.withhold(0, StateVotes)
+    witness.place(INTERVAL)
+    club.run_for(0.5)
+    delayed = []
+    club.lie(0, Seals, lambda message, _: delayed.append(message))
+    witness.place(INTERVAL)
+    club.run_for(0.5)
+    checkpoints = member.running.checkpoints
+    checkpoints.add_certified([witness.running.checkpoints.certificates[2]])
+    assert checkpoints.number == 0
+    club.send(0, delayed[0])
+    club.run_for(0.5)
+    assert checkpoints.number == 2
 
 
 @pytest.mark.trio

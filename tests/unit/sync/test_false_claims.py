@@ -90,6 +90,17 @@ def test_claim_of_the_only_link_is_awaited_until_it_is_withdrawn():
     assert club.seconds_until(lambda: has_caught_up(club), at_most=1) is not None
 
 
+def test_claim_is_awaited_for_five_seconds_from_its_arrival():
+    club = Club(3, witnesses=1)
+    witness, liar, newcomer = club.peers
+    club.crash(newcomer.index)
+    club.withhold(liar.index, News, AllHeads, Compare)
+    club._start(newcomer, [witness.index, liar.index])
+    club.run_for(3)
+    club.send(liar.index, AllHeads((Head(witness.peer_id, 9, b"x" * 32),)), {newcomer.index})
+    assert club.seconds_until(lambda: newcomer.caught_up, at_most=6) == pytest.approx(5, abs=0.5)
+
+
 def test_false_dependency_is_no_claim_of_the_peers_that_forward_it():
     club = club_without_newcomer()
     hlc, names = hlc_at(club.peers[0].running.local_ms), ((club.peers[1].peer_id, 1_000),)

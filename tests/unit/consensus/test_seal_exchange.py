@@ -1,0 +1,57 @@
+"""Seal exchange: what a peer sends to, and requests from, a link that is behind or ahead."""
+
+import pytest
+from support.lies import ORDER, Club
+
+from gossipbook.consensus.messages import SEALS_AT_ONCE, Votes
+from gossipbook.consensus.seal_exchange import EarlySeal
+
+
+def voting_on_second_seal():
+    """Return the engine of a witness whose votes on seal 2 are lost, and its only link."""
+    club = Club(2, witnesses=2)
+    club.run_for(1)
+    witness = club.peers[0]
+    witness.place(ORDER)
+    club.withhold(0, Votes)
+    club.submit(0, ORDER)
+    club.run_for(0.5)
+    (link,) = witness.running.links
+    return witness.running.consensus, link
+
+
+@pytest.mark.parametrize(
+    ("number", "is_throttled", "answers"),
+    [
+        (0, False, ["Seals"]),
+        (1, False, ["Votes"]),
+        (2, False, ["GetSeals"]),
+        (0, True, []),
+        (1, True, []),
+    ],
+)
+def test_witness_is_sent_only_what_it_lacks_within_its_rate_limit(number, is_throttled, answers):
+    engine, link = voting_on_second_seal()
+    if is_throttled:
+        link.serving.take(1 << 40, engine._outbox.now_us)
+    sent = []
+    engine._outbox.send = lambda _, message: sent.append(type(message).__name__)
+    engine.on_number(link, number, view=0)
+    assert sent == answers
+
+
+@pytest.mark.parametrize(
+    ("count", "size_bytes", "is_full"),
+    [
+        (SEALS_AT_ONCE, 1, True),
+        (SEALS_AT_ONCE - 1, 1, False),
+        (1, 16_385, True),
+        (1, 16_384, False),
+    ],
+)
+def test_only_a_link_that_sent_a_full_batch_is_asked_for_seals_ahead(count, size_bytes, is_full):
+    engine, link = voting_on_second_seal()
+    backlog, link.seal_number = engine._exchange._backlog, 100
+    assert list(backlog.plan(link, has_next=False)) == [1]
+    backlog.add(link, dict.fromkeys(range(2, 2 + count), EarlySeal(bytes(size_bytes), b"")))
+    assert next(backlog.plan(link, has_next=False), None) == (1 + count if is_full else None)
