@@ -21,7 +21,6 @@ ACTS_IN_CI = (
 )
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("shard", FIELD_SHARDS)
 def test_each_field_is_mutated_and_the_guarantees_hold(shard):
     paths = FIELD_SHARDS[shard]
