@@ -11,6 +11,7 @@ import os
 import time
 from functools import cache
 from hashlib import sha256
+from pathlib import Path
 
 import pytest
 from mutants import sample
@@ -29,14 +30,19 @@ def records_file():
 
 
 def records() -> dict[str, dict]:
-    """Return the latest record of each test that has passed."""
-    return {record["test"]: record for record in sample.read_lines(records_file())}
+    """Return the latest record of each test that has passed, unless its file has changed since."""
+    latest = {record["test"]: record for record in sample.read_lines(records_file())}
+    return {
+        test: record
+        for test, record in latest.items()
+        if record["file"] == _digest(Path(test.split("::")[0]))
+    }
 
 
 def pytest_collection_modifyitems(config, items) -> None:
     done = records()
     for item in items:
-        if done.get(item.nodeid, {}).get("file") == _digest(item.path):
+        if item.nodeid in done:
             item.add_marker(pytest.mark.skip(reason="its control is recorded"))
     builtins._probe, builtins._probe_operands = _reached.add, _probe_operands
     rewrite([row.mutant for row in sample.load()], _with_probe)
@@ -101,4 +107,4 @@ def _cpu_s() -> float:
 
 @cache
 def _digest(path) -> str:
-    return sha256(path.read_bytes()).hexdigest()[:8]
+    return sha256(path.read_bytes()).hexdigest()[:8] if path.exists() else ""
