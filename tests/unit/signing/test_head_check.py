@@ -2,9 +2,11 @@
 
 import pytest
 from support.lies import ORDER, Club
+from support.protocol_driver import Peer, ping
 
 import gossipbook as gb
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.interface import TimerFired
 from gossipbook.gossip.peering import KeyInUse
 from gossipbook.log.entry import decode_run, encode_run
 from gossipbook.signing.head_check import YourHead
@@ -279,3 +281,17 @@ def test_new_address_lets_claims_delay_votes_for_another_five_seconds():
     assert club.seconds_until(lambda: witness.own.guard.may_vote, at_most=8) >= 4
     witness._head_check.on_new_address()
     assert club.seconds_until(lambda: witness.own.guard.may_vote, at_most=8) >= 4
+
+
+@pytest.mark.parametrize(("delay_ms", "grace_ms"), [(100, 1_000), (300, 1_800), (1_500, 6_000)])
+def test_grace_period_without_a_pong_follows_the_delay_of_the_first_claim(delay_ms, grace_ms):
+    peer = Peer(b"contact", alone=False)
+    peer.link(1, 2, b"contact", dialled=True)
+    peer.now_us += delay_ms * 1_000
+    peer.receive(1, YourHead(peer.protocol.replica.head(peer.protocol.own_id)))
+    for _ in range(grace_ms // 100):
+        assert not peer.protocol.own.guard.is_confirmed
+        peer.now_us += 100_000
+        peer.receive(1, ping())
+        peer.handle(TimerFired())
+    assert peer.protocol.own.guard.is_confirmed

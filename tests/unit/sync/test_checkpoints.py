@@ -90,6 +90,22 @@ def test_certificate_that_arrives_before_its_seal_also_covers_earlier_checkpoint
     assert checkpoints.number == 2
 
 
+def test_forged_vote_beside_a_valid_one_is_refused():
+    club = Club(3, witnesses=2, checkpoint_every=len(INTERVAL))
+    club.run_for(2)
+    witness, _, member = club.peers
+    for index in (0, 1):
+        club.lie(index, StateVotes, lambda votes, to: None if to == member.index else votes)
+    witness.place(INTERVAL)
+    club.run_for(0.5)
+    valid, other = witness.running.checkpoints.certificates[1].votes
+    club.send(0, StateVotes((valid, other._replace(signature=bytes(64)))), {member.index})
+    club.run_for(0.2)
+    assert member.running.checkpoints.number == 0
+    lost = [event for event in member.events if isinstance(event, gb.PeerDown)]
+    assert "checkpoint vote with an invalid signature" in lost[-1].reason
+
+
 @pytest.mark.trio
 @pytest.mark.parametrize("kind", ["memory", "sqlite"])
 async def test_store_has_the_certificate_of_the_checkpoint_at_which_it_begins(kind, tmp_path):

@@ -10,12 +10,14 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from support.message_examples import SEALED, SUMS
+from support.lies import Club
+from support.message_examples import SEAL, SEALED, SUMS
 from support.repetition import repeated
 from support.scenario import trade
 
 import gossipbook as gb
 from gossipbook.consensus.activation import Activation
+from gossipbook.log.seal import UpgradeSeal
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
 from gossipbook.peer.peer import _final_part as final_part
 from gossipbook.replica.trade_sums import TradeTotals
@@ -140,6 +142,20 @@ def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
     activate(cluster)
     assert positions(cluster.peers[4]) == positions(cluster.peers[0])
     assert cluster.peers[4].statistics().gossip.received_count["SumsPart"] > 1
+
+
+def test_download_starts_over_only_for_other_trade_totals() -> None:
+    club = Club(2, witnesses=1)
+    club.run_for(1)
+    requested: list[bytes] = []
+    club.lie(1, legacy_totals.GetSums, lambda request, _: requested.append(request.digest))
+    first, second = b"a" * 32, b"b" * 32
+    for digest in (first, first, second):
+        seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, digest)
+        assert not club.peers[1].running.totals_download.obtain(seal)
+        club.send(0, legacy_totals.GetSumVotes(0))  # any input makes the peer arm its timer
+        club.run_for(0.1)
+    assert requested == [first, second]
 
 
 # ---------------------------------------------------------------- validation

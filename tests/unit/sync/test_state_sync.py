@@ -213,6 +213,24 @@ def test_false_claims_of_pruning_cannot_block_fetching_of_entries() -> None:
     assert sum(isinstance(message, GetEntries) for message in sent) > 5
 
 
+@pytest.mark.parametrize("held", ["before the offer", "after the offer", "never"])
+def test_slow_download_is_given_up_only_for_a_link_that_never_held_it(held: str) -> None:
+    peer = Newcomer()
+    peer.handle(LinkUp(2, WITNESSES[1].author, None, dialled=False))
+    holds = Received(2, encode_message(HAS_PRUNED_SEAL_1))
+    has_pruned = Received(2, encode_message(Compare(bytes(32), 2, 2, 0, 2, 2, ())))
+    if held == "before the offer":
+        peer.handle(holds)
+    peer.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)))
+    if held == "after the offer":
+        peer.handle(holds)
+    sent: list[Message] = []
+    for _ in range(6):
+        sent += peer.wait(1) + peer.handle(has_pruned)
+    assert any(isinstance(message, GetHandovers) for message in sent) == (held == "never")
+    assert not peer.drop_reason
+
+
 # ------------------------------------------------------------------ in a simulated cluster
 
 

@@ -1,0 +1,51 @@
+"""What a peer waits for before it reports that it has caught up."""
+
+import pytest
+from reference.authors import TestAuthor
+from support.lies import ORDER, Club
+from support.protocol_driver import Peer, key
+
+from gossipbook.gossip.interface import LinkDown
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import encode_run
+from gossipbook.protocol.messages import AllHeads, Chunk, Compare, News
+from gossipbook.sync import progress
+
+
+@pytest.mark.parametrize(("ahead_ms", "is_caught_up"), [(0, False), (5_000, True)])
+def test_slow_peer_falls_behind_only_for_entries_that_are_due_at_others(ahead_ms, is_caught_up):
+    club = Club(3, witnesses=0)
+    slow = club.peers[2]
+    club.set_clock_offset(slow.index, -100)
+    club.run_for(3)
+    entry = TestAuthor(1, club.genesis).write(hlc=hlc_at(club.peers[0].running.local_ms + ahead_ms))
+    club.send(0, News((encode_run([entry]),)))
+    club.run_for(2)
+    assert slow.replica.delivery.held_count == 1
+    assert slow.caught_up == is_caught_up
+
+
+def test_link_that_timed_out_during_state_sync_gets_another_five_seconds():
+    club = Club(3, witnesses=1, checkpoint_every=4)
+    witness, silent, newcomer = club.peers
+    club.crash(newcomer.index)
+    club.run_for(2)
+    for _ in range(4):
+        witness.place([ORDER] * 4)
+    club.withhold(silent.index, News, AllHeads, Compare)
+    club.withhold(witness.index, Chunk)
+    club._start(newcomer, [witness.index, silent.index])
+    club.run_for(6)
+    club.lie(witness.index, Chunk, lambda chunk, _: chunk)
+    assert club.seconds_until(lambda: newcomer.finality.seal > 0, at_most=6)
+    assert club.seconds_until(lambda: newcomer.caught_up, at_most=6) == pytest.approx(5, abs=0.5)
+
+
+def test_only_the_latest_defaults_of_the_latest_peers_are_remembered(monkeypatch):
+    monkeypatch.setattr(progress, "MAX_DEFAULTERS", 2)
+    peer = Peer(b"contact", alone=False)
+    for link, number in enumerate([2, 2, 3, 2, 4]):
+        peer.link(link, number, b"other", dialled=False)
+        peer.handle(LinkDown(link))
+    defaults_us = peer.protocol._catch_up._defaults_us
+    assert defaults_us == {key(2).peer_id: [peer.now_us] * 2, key(4).peer_id: [peer.now_us]}
