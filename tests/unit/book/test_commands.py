@@ -32,6 +32,7 @@ def test_numbers_are_kept_as_exact_decimals():
         {"side": None},
         {"market": ""},
         {"market": 0},
+        {"market": 1},
         {"time_in_force": "day"},
         {"time_in_force": None},
         {"post_only": 1},

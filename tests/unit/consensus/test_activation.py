@@ -226,6 +226,18 @@ def test_leader_pauses_five_seconds_after_proposing_the_upgrade_seal() -> None:
     assert cluster.now - proposed_s == pytest.approx(5, abs=0.5)
 
 
+def test_pause_between_upgrade_proposals_doubles_up_to_a_minute() -> None:
+    cluster = Cluster(GENESIS, peers=1, witnesses=1)
+    cluster.run_for(1)
+    activation = cluster.peers[0].running.activation
+    for pause_s in (5, 10, 20, 40, 60, 60):
+        activation.note_vote(is_proposal=True)
+        activation._outbox.now_us += pause_s * 1_000_000 - 1
+        assert not activation._may_propose
+        activation._outbox.now_us += 1
+        assert activation._may_propose
+
+
 # ---------------------------------------------------------------- dropped approvals
 
 

@@ -7,7 +7,7 @@ from support.lies import ORDER, Club
 from support.scenario import cluster_of, trade
 
 import gossipbook as gb
-from gossipbook.consensus.messages import MAX_VOTES, Votes
+from gossipbook.consensus.messages import MAX_VOTES, GetSeals, Votes
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.log.entry import encode_run, sign_entry
@@ -150,6 +150,44 @@ def test_further_votes_do_not_repeat_the_fetch_of_proposed_entries() -> None:
     club.run_for(0.05)
     assert len(engine.voting.lacking(0)) == 2
     assert fetches == [(leader.peer_id, 1)]
+
+
+def test_fetch_of_proposed_entries_is_repeated_when_it_times_out() -> None:
+    club, (leader, lacking) = club_by_turn(2)
+    club.withhold(leader.index, News, Compare, AllHeads)
+    engine, fetched_us = lacking.running.consensus, []
+    engine._fetching.expect = lambda *_: fetched_us.append(club.now_us)
+    club.submit(leader.index, ORDER)
+    assert club.seconds_until(lambda: len(fetched_us) > 1, at_most=1)
+    assert fetched_us[1] - fetched_us[0] == engine.timeouts.fetch_us
+
+
+def test_entries_of_a_decided_seal_are_fetched_once_per_timeout() -> None:
+    club = Club(2, witnesses=1)
+    club.run_for(1)
+    club.withhold(0, News, Compare, AllHeads)
+    engine, fetched_us = club.peers[1].running.consensus, []
+    engine._fetching.fetch_now = lambda _: fetched_us.append(club.now_us)
+    for _ in range(3):
+        club.peers[0].place(ORDER)
+    club.run_for(0.5)
+    assert fetched_us[1] - fetched_us[0] == engine.timeouts.fetch_us
+
+
+@pytest.mark.parametrize(
+    ("sender", "has_lost_votes", "is_sealed"),
+    [(1, True, True), (1, False, False), (4, True, False)],
+)
+def test_only_a_witness_that_lost_its_votes_is_given_empty_seals(
+    sender: int, has_lost_votes: bool, is_sealed: bool
+) -> None:
+    club = Club(5, witnesses=4)
+    club.run_for(1)
+    club.peers[0].place(ORDER)
+    club.run_for(0.5)
+    club.send(sender, GetSeals(1, has_lost_votes=has_lost_votes))
+    club.run_for(1)
+    assert (club.peers[0].finality.seal > 1) == is_sealed
 
 
 def test_missing_entries_of_a_seal_are_requested_from_the_member_that_forwarded_it() -> None:

@@ -5,6 +5,7 @@ from support.lies import ORDER, Club
 
 from gossipbook.consensus.messages import SEALS_AT_ONCE, Votes
 from gossipbook.consensus.seal_exchange import EarlySeal
+from gossipbook.log.seal import FINAL, SKIP, Vote
 
 
 def voting_on_second_seal():
@@ -55,3 +56,21 @@ def test_only_a_link_that_sent_a_full_batch_is_asked_for_seals_ahead(count, size
     assert list(backlog.plan(link, has_next=False)) == [1]
     backlog.add(link, dict.fromkeys(range(2, 2 + count), EarlySeal(bytes(size_bytes), b"")))
     assert next(backlog.plan(link, has_next=False), None) == (1 + count if is_full else None)
+
+
+@pytest.mark.parametrize(("kind", "answers"), [(SKIP, ["Seals"]), (FINAL, [])])
+def test_seal_is_resent_to_a_witness_that_is_not_about_to_commit_it(kind, answers):
+    engine, link = voting_on_second_seal()
+    sent, link.seal_number = [], 1
+    engine._outbox.send = lambda _, message: sent.append(type(message).__name__)
+    votes = tuple(Vote(1, view, kind, bytes(32), link.peer_id) for view in (0, 1))
+    engine._exchange.help_lagging(link, Votes(votes), 1)
+    assert sent == answers
+
+
+def test_buffered_seal_is_taken_once_and_its_buffer_is_released():
+    engine, link = voting_on_second_seal()
+    backlog, seal = engine._exchange._backlog, EarlySeal(b"seal", b"")
+    backlog.add(link, {2: seal})
+    assert [backlog.take_next(), backlog.take_next()] == [(link, seal), None]
+    assert not backlog._buffers

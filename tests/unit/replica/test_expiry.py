@@ -266,3 +266,13 @@ def test_installing_a_checkpoint_does_not_undo_an_emitted_expiry() -> None:
     assert isinstance(scenario.updates[-1].events[-1], Cancelled)
     (update,) = replica.install_checkpoint(replica.checkpoints[0], local_ms=scenario.now_ms)
     assert not update.undone and not update.events
+
+
+def test_backdated_extension_does_not_reopen_an_order_whose_expiry_is_final() -> None:
+    (replica, maker), now_ms = sealed_quotes(2_000, 60_000), START_MS + 10_000
+    replica.seal(Seal.make(replica.genesis.network_id, 2, replica.sealed.id, now_ms, []))
+    extension = Replacement(0, 0, 0, 0, 0, 0, START_MS + 60_000)
+    replica.add([maker.write(extension, hlc=START_MS + 1_500 << 16)], local_ms=now_ms)
+    updates_at(replica, now_ms)
+    orders = replica.market("TEA").open_orders(maker.author)
+    assert [order.order_id.index for order in orders] == [1]

@@ -30,6 +30,7 @@ from gossipbook.genesis import Genesis, Market
 from gossipbook.log.clock import hlc_milliseconds, hlc_second
 from gossipbook.log.entry import Entry, signed_header
 from gossipbook.log.fork import prove_fork
+from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.divergence.audit import Audit
 from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR, ReplicaSettings, Update
@@ -594,3 +595,23 @@ def test_entry_waits_for_dependencies_only_if_there_are_witnesses(
     replica.add([dependency], local_ms=LATER_MS)
     settled(replica)
     assert len(replica.queries.trades("AAA")) == 1 and replica.delivery.held_ids() == frozenset()
+
+
+def test_only_a_delivered_entry_waits_for_a_seal() -> None:
+    genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
+    ready, held, absent = (TestAuthor(number, genesis) for number in (1, 2, 3))
+    replica = Replica(genesis)
+    replica.add([ready.write(), held.write(names=((absent.author, 1),))], local_ms=LATER_MS)
+    assert replica.first_unsealed(ready.author).id == ready.entries[0].id
+    assert replica.first_unsealed(held.author) is None
+    assert replica.first_unsealed(absent.author) is None
+
+
+def test_partly_sealed_author_queues_behind_those_that_have_waited() -> None:
+    genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
+    replica, busy, waiting = Replica(genesis), TestAuthor(1, genesis), TestAuthor(2, genesis)
+    replica.add([busy.write(), busy.write(hlc=at(1)), waiting.write()], local_ms=LATER_MS)
+    assert replica.unsealed_authors() == [busy.author, waiting.author]
+    logs = [SealedLog(busy.author, 1, busy.entries[0].id)]
+    replica.seal(Seal.make(genesis.network_id, 1, replica.sealed.id, LATER_MS, logs))
+    assert replica.unsealed_authors() == [waiting.author, busy.author]

@@ -5,10 +5,13 @@ in rotation, so the cost per second is constant.
 from collections import Counter
 
 import pytest
+from reference.authors import GENESIS, START_MS, TestAuthor
 from support.scenario import events_of, limit
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.log.seal import Seal
+from gossipbook.replica.replica import Replica
 
 
 def idle_cluster(*, markets: int, used: range, witnesses: int) -> gb.sim.Cluster:
@@ -64,3 +67,12 @@ def test_idle_network_repairs_corruption_in_any_market(market: str, witnesses: i
     healed = [event for event in events_of(cluster, 1, gb.Divergence) if event.status == "healed"]
     assert [event.market for event in healed] == [market]
     assert cluster.peers[1].book(market) == cluster.peers[0].book(market)
+
+
+def test_cut_is_recorded_at_the_first_seal_of_each_second() -> None:
+    replica = Replica(GENESIS.changed(witnesses=[TestAuthor(1).author]))
+    for number, offset_ms in enumerate((1_000, 1_999, 2_000, 2_001, 5_500), 1):
+        time_ms = START_MS + offset_ms
+        replica.seal(Seal.make(replica.genesis.network_id, number, replica.sealed.id, time_ms, []))
+        replica.apply_pending(now_us=time_ms * 1_000, local_ms=time_ms)
+    assert [cut.number for cut in replica.cuts.kept()] == [1, 3, 5]
