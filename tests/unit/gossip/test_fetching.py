@@ -1,9 +1,15 @@
-"""The ranges in which a log is fetched from its end."""
+"""From which link, and in which ranges, missing entries are requested."""
 
 import pytest
+from reference.authors import TestAuthor
+from support.protocol_driver import Peer, outputs_of, sent_messages
 
-from gossipbook.gossip.fetching import ranges_backwards
+from gossipbook.gossip.anti_entropy import AllHeads
+from gossipbook.gossip.fetching import GetEntries, News, ranges_backwards
+from gossipbook.gossip.interface import LinkDown, Verified, Verify
 from gossipbook.identity import PeerId
+from gossipbook.log.entry import EntryId, encode_run
+from gossipbook.log.frontier import Head
 
 AUTHOR = PeerId(b"a" * 32)
 
@@ -18,3 +24,32 @@ AUTHOR = PeerId(b"a" * 32)
 )
 def test_backward_ranges_double_without_gaps_up_to_1024_entries(first, end, expected):
     assert [*ranges_backwards(AUTHOR, first, end)] == [(AUTHOR, *span) for span in expected]
+
+
+def announce(peer, link, author, length):
+    peer.link(link, link + 1, b"peer%d" % link, dialled=True)
+    heads = AllHeads((Head(author, length, EntryId(b"h" * 32)),))
+    return peer.receive(link, heads) + peer.wait(1_000)
+
+
+def test_request_on_a_lost_link_moves_to_another_link_at_once():
+    peer, request = Peer(), GetEntries(((AUTHOR, 0, 3),))
+    assert sent_messages(announce(peer, 1, AUTHOR, 3), GetEntries, 1) == [request]
+    assert not sent_messages(announce(peer, 2, AUTHOR, 3), GetEntries)
+    assert sent_messages(peer.handle(LinkDown(1)) + peer.wait(1_000), GetEntries, 2) == [request]
+
+
+def test_link_that_responds_faster_is_asked_for_more_entries():
+    author = TestAuthor(9)
+    response = News((encode_run([author.write() for _ in range(16)]),), reply=True)
+
+    def requested_after(delay_us):
+        peer = Peer()
+        announce(peer, 1, author.author, 10_000)
+        peer.now_us += delay_us
+        (verify,) = outputs_of(peer.receive(1, response), Verify)
+        outputs = peer.handle(Verified(verify.token, list(verify.entries))) + peer.wait(1_000)
+        requests = sent_messages(outputs, GetEntries)
+        return sum(count for request in requests for _, _, count in request.ranges)
+
+    assert requested_after(1_000) > requested_after(100_000) > 0

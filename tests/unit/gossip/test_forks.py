@@ -1,12 +1,18 @@
 """Fork search: bisection for the first sequence number at which two logs differ."""
 
+from weakref import WeakSet
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.protocol_driver import Peer, key
 
+from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import Search, evenly_spread
+from gossipbook.gossip.interface import LinkDown
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId
+from gossipbook.log.frontier import Head
 
 A = PeerId(bytes(32))
 
@@ -69,3 +75,23 @@ def test_evenly_spread_matches_worked_examples() -> None:
     assert evenly_spread(5, 5, 4) == ()
     assert evenly_spread(5, 8, 4) == (5, 6, 7)
     assert evenly_spread(0, 16, 4) == (3, 7, 11, 15)
+
+
+def test_lost_link_frees_only_its_own_searches(monkeypatch: pytest.MonkeyPatch) -> None:
+    alive = WeakSet()
+
+    class TrackedSearch(Search):
+        def __init__(self, *args, **kwargs) -> None:
+            super().__init__(*args, **kwargs)
+            alive.add(self)
+
+    monkeypatch.setattr("gossipbook.gossip.forks.Search", TrackedSearch)
+    peer = Peer()
+    peer.submit(5)
+    peer.submit(6)
+    for link in 2, 3:
+        peer.link(link, link, b"peer%d" % link, dialled=True)
+        peer.receive(link, News((), (Head(key(1).peer_id, 2, entry_id("b", 1)),)))
+    assert {search.link for search in alive} == {2, 3}
+    peer.handle(LinkDown(2))
+    assert {search.link for search in alive} == {3}

@@ -5,7 +5,7 @@ from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.gossip.capabilities import Capability, flags_in
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import DropLink
+from gossipbook.gossip.interface import DropLink, Learn
 from gossipbook.gossip.peering import Peers, Ping
 
 LOWER, HIGHER = 2, 3  # the numbers of keys that sort before and after the peer's own
@@ -61,3 +61,17 @@ def test_full_peer_gives_other_addresses_to_the_peer_that_it_refuses():
     outputs = peer.link(2, 3, b"three", dialled=False)
     assert sent_messages(outputs, Peers, 2) == [Peers(((key(2).peer_id, b"two"),))]
     assert announces(outputs, Capability.FULL) and dropped(outputs) == [2]
+
+
+@pytest.mark.parametrize(
+    ("link_target", "knows_another", "expected"), [(2, True, [1]), (3, True, []), (2, False, [])]
+)
+def test_outbound_link_is_renewed_at_the_link_target_if_another_peer_is_known(
+    link_target, knows_another, expected
+):
+    peer = Peer(config=GossipConfig(link_target=link_target, renew_us=10_000))
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=False)
+    if knows_another:
+        peer.handle(Learn(b"four", key(4).peer_id))
+    assert dropped(peer.wait(20_000)) == expected

@@ -61,3 +61,15 @@ def test_future_dated_entry_is_applied_when_due_without_further_input():
     assert replica.applied_count == 0
     peer.wait(10_000)
     assert replica.applied_count == 1
+
+
+def test_link_with_too_many_unverified_bytes_is_throttled_until_they_are_verified():
+    first, second, third = (
+        News((encode_run([TestAuthor(number).write()]),)) for number in (7, 8, 9)
+    )
+    peer = forwarder(verifying_bytes_limit=len(first.runs[0]))
+    (verify,) = outputs_of(peer.receive(SOURCE, first), Verify)
+    assert outputs_of(peer.receive(SOURCE, second), Verify)
+    assert not outputs_of(peer.receive(SOURCE, third), Verify)
+    peer.handle(Verified(verify.token, list(verify.entries)))
+    assert outputs_of(peer.receive(SOURCE, third), Verify)

@@ -1,13 +1,16 @@
-"""The timing with which a witness seeks another one, opens a tunnel to it, and redials it."""
+"""How a witness seeks another one, opens a tunnel to it, and redials it."""
 
+import pytest
 from reference.authors import GENESIS, START_MS
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
+from gossipbook.errors import ProtocolViolation
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.interface import (
     Dial,
     DialFailed,
+    DropLink,
     Learn,
     LinkDown,
     LinkUp,
@@ -16,13 +19,19 @@ from gossipbook.gossip.interface import (
     TunnelFailed,
 )
 from gossipbook.gossip.peering import Ping
-from gossipbook.gossip.tunnels import LONGEST_RETRY_US, SEEK_US, Seeking, TunnelCall
+from gossipbook.gossip.tunnels import (
+    HIGHER_KEY_WAITS_US,
+    LONGEST_RETRY_US,
+    SEEK_US,
+    Seeking,
+    TunnelCall,
+)
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.randomness import SeededRandom
 
 OWN, OTHER, RELAY = (key(number).peer_id for number in (1, 2, 3))
-RELAY_LINK, TUNNEL = 1, 2
+RELAY_LINK, TUNNEL, DIRECT_LINK = 1, 2, 3
 
 
 class Witness(Peer):
@@ -42,6 +51,11 @@ class Witness(Peer):
         self.handle(LinkUp(RELAY_LINK, RELAY, b"relay", dialled=True))
         flags = Capability.LEDGER | Capability.SEEKING | Capability.RELAY
         self.receive(RELAY_LINK, Ping(ping_token(flags, 1), 0))
+
+    def receive_seeking(self, *, signer):
+        seeking = Seeking(OTHER, START_MS, b"", b"", ((RELAY, b"relay"),))
+        signature = signer.sign(seeking.signed_bytes(self.protocol.replica.genesis.network_id))
+        return self.receive(RELAY_LINK, seeking._replace(signature=signature))
 
 
 def test_isolated_witness_seeks_as_soon_as_it_has_a_link():
@@ -73,3 +87,47 @@ def test_lost_tunnel_cancels_the_backoff_of_the_direct_address():
     tunnel = LinkUp(TUNNEL, OTHER, None, dialled=False, via=RELAY)
     assert not outputs_of(witness.handle(tunnel), Dial)
     assert outputs_of(witness.handle(LinkDown(TUNNEL)), Dial) == [Dial(b"other", OTHER)]
+
+
+@pytest.mark.parametrize(("age_us", "timeout_s"), [(6_000_000, 6), (6_000_001, 3)])
+def test_only_a_stable_tunnel_resets_the_count_of_consecutive_failures(age_us, timeout_s):
+    witness = Witness()
+    witness.link_to_relay()
+    witness.handle(TunnelFailed(OTHER, RELAY))
+    witness.handle(LinkUp(TUNNEL, OTHER, None, dialled=False, via=RELAY))
+    witness.now_us += age_us
+    witness.handle(LinkDown(TUNNEL))
+    witness.now_us += LONGEST_RETRY_US
+    opened = outputs_of(witness.receive(RELAY_LINK, TunnelCall(OTHER)), OpenTunnel)
+    assert opened == [OpenTunnel(OTHER, RELAY, b"relay", timeout_s * 1_000_000)]
+
+
+@pytest.mark.parametrize(("was_linked", "tunnels"), [(False, 1), (True, 0)])
+def test_direct_link_discards_the_untried_relays_of_an_earlier_seeking(was_linked, tunnels):
+    witness = Witness()
+    witness.link_to_relay()
+    witness.receive_seeking(signer=key(2))
+    assert outputs_of(witness.receive(RELAY_LINK, TunnelCall(OTHER)), OpenTunnel)
+    witness.now_us += HIGHER_KEY_WAITS_US
+    if was_linked:
+        witness.handle(LinkUp(DIRECT_LINK, OTHER, b"other", dialled=False))
+        witness.handle(TimerFired())
+        witness.handle(LinkDown(DIRECT_LINK))
+    witness.handle(TunnelFailed(OTHER, RELAY))
+    witness.now_us += HIGHER_KEY_WAITS_US
+    assert len(outputs_of(witness.handle(TimerFired()), OpenTunnel)) == tunnels
+
+
+def test_seeking_that_its_witness_has_not_signed_is_a_violation():
+    witness = Witness()
+    witness.link_to_relay()
+    (drop,) = outputs_of(witness.receive_seeking(signer=key(3)), DropLink)
+    assert drop.link == RELAY_LINK and drop.violation and "invalid signature" in drop.reason
+
+
+@pytest.mark.parametrize("relay_fields", [[RELAY], 5 * [RELAY, b"relay"]])
+def test_seeking_lists_at_most_four_relays_each_with_an_address(relay_fields):
+    header = OTHER, START_MS, bytes(64), b""
+    assert len(Seeking.read(*header, *4 * [RELAY, b"relay"]).relays) == 4
+    with pytest.raises(ProtocolViolation, match="at most 4 pairs"):
+        Seeking.read(*header, *relay_fields)
