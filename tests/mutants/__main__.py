@@ -37,7 +37,7 @@ def main() -> int:
         sample.draw(options.draw, options.seed)
     rows = [row for row in sample.load() if options.seed in (None, row.seed)]
     rows = [row for row in rows if row.mutant.id in options.ids or not options.ids]
-    if len(rows) < max(1, len(options.ids)):
+    if len(rows) < max(1, len({*options.ids})):
         parser.error(f"no such mutant in {sample.SAMPLE}")
     excused = dict.fromkeys(sample.equivalent_ids(), "equivalent")
     excused |= {row.mutant.id: "gone" for row in rows if not mutations.exists(row.mutant)}
