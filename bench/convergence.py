@@ -11,8 +11,8 @@ import json
 import sys
 from pathlib import Path
 
-from bench.__main__ import parser, stored_rows
-from bench.scenario import ScenarioError
+from gossipbook.experiments.command_line import parser, stored_rows
+from gossipbook.experiments.scenario import ScenarioError
 
 EXPERIMENTS = ("spread", "loss", "partition", "bytes")
 

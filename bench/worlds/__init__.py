@@ -1,29 +1,5 @@
-"""Benchmark harnesses. The scenario key ``world`` selects a module with ``SETTINGS`` and ``run``.
+"""The harnesses of our own benchmarks. ``gossipbook.experiments.worlds`` has their interface."""
 
-``SETTINGS`` maps each setting to its default. A dict is a table; a dataclass makes its fields
-optional settings; and ``[{}]`` declares a list of tables, which ``tables`` reads. ``run(settings,
-seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or lists for time
-series and distributions. ``bench/README.md`` defines the measures.
-"""
+from gossipbook.experiments.worlds import Measures, MissingFeature, Unsupported, percentile, tables
 
-from typing import Any
-
-Measures = dict[str, Any]
-
-
-class MissingFeature(Exception):
-    """The package under test (``--against``) or the environment lacks a required feature."""
-
-
-class Unsupported(Exception):
-    """The harness cannot run on this operating system. The message is shown to the user."""
-
-
-def tables(settings: dict[str, Any], name: str) -> list[dict[str, Any]]:
-    """Rebuild a list of tables from its flattened settings, such as ``at.0.do``."""
-    found: dict[int, dict[str, Any]] = {}
-    for key, value in settings.items():
-        match key.split(".", 2):
-            case [first, index, part] if first == name:
-                found.setdefault(int(index), {})[part] = value
-    return [found[index] for index in sorted(found)]
+__all__ = ["Measures", "MissingFeature", "Unsupported", "percentile", "tables"]

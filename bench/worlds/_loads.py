@@ -7,8 +7,8 @@ from time import monotonic
 from typing import Any, NamedTuple
 
 import gossipbook as gb
-from bench.worlds import Measures
-from bench.worlds._requests import Answer, percentile
+from bench.worlds import Measures, percentile
+from bench.worlds._requests import Answer
 
 MARKET = gb.Market("BTC-USD", "0.01", "0.0001")
 START_DELAY_S = 0.1

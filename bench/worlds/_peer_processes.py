@@ -35,8 +35,8 @@ from typing import Any
 import trio
 
 import gossipbook as gb
-from bench.worlds._platform import require_fine_clock
 from bench.worlds._requests import Answer, PeerRequests, keypair_of, tune_gc, write_line
+from gossipbook.experiments.worlds._platform import require_fine_clock
 
 ROOT = Path(__file__).resolve().parents[2]
 ANSWER_LIMIT_S = 120.0

@@ -24,7 +24,7 @@ from typing import Any
 import trio
 
 import gossipbook as gb
-from bench.worlds._platform import peak_memory_bytes
+from gossipbook.experiments.worlds._platform import peak_memory_bytes
 from gossipbook.randomness import SeededRandom
 
 Answer = dict[str, Any]
@@ -402,11 +402,6 @@ async def wait_until_converged(peers: Sequence[Any]) -> list[Answer]:
             if len({(status["frontier_root"], status["book_root"]) for status in answers}) == 1:
                 return answers
             await trio.sleep(10 * POLL_S)
-
-
-def percentile(values: Sequence[float], percent: int) -> float:
-    """Return the given percentile by the nearest-rank method."""
-    return sorted(values)[max(-(-len(values) * percent // 100), 1) - 1]
 
 
 def tune_gc() -> None:

@@ -15,9 +15,9 @@ from typing import Any
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._logs import MARKET, order_flow
-from bench.worlds._platform import require_fine_clock
 from bench.worlds._tape import play
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.experiments.worlds._platform import require_fine_clock
 
 TURN_COMMANDS = 2_000
 

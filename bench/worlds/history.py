@@ -21,7 +21,7 @@ from typing import Any
 import trio
 
 import gossipbook as gb
-from bench.worlds import Measures
+from bench.worlds import Measures, percentile
 from bench.worlds._logs import MARKET, SYMBOL, commands
 from bench.worlds._peer_processes import PeerProcess, PeerProcesses, open_processes
 from bench.worlds._requests import (
@@ -31,7 +31,6 @@ from bench.worlds._requests import (
     gather,
     keypair_of,
     open_linked,
-    percentile,
     wait_until_converged,
 )
 from gossipbook.randomness import SeededRandom

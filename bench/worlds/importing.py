@@ -15,7 +15,7 @@ from time import process_time
 from typing import Any
 
 from bench.worlds import Measures
-from bench.worlds._platform import require_fine_clock
+from gossipbook.experiments.worlds._platform import require_fine_clock
 
 SETTINGS: dict[str, Any] = {
     "networked": False,  # whether the peer has a store on disk and listens with TLS on loopback

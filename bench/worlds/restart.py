@@ -23,8 +23,8 @@ import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._logs import AUTHORS, GENESIS, SYMBOL, sample_log
 from bench.worlds._peer_processes import open_processes
-from bench.worlds._platform import resident_bytes
 from bench.worlds._requests import Answer, random_orders, tune_gc
+from gossipbook.experiments.worlds._platform import resident_bytes
 from gossipbook.replica.stored import Write
 from gossipbook.storage.sqlite.database import LogFile
 

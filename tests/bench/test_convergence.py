@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from bench import __main__ as command_line
 from bench import convergence
+from gossipbook.experiments import command_line
 
 
 @pytest.mark.long

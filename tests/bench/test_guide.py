@@ -6,8 +6,8 @@ from textwrap import dedent
 
 import pytest
 
-from bench.__main__ import main
-from bench.rows import ROOT
+from gossipbook.experiments.command_line import main
+from gossipbook.experiments.scenario import ROOT
 
 pytest.importorskip("matplotlib")
 

@@ -10,14 +10,13 @@ import pytest
 import trio
 
 import gossipbook as gb
-from bench import scenario
-from bench.worlds import MissingFeature, _rivals, _tape, engine, live
+from bench.worlds import MissingFeature, _rivals, _tape, engine, live, percentile
 from bench.worlds._loads import Flood, flood_measures
 from bench.worlds._logs import GENESIS, sample_log
 from bench.worlds._peer_processes import PeerProcessFailed, open_processes
-from bench.worlds._requests import percentile
 from bench.worlds._tape import HEADER, MAGIC, RECORD
 from gossipbook.book.payload import decode_payload
+from gossipbook.experiments import scenario
 
 NEW, CANCEL, MODIFY = range(3)
 BUY, SELL = range(2)

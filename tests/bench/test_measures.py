@@ -1,7 +1,7 @@
 """bench/README.md defines every measure that bench/measures.py labels."""
 
-from bench.measures import MEASURES
-from bench.rows import ROOT
+from gossipbook.experiments.measures import MEASURES
+from gossipbook.experiments.scenario import ROOT
 
 
 def test_readme_lists_each_measure_with_its_label_and_unit() -> None:

@@ -15,10 +15,11 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from bench import scenario
-from bench.rows import ROOT
-from bench.worlds import _peer_processes, _platform, engine
-from bench.worlds.__main__ import execute
+from bench.worlds import _peer_processes, engine
+from gossipbook.experiments import scenario
+from gossipbook.experiments.scenario import ROOT
+from gossipbook.experiments.worlds import _platform
+from gossipbook.experiments.worlds.__main__ import execute
 
 LIKE_WINDOWS = """
 import os, signal, sys, tarfile
@@ -50,7 +51,7 @@ def test_scenario_runs_and_all_harnesses_load_without_posix_calls(tmp_path: Path
     pytest.importorskip("matplotlib")
     (tmp_path / "sitecustomize.py").write_text(LIKE_WINDOWS)
     program = (
-        "import sys; from bench import scenario, __main__; "
+        "import sys; from gossipbook.experiments import scenario, __main__; "
         "assert sys.modules['resource'] is None; "
         "[scenario.load(name) for name in scenario.names()]; __main__.main()"
     )

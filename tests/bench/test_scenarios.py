@@ -6,9 +6,9 @@ import sys
 import pytest
 from support.repetition import repeated
 
-from bench import scenario
-from bench.__main__ import main
-from bench.measures import CAPTIONS
+from gossipbook.experiments import scenario
+from gossipbook.experiments.command_line import main
+from gossipbook.experiments.measures import CAPTIONS
 
 IN_CI = ["convergence", "capacity", "faults", "finality", "fork", "network", "relay", "topologies"]
 OTHERS = [name for name in scenario.names() if name not in IN_CI]

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from bench.rows import Row
+from gossipbook.experiments.rows import Row
 
 
 def row(*, commit: str = "new", seed: int = 1, **values: Any) -> Row:

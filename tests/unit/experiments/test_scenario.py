@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.scenario import Scenario, ScenarioError, load, parse_change
-from bench.worlds import tables
+from gossipbook.experiments.scenario import Scenario, ScenarioError, load, parse_change
+from gossipbook.experiments.worlds import tables
 
 TEXT = """
 about = "A question"

@@ -30,9 +30,7 @@ from time import monotonic, time
 from typing import Any, NamedTuple
 from zipfile import ZIP_DEFLATED, ZipFile
 
-from bench.scenario import ScenarioError
-
-ROOT = Path(__file__).resolve().parent.parent
+from gossipbook.experiments.scenario import ROOT, ScenarioError
 
 Row = dict[str, Any]
 
@@ -89,6 +87,7 @@ def archive_code(commit: str | None = None, *, own: Path | None = None) -> Code:
             )
         with ZipFile(io.BytesIO(package)) as old:
             files |= {path: old.read(path) for path in old.namelist() if not path.endswith("/")}
+    files |= _files(ROOT / "gossipbook" / "experiments")
     if own is not None:
         files["bench/worlds/_own.py"] = own.read_bytes()
     digest = sha256(repr(sorted(files.items())).encode()).hexdigest()[:12]
@@ -122,7 +121,7 @@ def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
     folder = _unpacked(archive, digest)
     path = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
     process = subprocess.Popen(
-        [sys.executable, "-m", "bench.worlds"],
+        [sys.executable, "-m", "gossipbook.experiments.worlds"],
         cwd=folder,
         env={**os.environ, "PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": ""},
         stdin=subprocess.PIPE,

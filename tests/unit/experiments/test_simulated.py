@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 import gossipbook as gb
-from bench import scenario
-from bench.worlds import Measures, simulated
-from bench.worlds._events import churn
-from bench.worlds._watching import time_to_stabilize_s
+from gossipbook.experiments import scenario
+from gossipbook.experiments.worlds import Measures, simulated
+from gossipbook.experiments.worlds._events import churn
+from gossipbook.experiments.worlds._watching import time_to_stabilize_s
 from gossipbook.log.seal import Vote
 from gossipbook.protocol import messages
 from gossipbook.randomness import SeededRandom

@@ -16,7 +16,7 @@ from pathlib import Path
 from time import process_time
 from timeit import repeat
 
-from bench.worlds import Unsupported
+from gossipbook.experiments.worlds import Unsupported
 from gossipbook.identity import Keypair, verify
 
 ABSENT = nan

@@ -16,10 +16,10 @@ from zipfile import ZipFile
 
 import pytest
 
-from bench import rows
-from bench.__main__ import main
-from bench.rows import Rows, Run, archive_code
-from bench.scenario import WORLDS, ScenarioError
+from gossipbook.experiments import rows
+from gossipbook.experiments.command_line import main
+from gossipbook.experiments.rows import Rows, Run, archive_code
+from gossipbook.experiments.scenario import WORLDS, ScenarioError
 
 SCENARIO = """
 sweep = { peers = [2, 3, 4] }

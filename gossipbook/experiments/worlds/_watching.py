@@ -19,10 +19,9 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 import gossipbook as gb
-from bench.worlds import Measures
-from bench.worlds._platform import signature_check_us
-from bench.worlds._requests import percentile
-from bench.worlds._uptimes import Uptimes
+from gossipbook.experiments.worlds import Measures, percentile
+from gossipbook.experiments.worlds._platform import signature_check_us
+from gossipbook.experiments.worlds._uptimes import Uptimes
 from gossipbook.log.seal import Vote
 from gossipbook.replica.replica import Replica
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.scenario import ScenarioError, load
+from gossipbook.experiments.scenario import ScenarioError, load
 
 
 @pytest.mark.parametrize("value", ["true", "[[1]]", "[{}, 1]"])

@@ -14,9 +14,9 @@ from statistics import median
 from textwrap import wrap
 from typing import Any
 
-from bench.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
-from bench.rows import Row, median_or_none
-from bench.scenario import ScenarioError, flat, is_setting
+from gossipbook.experiments.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
+from gossipbook.experiments.rows import Row, median_or_none
+from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
 
 LABELS = "run", "scenario", "world", "commit", "seed"
 """The fields that identify a row, as opposed to its settings and measures."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from math import log, log2
 from typing import Any, NamedTuple
 
-from bench.worlds._theory import push_rounds
+from gossipbook.experiments.worlds._theory import push_rounds
 
 
 class Caption(NamedTuple):

@@ -13,7 +13,7 @@ from math import isnan
 from threading import Thread
 from typing import Any
 
-from bench.worlds import Measures, MissingFeature, Unsupported
+from gossipbook.experiments.worlds import Measures, MissingFeature, Unsupported, module_of
 
 
 def main() -> None:
@@ -30,7 +30,7 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
     "lacks" if a required feature is missing, and "error" otherwise.
     """
     try:
-        world = import_module(f"bench.worlds.{request['world']}")
+        world = import_module(module_of(request["world"]))
         return {"measures": _without_nan(world.run(request["settings"], request["seed"]))}
     except Exception as error:
         return _failure(error)

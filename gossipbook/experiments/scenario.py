@@ -37,10 +37,13 @@ from pathlib import Path
 from typing import Any
 
 from gossipbook.errors import UsageError
+from gossipbook.experiments.worlds import module_of
 from gossipbook.util.toml import read_table
 
-FOLDER = Path(__file__).resolve().parent / "scenarios"
-WORLDS = Path(__file__).resolve().parent / "worlds"
+ROOT = Path(__file__).resolve().parents[2]
+"""The folder that contains the package. A checkout adds scenarios and harnesses in ``bench``."""
+FOLDER = ROOT / "bench" / "scenarios"
+WORLDS = ROOT / "bench" / "worlds"
 GROUPS = {
     "start": "Start here",
     "gossip": "Gossip and faults, in simulated time",
@@ -138,10 +141,10 @@ def parse_change(text: str) -> tuple[str, list[Any]]:
 
 def import_world(name: str) -> Any:
     """Import a harness: a module that defines ``SETTINGS`` and ``run(settings, seed)``."""
-    known = sorted(path.stem for path in WORLDS.glob("*.py") if path.stem[0] != "_")
+    known = sorted({"simulated", *(path.stem for path in WORLDS.glob("[a-z]*.py"))})
     if name not in known:
         raise ScenarioError(f"unknown world {name!r}; use one of {', '.join(known)}")
-    return import_module(f"bench.worlds.{name}")
+    return import_module(module_of(name))
 
 
 def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:

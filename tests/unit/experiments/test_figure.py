@@ -9,10 +9,10 @@ import pytest
 from support.bench_rows import ROWS, row
 from support.repetition import repeated
 
-from bench import scenario
-from bench.figure import STYLE, draw_figure, draw_grid, save_figure
-from bench.rows import Row
-from bench.show import view_of
+from gossipbook.experiments import scenario
+from gossipbook.experiments.figure import STYLE, draw_figure, draw_grid, save_figure
+from gossipbook.experiments.rows import Row
+from gossipbook.experiments.show import view_of
 
 style = pytest.importorskip("matplotlib.style")
 pytestmark = pytest.mark.long

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 import gossipbook as gb
-from bench.worlds._topologies import grid, random_graph, ring
+from gossipbook.experiments.worlds._topologies import grid, random_graph, ring
 from gossipbook.randomness import SeededRandom
 
 

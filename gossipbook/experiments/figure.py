@@ -19,11 +19,11 @@ from statistics import mean, median
 from textwrap import wrap
 from typing import Any
 
-from bench.measures import MODELS, REFERENCES, Caption, caption
-from bench.rows import Row
-from bench.scenario import ScenarioError
-from bench.show import View, grouped, is_list, is_number, median_and_range, pooled
-from bench.worlds import tables
+from gossipbook.experiments.measures import MODELS, REFERENCES, Caption, caption
+from gossipbook.experiments.rows import Row
+from gossipbook.experiments.scenario import ScenarioError
+from gossipbook.experiments.show import View, grouped, is_list, is_number, median_and_range, pooled
+from gossipbook.experiments.worlds import tables
 
 Part = tuple[View, Sequence[Row]]
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from support.bench_rows import ROWS, row
 
-from bench.rows import Row
-from bench.scenario import ScenarioError
-from bench.show import grouped, print_table, view_of
+from gossipbook.experiments.rows import Row
+from gossipbook.experiments.scenario import ScenarioError
+from gossipbook.experiments.show import grouped, print_table, view_of
 
 
 def cells(capsys: pytest.CaptureFixture[str], count: int) -> list[list[str]]:

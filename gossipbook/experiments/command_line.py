@@ -1,0 +1,292 @@
+"""Benchmark command line: runs a scenario, stores its rows, and shows a table and a figure.
+
+python -m bench list
+python -m bench run convergence
+python -m bench run spread --set gossip.fanout=3,5 --set link.loss=0.2 --seeds 10 --jobs 2
+python -m bench show spread --x peers --y all_s --save figure.pdf
+python -m bench rows spread --csv > spread.csv
+python -m bench [--small]                run every scenario in sequence
+"""
+
+from __future__ import annotations
+
+import argparse
+import csv
+import io
+import json
+import os
+import re
+import sys
+from dataclasses import is_dataclass
+from functools import partial
+from pathlib import Path
+from textwrap import fill
+from typing import Any
+
+from gossipbook.experiments import scenario
+from gossipbook.experiments.figure import save_figure, save_grid
+from gossipbook.experiments.rows import Row, Rows, Run, archive_codes, execute_runs
+from gossipbook.experiments.scenario import ScenarioError
+from gossipbook.experiments.show import measures_of, print_table, view_of
+from gossipbook.util.csv_writer import escape_formulas
+from gossipbook.util.terminal import escape_controls, escaping_output
+
+PROGRAM = "gossipbook.experiments"
+RESULTS = scenario.ROOT / "bench" / "results"
+_report = partial(print, "   ", file=sys.stderr, flush=True)
+
+
+def main(arguments: list[str] | None = None, *, program: str = PROGRAM) -> None:
+    """Parse the arguments, run the command, and exit with its status."""
+    try:
+        with escaping_output():
+            options = parser(program).parse_args(arguments)
+            sys.exit(not options.act(options))
+    except ScenarioError as error:
+        sys.exit(escape_controls(f"{program}: {error}"))
+    except ModuleNotFoundError as error:  # matplotlib, or distributed
+        sys.exit(f"{program}: {error}; pip install -e '.[bench,dask]'")
+    except BrokenPipeError:  # the reader of the pipe, such as `head`, has exited
+        os._exit(0)
+    except KeyboardInterrupt:
+        sys.exit("interrupted; run the same command again to resume")
+
+
+def run(options: argparse.Namespace) -> bool:
+    """Execute the missing runs and show the results. Return whether all runs succeeded."""
+    selected = scenario.load(options.scenario, small=options.small)
+    selected = selected.with_values(map(scenario.parse_change, options.set))
+    selected = selected.with_seeds(selected.seeds if options.seeds is None else options.seeds)
+    codes = archive_codes(options.against, own=selected.own)
+    runs = [  # interleave the commits
+        Run(selected.world, settings, seed, code)
+        for settings in selected.combinations()
+        for seed in range(1, selected.seeds + 1)
+        for code in codes
+    ]
+    rows = stored_rows(options)
+    rows.record_query(runs)
+    distinct = {item.id: item for item in reversed(runs)}
+    todo = [item for item in runs if distinct[item.id] is item and item.id not in rows.by_run]
+    _report(f"{selected.name}: {len(distinct)} runs, {len(distinct) - len(todo)} already stored")
+    for code in codes[1:]:
+        if code.digest == codes[0].digest:
+            _report(
+                f"{code.commit} has the same package as the checkout, so both use the same runs"
+            )
+    problems: list[str] = []
+
+    def done(item: Run, result: dict[str, Any]) -> None:
+        if "measures" in result:
+            rows.add(selected.name, item, result["measures"])
+        elif "lacks" in result:
+            problems.append(f"{item.code.commit} lacks {result['lacks']}")
+        else:
+            problems.append(result["error"])
+
+    usual_jobs = (os.cpu_count() or 1) if selected.parallel else 1
+    jobs = usual_jobs if options.jobs is None else max(1, options.jobs)
+    execute_runs(todo, jobs=jobs, dask=options.dask, on_result=done, report=_report)
+    for problem in dict.fromkeys(problems):
+        print(f"{problems.count(problem)} runs are missing: {problem}")
+    if rows.latest():
+        options.save = options.save or rows.path.parent / _figure_name(options, selected.name)
+        show(options)
+    return not problems
+
+
+def show(options: argparse.Namespace) -> bool:
+    """Print the table and save the figure of the scenario's most recent ``run`` command."""
+    rows, selected = stored_rows(options).latest(lists=True), scenario.load(options.scenario)
+    has_panels = rows and all(row.get("case") in selected.panels for row in rows)
+    if has_panels and not (options.x or options.y or options.by):
+        _show_panels(selected, rows, options)
+    else:
+        _show_view(selected.show, rows, options)
+    return True
+
+
+def _show_panels(selected: scenario.Scenario, rows: list[Row], options: argparse.Namespace) -> None:
+    """Print a table for each panel, and save one figure of them all."""
+    parts = []
+    for case, wanted in selected.panels.items():
+        if own_rows := [row for row in rows if row["case"] == case]:
+            view = view_of(own_rows, wanted)
+            print(view.title or case)
+            print_table(view, own_rows)
+            parts += [(view, own_rows)] if view.y else []
+    if options.save is not None and parts:
+        save_grid(selected.show.get("title", ""), parts, options.save, width_in=options.width)
+        print(f"figure: {options.save}", flush=True)
+
+
+def _show_view(wanted: dict[str, Any], rows: list[Row], options: argparse.Namespace) -> None:
+    """Print one table and save its figure. The options override the scenario's ``show``."""
+    if options.y:  # the scenario's columns, lines and scales apply only to its default measures
+        wanted = {name: wanted[name] for name in ("x", "by", "labels") if name in wanted}
+        wanted["y"] = options.y.split(",")
+    if options.by and rows and not any(options.by in row for row in rows):
+        raise ScenarioError(
+            f"--by {options.by}: no run has this setting; `list SCENARIO` shows the settings"
+        )
+    view = view_of(
+        rows, wanted | {key: value for key in ("x", "by") if (value := vars(options)[key])}
+    )
+    print_table(view, rows)
+    if "y" not in wanted:
+        print(fill(f"--y can be {', '.join(measures_of(rows))}", 100), end="\n\n")
+    if options.save is not None and not view.y:
+        print("no figure: these runs have no values to draw; choose other measures with --y")
+    elif options.save is not None:
+        save_figure(view, rows, options.save, width_in=options.width)
+        print(f"figure: {options.save}", flush=True)
+
+
+def print_rows(options: argparse.Namespace) -> bool:
+    """Print the rows of the most recent ``run`` command, or with ``--all`` every stored row."""
+    rows = stored_rows(options)
+    selected = list(rows.by_run.values()) if options.all else rows.latest()
+    if not selected:
+        raise ScenarioError(f"{rows.path} has no rows yet; use `run` first")
+    if not options.csv:
+        print("\n".join(map(json.dumps, selected)))
+        return True
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(newline="")  # csv ends its own lines, also on Windows
+    writer = csv.DictWriter(sys.stdout, dict.fromkeys(name for row in selected for name in row))
+    writer.writerow({name: escape_formulas(name) for name in writer.fieldnames})
+    for row in selected:
+        texts = {name: escape_formulas(cell) for name, cell in row.items() if isinstance(cell, str)}
+        writer.writerow(row | texts)
+    return True
+
+
+def print_list(options: argparse.Namespace) -> bool:
+    """Print the built-in scenarios, or the settings of one scenario."""
+    if options.scenario is None:
+        scenarios = [scenario.load(name) for name in scenario.names()]
+        for group, heading in scenario.GROUPS.items():
+            if lines := [
+                f"  {item.name:<14}{item.about}" for item in scenarios if item.group == group
+            ]:
+                print(heading, *lines, sep="\n", end="\n\n")
+        return True
+    selected = scenario.load(options.scenario)
+    print(f"{selected.about}\n\n--set NAME=VALUE,VALUE changes:")
+    for name in dict.fromkeys(name for settings in selected.combinations() for name in settings):
+        values = dict.fromkeys(
+            json.dumps(settings.get(name)) for settings in selected.combinations()
+        )
+        print(f"  {name:<24}{', '.join(values)}")
+    for name, value in scenario.import_world(selected.world).SETTINGS.items():
+        if isinstance(value, type) and is_dataclass(value):
+            print(f"  {name + '.FIELD':<24}any field of {value.__module__}.{value.__name__}")
+    return True
+
+
+def run_all(options: argparse.Namespace) -> bool:
+    """Run every scenario in sequence. Return whether all runs succeeded."""
+    complete, results = True, {}
+    for name in options.only or scenario.names():
+        print(f"{'=' * 78}\n{name}: {scenario.load(name).about}\n{'=' * 78}", flush=True)
+        command = ["run", name, *["--small"] * options.small]
+        run_options = parser().parse_args(command)
+        run_options.jobs = options.jobs
+        complete &= run(run_options)
+        results[name] = stored_rows(run_options).latest(lists=True)
+    if options.json is not None:
+        options.json.write_text(json.dumps(results, indent=2) + "\n")
+    return complete
+
+
+def stored_rows(options: argparse.Namespace) -> Rows:
+    """Return a scenario's stored rows. The default folder is ``bench/results`` for a built-in
+    scenario, and the scenario file's folder for a custom one.
+    """
+    path = Path(options.scenario)
+    folder = options.results or (path.parent if path.suffix == ".toml" else RESULTS)
+    return Rows(folder / f"{path.stem}.jsonl")
+
+
+def _figure_name(options: argparse.Namespace, name: str) -> str:
+    """Return the figure's file name. The name includes the command-line options, so that figures
+    drawn with different options do not overwrite each other.
+    """
+    changes = [*options.set, *(f"against {commit}" for commit in options.against)]
+    changes += [f"{key} {getattr(options, key)}" for key in ("seeds", "x", "y", "by")]
+    changes = [name, *(change for change in changes if not change.endswith(" None"))]
+    text = "-".join([*changes, *["small"] * options.small])
+    return re.sub(r"[^\w.=,-]+", "-", text)[:120] + ".png"
+
+
+def parser(program: str = PROGRAM) -> argparse.ArgumentParser:
+    """Build the argument parser."""
+    top = argparse.ArgumentParser(
+        prog=f"python -m {program}",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    top.set_defaults(act=run_all)
+    top.add_argument("--only", nargs="+", metavar="NAME", help="run only these scenarios")
+    top.add_argument("--json", type=Path, metavar="FILE", help="also save all rows to this file")
+    commands = top.add_subparsers(title="commands", metavar="")
+
+    listing = commands.add_parser("list", help="list the scenarios, or the settings of one")
+    listing.set_defaults(act=print_list)
+    listing.add_argument("scenario", nargs="?")
+
+    running = commands.add_parser("run", help="run a scenario, reusing stored results")
+    running.set_defaults(act=run)
+    add = running.add_argument
+    add(
+        "--set",
+        action="append",
+        default=[],
+        metavar="NAME=A,B",
+        help="sweep a setting over these values",
+    )
+    add(
+        "--against",
+        action="append",
+        default=[],
+        metavar="COMMIT",
+        help="also run this commit's package, and print ratios",
+    )
+    add("--seeds", type=int, metavar="N", help="repeat each run with seeds 1 to N")
+    add("--dask", metavar="ADDRESS", help="run on this Dask cluster")
+    for command in (top, running):
+        command.add_argument(
+            "--small", action="store_true", help="use fewer peers, orders and seeds"
+        )
+        command.add_argument(
+            "--jobs",
+            type=int,
+            metavar="N",
+            help="parallel runs (default: 1, or one per core if the scenario is `parallel`)",
+        )
+
+    showing = commands.add_parser("show", help="show the latest results as table and figure")
+    showing.set_defaults(act=show)
+    printing = commands.add_parser("rows", help="print the latest results as JSON lines")
+    printing.set_defaults(act=print_rows)
+    printing.add_argument("--csv", action="store_true", help="print CSV")
+    printing.add_argument("--all", action="store_true", help="include all stored rows")
+    for command in (running, showing, printing):
+        command.add_argument("scenario", help="a name from `list`, or a .toml file")
+        command.add_argument(
+            "--results", type=Path, metavar="DIR", help="directory for rows and figures"
+        )
+    for command in (running, showing):
+        add = command.add_argument
+        add("--x", metavar="NAME", help="setting on the x axis")
+        add("--y", metavar="NAME,NAME", help="measures to plot, one panel each")
+        add("--by", metavar="NAME", help="draw a line for each value of this setting")
+        add("--save", type=Path, metavar="FILE", help="save the figure as .png, .svg or .pdf")
+        add(
+            "--width",
+            type=float,
+            default=3.5,
+            metavar="INCHES",
+            help="figure width (default: 3.5, one column of a paper)",
+        )
+    return top

@@ -1,0 +1,40 @@
+"""Benchmark harnesses. The scenario key ``world`` selects a module with ``SETTINGS`` and ``run``.
+
+``SETTINGS`` maps each setting to its default. A dict is a table; a dataclass makes its fields
+optional settings; and ``[{}]`` declares a list of tables, which ``tables`` reads. ``run(settings,
+seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or lists for time
+series and distributions. ``bench/README.md`` defines the measures.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+Measures = dict[str, Any]
+
+
+class MissingFeature(Exception):
+    """The package under test (``--against``) or the environment lacks a required feature."""
+
+
+class Unsupported(Exception):
+    """The harness cannot run on this operating system. The message is shown to the user."""
+
+
+def module_of(world: str) -> str:
+    """Return the name of a harness's module. All but the simulator's exist only in a checkout."""
+    return f"{__name__ if world == 'simulated' else 'bench.worlds'}.{world}"
+
+
+def tables(settings: dict[str, Any], name: str) -> list[dict[str, Any]]:
+    """Rebuild a list of tables from its flattened settings, such as ``at.0.do``."""
+    found: dict[int, dict[str, Any]] = {}
+    for key, value in settings.items():
+        match key.split(".", 2):
+            case [first, index, part] if first == name:
+                found.setdefault(int(index), {})[part] = value
+    return [found[index] for index in sorted(found)]
+
+
+def percentile(values: Sequence[float], percent: int) -> float:
+    """Return the given percentile by the nearest-rank method."""
+    return sorted(values)[max(-(-len(values) * percent // 100), 1) - 1]
