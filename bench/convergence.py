@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 
 from gossipbook.experiments.command_line import parser, stored_rows
+from gossipbook.experiments.rows import without_infinity
 from gossipbook.experiments.scenario import ScenarioError
 
 EXPERIMENTS = ("spread", "loss", "partition", "bytes")
@@ -62,7 +63,9 @@ def main(arguments: list[str] | None = None) -> None:
             own_parser.error(str(error))
         results[name] = stored_rows(run_options).latest(lists=True)
     if options.json is not None:
-        options.json.write_text(json.dumps({"convergence": results}, indent=2) + "\n")
+        options.json.write_text(
+            json.dumps({"convergence": without_infinity(results)}, indent=2) + "\n"
+        )
     sys.exit(not complete)
 
 

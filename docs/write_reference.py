@@ -38,6 +38,7 @@ PRIVATE_CONSTRUCTORS = {
     "gossipbook.PeerStatistics",
     "gossipbook.Receipt",
     "gossipbook.Subscription",
+    "gossipbook.experiments.Results",
     "gossipbook.sim.SimulatedPeer",
     "gossipbook.testing.LiveCluster",
     "gossipbook.gossip.outbox.GossipStatistics",

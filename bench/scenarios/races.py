@@ -25,4 +25,4 @@ def play(cluster: Any, random: SeededRandom) -> Measures:
                 seen.append((bot, order_id))
         cluster.run_for(1)
     lost = sum(bot.order(order_id).state != "filled" for bot, order_id in seen)
-    return {"fills_seen": len(seen), "fills_taken_back": lost / max(1, len(seen))}
+    return {"fills_seen": len(seen), "fills_taken_back": lost / len(seen) if seen else None}

@@ -11,8 +11,8 @@ from typing import Any
 
 import gossipbook as gb
 from bench.worlds import Measures
+from gossipbook.experiments.worlds._flow import SYMBOL, random_order
 from gossipbook.experiments.worlds._platform import peak_memory_bytes, resident_bytes
-from gossipbook.experiments.worlds.simulated import SYMBOL, random_order
 from gossipbook.randomness import SeededRandom
 
 SETTINGS: dict[str, Any] = {

@@ -1,11 +1,10 @@
-"""Benchmark command line: runs a scenario, stores its rows, and shows a table and a figure.
+"""Runs a scenario, stores its rows, and shows a table and a figure.
 
-python -m bench list
-python -m bench run convergence
-python -m bench run spread --set gossip.fanout=3,5 --set link.loss=0.2 --seeds 10 --jobs 2
-python -m bench show spread --x peers --y all_s --save figure.pdf
-python -m bench rows spread --csv > spread.csv
-python -m bench [--small]                run every scenario in sequence
+run study.toml --set gossip.fanout=3,5 --set link.loss=0.2 --seeds 10 --jobs 2
+show study.toml --x peers --y all_s --save figure.pdf
+rows study.toml --csv > study.csv
+
+In a checkout, `list` shows the built-in scenarios. Without a command, all of them run.
 """
 
 from __future__ import annotations
@@ -18,22 +17,22 @@ import os
 import re
 import sys
 from dataclasses import is_dataclass
-from functools import partial
 from pathlib import Path
 from textwrap import fill
 from typing import Any
 
+from gossipbook.errors import UsageError
 from gossipbook.experiments import scenario
 from gossipbook.experiments.figure import save_figure, save_grid
-from gossipbook.experiments.rows import Row, Rows, Run, archive_codes, execute_runs
+from gossipbook.experiments.rows import Row, Rows, without_infinity
 from gossipbook.experiments.scenario import ScenarioError
-from gossipbook.experiments.show import measures_of, print_table, view_of
+from gossipbook.experiments.show import measures_of, overridden, panel_views, print_table, view_of
+from gossipbook.experiments.study import COLUMN_WIDTH_IN, complete
 from gossipbook.util.csv_writer import escape_formulas
 from gossipbook.util.terminal import escape_controls, escaping_output
 
 PROGRAM = "gossipbook.experiments"
 RESULTS = scenario.ROOT / "bench" / "results"
-_report = partial(print, "   ", file=sys.stderr, flush=True)
 
 
 def main(arguments: list[str] | None = None, *, program: str = PROGRAM) -> None:
@@ -41,11 +40,15 @@ def main(arguments: list[str] | None = None, *, program: str = PROGRAM) -> None:
     try:
         with escaping_output():
             options = parser(program).parse_args(arguments)
+            if options.act is not run_all and (options.only or options.json):
+                raise ScenarioError("--only and --json apply without a command; remove them")
+            if not (vars(options).get("scenario") or scenario.names()):
+                raise ScenarioError("only a checkout has built-in scenarios; use `run FILE.toml`")
             sys.exit(not options.act(options))
-    except ScenarioError as error:
+    except UsageError as error:
         sys.exit(escape_controls(f"{program}: {error}"))
     except ModuleNotFoundError as error:  # matplotlib, or distributed
-        sys.exit(f"{program}: {error}; pip install -e '.[bench,dask]'")
+        sys.exit(f"{program}: {error}; install gossipbook with the extras experiments and dask")
     except BrokenPipeError:  # the reader of the pipe, such as `head`, has exited
         os._exit(0)
     except KeyboardInterrupt:
@@ -57,38 +60,12 @@ def run(options: argparse.Namespace) -> bool:
     selected = scenario.load(options.scenario, small=options.small)
     selected = selected.with_values(map(scenario.parse_change, options.set))
     selected = selected.with_seeds(selected.seeds if options.seeds is None else options.seeds)
-    codes = archive_codes(options.against, own=selected.own)
-    runs = [  # interleave the commits
-        Run(selected.world, settings, seed, code)
-        for settings in selected.combinations()
-        for seed in range(1, selected.seeds + 1)
-        for code in codes
-    ]
     rows = stored_rows(options)
-    rows.record_query(runs)
-    distinct = {item.id: item for item in reversed(runs)}
-    todo = [item for item in runs if distinct[item.id] is item and item.id not in rows.by_run]
-    _report(f"{selected.name}: {len(distinct)} runs, {len(distinct) - len(todo)} already stored")
-    for code in codes[1:]:
-        if code.digest == codes[0].digest:
-            _report(
-                f"{code.commit} has the same package as the checkout, so both use the same runs"
-            )
-    problems: list[str] = []
-
-    def done(item: Run, result: dict[str, Any]) -> None:
-        if "measures" in result:
-            rows.add(selected.name, item, result["measures"])
-        elif "lacks" in result:
-            problems.append(f"{item.code.commit} lacks {result['lacks']}")
-        else:
-            problems.append(result["error"])
-
-    usual_jobs = (os.cpu_count() or 1) if selected.parallel else 1
-    jobs = usual_jobs if options.jobs is None else max(1, options.jobs)
-    execute_runs(todo, jobs=jobs, dask=options.dask, on_result=done, report=_report)
-    for problem in dict.fromkeys(problems):
-        print(f"{problems.count(problem)} runs are missing: {problem}")
+    problems = complete(
+        selected, rows, jobs=options.jobs, dask=options.dask, against=options.against
+    )
+    for problem in problems:
+        print(problem)
     if rows.latest():
         options.save = options.save or rows.path.parent / _figure_name(options, selected.name)
         show(options)
@@ -97,7 +74,8 @@ def run(options: argparse.Namespace) -> bool:
 
 def show(options: argparse.Namespace) -> bool:
     """Print the table and save the figure of the scenario's most recent ``run`` command."""
-    rows, selected = stored_rows(options).latest(lists=True), scenario.load(options.scenario)
+    rows = stored_rows(options).latest(lists=True, missing=True)
+    selected = scenario.load(options.scenario)
     has_panels = rows and all(row.get("case") in selected.panels for row in rows)
     if has_panels and not (options.x or options.y or options.by):
         _show_panels(selected, rows, options)
@@ -109,12 +87,10 @@ def show(options: argparse.Namespace) -> bool:
 def _show_panels(selected: scenario.Scenario, rows: list[Row], options: argparse.Namespace) -> None:
     """Print a table for each panel, and save one figure of them all."""
     parts = []
-    for case, wanted in selected.panels.items():
-        if own_rows := [row for row in rows if row["case"] == case]:
-            view = view_of(own_rows, wanted)
-            print(view.title or case)
-            print_table(view, own_rows)
-            parts += [(view, own_rows)] if view.y else []
+    for case, (view, own_rows) in panel_views(selected.panels, rows).items():
+        print(view.title or case)
+        print_table(view, own_rows)
+        parts += [(view, own_rows)] if view.y else []
     if options.save is not None and parts:
         save_grid(selected.show.get("title", ""), parts, options.save, width_in=options.width)
         print(f"figure: {options.save}", flush=True)
@@ -122,16 +98,13 @@ def _show_panels(selected: scenario.Scenario, rows: list[Row], options: argparse
 
 def _show_view(wanted: dict[str, Any], rows: list[Row], options: argparse.Namespace) -> None:
     """Print one table and save its figure. The options override the scenario's ``show``."""
-    if options.y:  # the scenario's columns, lines and scales apply only to its default measures
-        wanted = {name: wanted[name] for name in ("x", "by", "labels") if name in wanted}
-        wanted["y"] = options.y.split(",")
+    changes = {"x": options.x, "y": options.y and options.y.split(","), "by": options.by}
+    wanted = overridden(wanted, {key: value for key, value in changes.items() if value})
     if options.by and rows and not any(options.by in row for row in rows):
         raise ScenarioError(
             f"--by {options.by}: no run has this setting; `list SCENARIO` shows the settings"
         )
-    view = view_of(
-        rows, wanted | {key: value for key in ("x", "by") if (value := vars(options)[key])}
-    )
+    view = view_of(rows, wanted)
     print_table(view, rows)
     if "y" not in wanted:
         print(fill(f"--y can be {', '.join(measures_of(rows))}", 100), end="\n\n")
@@ -186,17 +159,17 @@ def print_list(options: argparse.Namespace) -> bool:
 
 def run_all(options: argparse.Namespace) -> bool:
     """Run every scenario in sequence. Return whether all runs succeeded."""
-    complete, results = True, {}
+    succeeded, results = True, {}
     for name in options.only or scenario.names():
         print(f"{'=' * 78}\n{name}: {scenario.load(name).about}\n{'=' * 78}", flush=True)
         command = ["run", name, *["--small"] * options.small]
         run_options = parser().parse_args(command)
         run_options.jobs = options.jobs
-        complete &= run(run_options)
+        succeeded &= run(run_options)
         results[name] = stored_rows(run_options).latest(lists=True)
     if options.json is not None:
-        options.json.write_text(json.dumps(results, indent=2) + "\n")
-    return complete
+        options.json.write_text(json.dumps(without_infinity(results), indent=2) + "\n")
+    return succeeded
 
 
 def stored_rows(options: argparse.Namespace) -> Rows:
@@ -254,12 +227,17 @@ def parser(program: str = PROGRAM) -> argparse.ArgumentParser:
     )
     add("--seeds", type=int, metavar="N", help="repeat each run with seeds 1 to N")
     add("--dask", metavar="ADDRESS", help="run on this Dask cluster")
-    for command in (top, running):
+    # Without a default of its own, `run` keeps the options that precede it.
+    for command, default in ((top, None), (running, argparse.SUPPRESS)):
         command.add_argument(
-            "--small", action="store_true", help="use fewer peers, orders and seeds"
+            "--small",
+            action="store_true",
+            default=default or False,
+            help="use fewer peers, orders and seeds",
         )
         command.add_argument(
             "--jobs",
+            default=default,
             type=int,
             metavar="N",
             help="parallel runs (default: 1, or one per core if the scenario is `parallel`)",
@@ -285,7 +263,7 @@ def parser(program: str = PROGRAM) -> argparse.ArgumentParser:
         add(
             "--width",
             type=float,
-            default=3.5,
+            default=COLUMN_WIDTH_IN,
             metavar="INCHES",
             help="figure width (default: 3.5, one column of a paper)",
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import log, log2
+from math import isinf, log, log2
 from typing import Any, NamedTuple
 
 from gossipbook.experiments.worlds._theory import push_rounds
@@ -26,6 +26,8 @@ class Caption(NamedTuple):
             return " to ".join(dict.fromkeys(map(self.format_value, value)))
         if isinstance(value, bool) or not isinstance(value, int | float):
             return str(value)
+        if isinf(value):
+            return "never" if value > 0 else str(value)
         if self.unit == "%":
             return f"{100 * value:.3g}"
         if value == int(value):
@@ -48,6 +50,7 @@ MEASURES = {
     "delivery_s": Caption("delivery time", "s"),
     "late_share": Caption("deliveries late by 1 s", "%"),
     "repaired_s": Caption("time to last late delivery", "s"),
+    "left_out": Caption("orders left out"),
     "bytes_per_delivery": Caption("bytes per delivery"),
     "first_bytes": Caption("new entries", "bytes per delivery"),
     "again_bytes": Caption("duplicate entries", "bytes per delivery"),
@@ -178,7 +181,7 @@ MEASURES = {
     "mean_degree": Caption("mean links per peer"),
     "highest_degree": Caption("maximum links"),
 }
-"""The axis label and unit of each measure. README.md defines the measures."""
+"""The axis label and unit of each measure."""
 SETTINGS = {
     "peers": Caption("peers, N"),
     "members": Caption("genesis with members"),

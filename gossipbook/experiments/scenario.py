@@ -1,25 +1,6 @@
-"""Benchmark scenarios: parses a TOML file with settings, sweeps and cases into a list of runs.
+"""Scenarios: parses settings, sweeps and cases, from TOML or a mapping, into a list of runs.
 
-    about = "How soon does an order reach every peer?"
-    world = "simulated"             # the harness: a module in bench/worlds, which defines SETTINGS
-    seeds = 5                       # seeds 1 to 5
-    peers = 32                      # settings of the harness, which may be in tables
-    link = { loss = 0.1 }
-    sweep = { gossip.fanout = [3, 5] }            # every combination is run
-    cases = [{ peers = 8, orders = 100 }, { peers = 100, orders = 20 }]  # settings varied together
-    show = { x = "peers", y = ["all_s"], by = "gossip.fanout" } # see show.py and figure.py
-    small = { seeds = 1, peers = 8 }              # overrides for --small
-    python = "mine.py"              # custom functions, for harnesses that support them
-    group = "gossip"                # a built-in scenario's heading in `bench list`: see GROUPS
-    parallel = true                 # only simulated time is measured: --jobs defaults to all cores
-
-A figure of several experiments has a table for each. Its keys override those above:
-
-    [[panels]]
-    case = "loss"                   # a distinct name
-    sweep = { link.loss = [0, 0.2] }
-    show = { title = "Under message loss", x = "link.loss" }
-
+``docs/reference/experiments.md`` defines the keys.
 After parsing, settings are flat: ``link.loss`` is a single key.
 """
 
@@ -27,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from difflib import get_close_matches
 from functools import cache
@@ -37,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from gossipbook.errors import UsageError
+from gossipbook.experiments.python_values import Converter, takes_function
 from gossipbook.experiments.worlds import module_of
 from gossipbook.util.toml import read_table
 
@@ -53,11 +35,12 @@ GROUPS = {
     "": "Other",
 }
 """The values of a scenario's ``group`` with their headings, in the order of ``bench list``."""
+WHOLE_SCENARIO_KEYS = "seeds", "world", "python", "inputs", "parallel"
 
 Settings = dict[str, Any]
 
 
-class ScenarioError(Exception):
+class ScenarioError(UsageError):
     """A scenario or command-line option is invalid. The message gives the valid choices."""
 
 
@@ -79,16 +62,23 @@ class Scenario:
     parallel: bool = False
     panels: dict[str, dict[str, Any]] = field(default_factory=dict)
     """The ``show`` of each panel, by the ``case`` of its runs."""
+    folder: Path = Path()
+    """The folder of the user's modules and ``inputs``."""
+    inputs: Sequence[str] = ()
+    pickles: dict[str, str] = field(default_factory=dict)
+    """The functions that no module has, by name."""
+    given: Sequence[tuple[str, Any]] = ()
+    """The settings and values that the user has given, which the runs must use."""
+    notices: Sequence[str] = ()
 
     def combinations(self) -> list[Settings]:
-        """Return the settings of each run. Each of the ``cases`` is paired with every combination
-        of the ``sweep`` values.
-        """
-        return [
+        """Return the runs' distinct settings: each case with each combination of the sweep."""
+        combinations = (
             {**self.settings, **case, **dict(zip(self.sweep, values, strict=True))}
             for case in self.cases
             for values in product(*self.sweep.values())
-        ]
+        )
+        return list({str(sorted(settings.items())): settings for settings in combinations}.values())
 
     def with_seeds(self, seeds: int) -> Scenario:
         """Return a copy that runs seeds 1 to ``seeds``."""
@@ -99,14 +89,20 @@ class Scenario:
     def with_values(self, changes: Iterable[tuple[str, list[Any]]]) -> Scenario:
         """Return a copy that sweeps the given settings over the given values.
 
-        If any case sets one of these settings, all cases are dropped.
+        They override the values of named cases. Unnamed cases that have one of them are dropped.
         """
-        new = {
-            name: [_checked(self.world, name, value) for value in values]
-            for name, values in changes
-        }
-        cases = [{}] if any(name in case for case in self.cases for name in new) else self.cases
-        return replace(self, cases=cases, sweep={**self.sweep, **new})
+        new: dict[str, list[Any]] = {}
+        for name, values in changes:
+            new.setdefault(name, []).extend(_checked(self.world, name, value) for value in values)
+        cases, notices = self.cases, list(self.notices)
+        if shared := ", ".join(name for name in new if any(name in case for case in cases)):
+            if any("case" in case for case in cases):
+                notices.append(f"the sweep overrides {shared} in every case")
+            else:
+                notices.append(f"the sweep of {shared} drops {len(cases)} cases without a name")
+                cases = [{}]
+        given = [*self.given, *((name, value) for name in new for value in new[name])]
+        return replace(self, cases=cases, sweep=self.sweep | new, given=given, notices=notices)
 
 
 def names() -> list[str]:
@@ -118,14 +114,23 @@ def load(name: str, *, small: bool = False) -> Scenario:
     """Load a built-in scenario or a ``.toml`` file. Raises ScenarioError if it is invalid."""
     path = Path(name) if name.endswith(".toml") else FOLDER / f"{name}.toml"
     try:
-        return _read(path, read_table(path), small=small)
+        scenario = _read(path, read_table(path), small=small)
     except FileNotFoundError:
+        choices = ", or one of " + ", ".join(names()) if names() else ""
         raise ScenarioError(
-            f"unknown scenario {name!r}{_suggestion(name, names())}; use a .toml file, or one of "
-            f"{', '.join(names())}"
+            f"unknown scenario {name!r}{_suggestion(name, names())}; use a .toml file{choices}"
         ) from None
-    except (OSError, UsageError, ScenarioError) as error:
+    except (OSError, UsageError) as error:
         raise ScenarioError(f"{path}: {error}") from None
+    # With --set, parts of a built-in scenario may rest, and the user cannot remove them.
+    return scenario if name.endswith(".toml") else replace(scenario, given=())
+
+
+def from_mapping(document: Mapping[str, Any]) -> Scenario:
+    """Return the scenario of a mapping with the keys of a file. Its values may be functions."""
+    converter = Converter()
+    scenario = _read(Path("study.toml"), converter.to_toml("", document), small=False)
+    return replace(scenario, pickles=converter.pickles)
 
 
 def parse_change(text: str) -> tuple[str, list[Any]]:
@@ -153,12 +158,14 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     if small:
         document = _check_shapes(_merged(document, smaller))
     if panels := document.pop("panels", []):
+        if keys := [key for panel in panels for key in panel if key in WHOLE_SCENARIO_KEYS]:
+            raise ScenarioError(f"panels: {keys[0]} applies to all panels; set it above them")
         shared = _merged(document, {"show": {"title": ""}})  # that title is the whole figure's
         parts = [_read(path, _merged(shared, panel), small=small) for panel in panels]
         return _with_panels(_read(path, document, small=small), parts)
     if (group := document.pop("group", "")) not in GROUPS:
         raise ScenarioError(f"group = {group!r}; use one of {', '.join(filter(None, GROUPS))}")
-    parallel = document.pop("parallel", False)
+    parallel, inputs = document.pop("parallel", False), document.pop("inputs", [])
     about, world = document.pop("about", ""), document.pop("world", "simulated")
     seeds, show = document.pop("seeds", 3), document.pop("show", {})
     cases, sweep = document.pop("cases", [{}]), flat(document.pop("sweep", {}))
@@ -174,7 +181,10 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     )
     settings = defaults(world) | given
     scenario = Scenario(path.stem, about, world, settings, cases, show=show, own=own)
-    scenario = replace(scenario, group=group, parallel=parallel)
+    scenario = replace(scenario, group=group, parallel=parallel, folder=path.parent, inputs=inputs)
+    scenario = replace(
+        scenario, given=[item for table in (given, *cases) for item in table.items()]
+    )
     return scenario.with_seeds(seeds).with_values(sweep.items())
 
 
@@ -189,7 +199,9 @@ def _with_panels(whole: Scenario, parts: list[Scenario]) -> Scenario:
         for settings in part.combinations()
     ]
     panels = {name: part.show for name, part in zip(case_names, parts, strict=True)}
-    return replace(whole, cases=cases, sweep={}, panels=panels)
+    given = [item for part in parts for item in part.given]
+    notices = [notice for part in parts for notice in part.notices]
+    return replace(whole, cases=cases, sweep={}, panels=panels, given=given, notices=notices)
 
 
 def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
@@ -204,7 +216,9 @@ def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
         if name == "parallel" and not isinstance(value, bool):
             raise ScenarioError(f"{name} = {value!r}; give true or false")
         is_tables = isinstance(value, list) and all(isinstance(item, dict) for item in value)
-        if name in ("cases", "panels") and not is_tables:
+        if name == "inputs" and not (isinstance(value, list) and set(map(type, value)) <= {str}):
+            raise ScenarioError(f'{name} = {value!r}; give a list such as ["data/*.csv"]')
+        if (name in ("cases", "panels") and not is_tables) or (name, value) == ("cases", []):
             raise ScenarioError(f"{name} = {value!r}; give a list of tables")
     return document
 
@@ -252,7 +266,7 @@ def _checked(world: str, name: str, value: Any) -> Any:
     if not is_setting(world, name):
         hint = _suggestion(name, known) or f"; use one of {', '.join(defaults(world))}"
         raise ScenarioError(f"unknown setting {name!r}{hint}")
-    default = known.get(name, ...)
+    default = "MODULE:FUNCTION" if takes_function(name) else known.get(name, ...)
     if type(default) is float and type(value) is int:
         return float(value)
     if default is not ... and type(value) is not type(default):

@@ -15,11 +15,10 @@ from textwrap import wrap
 from typing import Any
 
 from gossipbook.experiments.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
-from gossipbook.experiments.rows import Row, median_or_none
+from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, Row
 from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
+from gossipbook.experiments.summary import describe_intervals, median_or_none, pooled, summarize
 
-LABELS = "run", "scenario", "world", "commit", "seed"
-"""The fields that identify a row, as opposed to its settings and measures."""
 DEFAULT_COLUMNS, DEFAULT_PANELS = 4, 2
 
 
@@ -58,8 +57,7 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     keys = [member.name for member in fields(View)]
     if unknown := sorted(wanted.keys() - set(keys)):
         raise ScenarioError(f"show: unknown key {unknown[0]!r}; use one of {keys}")
-    settings = _settings(rows)
-    varied = [name for name in settings if len({str(row.get(name)) for row in rows}) > 1]
+    settings, varied = _settings(rows), varied_settings(rows)
     if unknown := [name for name in wanted.get("lines", []) if name not in REFERENCES]:
         raise ScenarioError(f"show: unknown line {unknown[0]!r}; use one of {list(REFERENCES)}")
     if not wanted.get("y"):
@@ -69,7 +67,11 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     shown = [name for panel in panels for name in panel]
     x, by = wanted.get("x", ""), wanted.get("by", [])
     by = [by] if isinstance(by, str) else by
-    if missing := [name for name in shown if not any(name in row for row in rows)]:
+    own_columns = [name for name in wanted.get("table", []) if name not in CAPTIONS]
+    for name in (*by, *wanted.get("fixed", [])):
+        if name not in LABELS and not is_setting(rows[0]["world"], name):
+            raise ScenarioError(f"show: {name!r} is no setting; use one of {varied or settings}")
+    if missing := [name for name in shown + own_columns if not any(name in row for row in rows)]:
         raise ScenarioError(f"no run has {missing[0]!r}; --y can be {', '.join(measures_of(rows))}")
     if x and not any(x in row for row in rows):
         raise ScenarioError(f"no run has {x!r}; --x can be {', '.join(varied or settings)}")
@@ -91,6 +93,13 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     return View(**chosen)
 
 
+def overridden(wanted: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
+    """Return a scenario's ``show`` with the user's changes."""
+    if "y" in changes:  # the scenario's columns, lines and scales apply only to its own measures
+        wanted = {name: wanted[name] for name in ("x", "by", "labels") if name in wanted}
+    return wanted | changes
+
+
 def _completed(wanted: dict[str, Any], rows: Sequence[Row], varied: list[str]) -> dict[str, Any]:
     """Choose measures if ``y`` is not set: custom measures first, then the harness's main ones."""
     numeric = [name for name in measures_of(rows) if _has_numbers(rows, name)]
@@ -108,8 +117,24 @@ def _completed(wanted: dict[str, Any], rows: Sequence[Row], varied: list[str]) -
 
 def measures_of(rows: Sequence[Row]) -> list[str]:
     """Return the names of all measures in the rows."""
-    others = {*_settings(rows), *LABELS}
-    return list(dict.fromkeys(name for row in rows for name in row if name not in others))
+    others = {*_settings(rows), *LABELS, MISSING}
+    names = dict.fromkeys(name for row in rows for name in row)
+    return [name for name in names if name not in others and not name.startswith(CENSORED)]
+
+
+def varied_settings(rows: Sequence[Row]) -> list[str]:
+    """Return the settings in which the rows differ."""
+    return [name for name in _settings(rows) if len({str(row.get(name)) for row in rows}) > 1]
+
+
+def panel_views(
+    panels: dict[str, dict[str, Any]], rows: Sequence[Row]
+) -> dict[str, tuple[View, list[Row]]]:
+    """Return the view and rows of each panel that has results, by its case."""
+    by_case = {case: [row for row in rows if row.get("case") == case] for case in panels}
+    return {
+        case: (view_of(own, panels[case]), own) for case, own in by_case.items() if measures_of(own)
+    }
 
 
 def _has_numbers(rows: Sequence[Row], name: str) -> bool:
@@ -122,18 +147,19 @@ def _settings(rows: Iterable[Row]) -> list[str]:
 
 
 def print_table(view: View, rows: Sequence[Row]) -> None:
-    """Print the median of each measure, with the range over the seeds.
+    """Print the median of each measure, with its confidence interval and censored samples.
 
     If several commits are compared, the first commit's cells also show the ratio to each other
     commit, such as "x0.80".
     """
     keys = [*view.by, *([view.x] if view.x and not is_list(rows, view.x) else [])]
-    lines = []
-    for key, group in grouped(rows, keys):
+    lines, summaries = [], []
+    for key, asked in grouped(rows, keys):
+        group = [row for row in asked if MISSING not in row]
         cells = [_cell(name, group, rows) for name in view.table]
-        lines.append(
-            [*map(Caption.format_value, map(view.caption, keys), key), *cells, str(len(group))]
-        )
+        runs = str(len(group)) if group == asked else f"{len(group)} of {len(asked)}"
+        summaries += [summarize(group, name) for name in view.table if is_numeric(group, name)]
+        lines.append([*map(Caption.format_value, map(view.caption, keys), key), *cells, runs])
     widths = [max(12, *map(len, column)) for column in zip(*lines, strict=True)]
     names = [*(view.caption(name).axis for name in (*keys, *view.table)), "runs"]
     heads = [wrap(name, width) for name, width in zip(names, widths, strict=True)]
@@ -141,6 +167,7 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
     heads = [[""] * (depth - len(head)) + head for head in heads]
     for line in (*zip(*heads, strict=True), *lines):
         print("  ".join(map(str.rjust, line, widths)).rstrip())
+    print(describe_intervals(summaries))
     ours, *others = _commits(rows)
     if others:
         print(f"x: {ours} divided by {', then by '.join(others)}; median of the seeds' ratios")
@@ -148,13 +175,17 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
 
 
 def _cell(name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
-    values = pooled(group, name)
-    if not all(map(is_number, values)):
-        return str(values[0]) if len(set(map(str, values))) == 1 else "differ"
-    if not values:
+    if not is_numeric(group, name):
+        values = set(map(str, pooled(group, name)))
+        return values.pop() if len(values) == 1 else "differ"
+    if (summary := summarize(group, name)) is None:
         return "-"
-    low, middle_value, high = map(caption(name).format_value, median_and_range(group, name))
-    text = middle_value if low == high else f"{middle_value} ({low}-{high})"
+    middle, low, high = map(caption(name).format_value, summary[:3])
+    text = middle if low == high else f"{middle} ({low}-{high})"
+    if summary.censored:
+        text += f" [{summary.censored:,} of {summary.samples:,} never]"
+    if summary.runs < len(group):
+        text += f" [in {summary.runs} of {len(group)} runs]"
     ours, *others = _commits(rows)
     if group[0]["commit"] != ours:
         return text  # only the checkout's cells show ratios
@@ -177,7 +208,7 @@ def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) ->
     pairs = [(median_or_none(pooled([row], name)), theirs.get(key(row))) for row in group]
     # Include a seed in which only the other commit measured 0: skipping it would hide a regression.
     ratios = [
-        value / other if other else inf if value else 1.0
+        1.0 if value == other else value / other if other else inf
         for value, other in pairs
         if value is not None and other is not None
     ]
@@ -189,19 +220,6 @@ def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) ->
 
 def _commits(rows: Iterable[Row]) -> list[str]:
     return list(dict.fromkeys(row["commit"] for row in rows))
-
-
-def median_and_range(rows: Sequence[Row], name: str) -> tuple[float, float, float]:
-    """Return a measure's lowest per-run median, overall median, and highest per-run median."""
-    runs = [value for row in rows if (value := median_or_none(pooled([row], name))) is not None]
-    return min(runs), median(pooled(rows, name)), max(runs)
-
-
-def pooled(rows: Iterable[Row], name: str) -> list[Any]:
-    """Return a measure's values from all rows, with lists flattened and None omitted."""
-    values = (row.get(name) for row in rows)
-    lists = (value if isinstance(value, list) else [value] for value in values)
-    return [value for items in lists for value in items if value is not None]
 
 
 def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, ...], list[Row]]]:
@@ -224,6 +242,10 @@ def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, 
 
 def is_number(value: Any) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def is_numeric(rows: Sequence[Row], name: str) -> bool:
+    return all(map(is_number, pooled(rows, name)))
 
 
 def is_list(rows: Sequence[Row], name: str) -> bool:

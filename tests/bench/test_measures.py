@@ -1,11 +1,28 @@
-"""bench/README.md defines every measure that bench/measures.py labels."""
+"""The manual defines every measure, setting, event and watcher."""
+
+import inspect
 
 from gossipbook.experiments.measures import MEASURES
-from gossipbook.experiments.scenario import ROOT
+from gossipbook.experiments.scenario import ROOT, known_settings
+from gossipbook.experiments.show import View
+from gossipbook.experiments.worlds._events import EVENTS
+from gossipbook.experiments.worlds._watching import WATCHERS
+
+REFERENCE = (ROOT / "docs/reference/experiments.md").read_text(encoding="utf-8")
+
+
+def test_reference_names_every_setting_event_and_watcher() -> None:
+    settings = [name for name in known_settings("simulated") if not name.startswith("gossip.")]
+    arguments = [
+        key for event in EVENTS.values() for key in inspect.getfullargspec(event).kwonlyargs
+    ]
+    names = [*settings, *EVENTS, *arguments, *WATCHERS, *View.__slots__]
+    assert [name for name in names if f"`{name}`" not in REFERENCE] == []
 
 
 def test_readme_lists_each_measure_with_its_label_and_unit() -> None:
-    lines = (ROOT / "bench" / "README.md").read_text(encoding="utf-8").splitlines()
+    lines = REFERENCE.partition("\n## Measures\n")[2].splitlines()
+    lines += (ROOT / "bench" / "README.md").read_text(encoding="utf-8").splitlines()
     rows = [line.split("|") for line in lines if line.startswith("| `")]
     listed = [(row[1].strip(" `"), (row[2].strip(), row[3].strip())) for row in rows]
     assert listed == list(MEASURES.items())

@@ -9,6 +9,7 @@ from support.repetition import repeated
 from gossipbook.experiments import scenario
 from gossipbook.experiments.command_line import main
 from gossipbook.experiments.measures import CAPTIONS
+from gossipbook.experiments.worlds._settings import PYTHON_FILE, RunSettings
 
 IN_CI = ["convergence", "capacity", "faults", "finality", "fork", "network", "relay", "topologies"]
 OTHERS = [name for name in scenario.names() if name not in IN_CI]
@@ -21,17 +22,17 @@ def test_scenario_produces_every_measure_that_it_shows(
 ) -> None:
     loaded = scenario.load(name, small=True)
     if loaded.own is not None:
-        spec = importlib.util.spec_from_file_location("bench.worlds._own", loaded.own)
+        spec = importlib.util.spec_from_file_location(PYTHON_FILE, loaded.own)
         assert spec is not None and spec.loader is not None
         own = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(own)
-        monkeypatch.setitem(sys.modules, "bench.worlds._own", own)
+        monkeypatch.setitem(sys.modules, PYTHON_FILE, own)
     settings = loaded.combinations()[0]
-    measures = scenario.import_world(loaded.world).run(settings, 1)
+    measures = scenario.import_world(loaded.world).run(RunSettings(settings, 1), 1)
     panels = (panel if isinstance(panel, list) else [panel] for panel in loaded.show["y"])
     shown = {*(name for panel in panels for name in panel), *loaded.show.get("table", [])}
     assert shown <= measures.keys()
-    assert shown <= CAPTIONS.keys(), "each measure needs a label in bench/measures.py"
+    assert shown <= CAPTIONS.keys(), "each measure needs a label in measures.py"
     assert not measures.keys() & settings.keys()
     assert loaded.about and loaded.show.get("x", "peers") in {*settings, *measures}
 

@@ -97,7 +97,14 @@ def test_page_mentions_no_old_release(page: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "module", ["gossipbook", "gossipbook.sim", "gossipbook.sim.strategies", "gossipbook.testing"]
+    "module",
+    [
+        "gossipbook",
+        "gossipbook.sim",
+        "gossipbook.sim.strategies",
+        "gossipbook.testing",
+        "gossipbook.experiments",
+    ],
 )
 def test_reference_lists_every_public_name(module: str) -> None:
     listed = names_in_the_reference()

@@ -1,9 +1,10 @@
-"""Benchmark harnesses. The scenario key ``world`` selects a module with ``SETTINGS`` and ``run``.
+"""Harnesses. The scenario key ``world`` selects a module with ``SETTINGS`` and ``run``.
 
 ``SETTINGS`` maps each setting to its default. A dict is a table; a dataclass makes its fields
-optional settings; and ``[{}]`` declares a list of tables, which ``tables`` reads. ``run(settings,
-seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or lists for time
-series and distributions. ``bench/README.md`` defines the measures.
+optional settings, as does ``...``; and ``[{}]`` declares a list of tables, which ``tables`` reads.
+``run(settings, seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or
+lists for time series and distributions. What never happened is infinite, and None means
+unavailable.
 """
 
 from collections.abc import Sequence
@@ -28,10 +29,12 @@ def module_of(world: str) -> str:
 def tables(settings: dict[str, Any], name: str) -> list[dict[str, Any]]:
     """Rebuild a list of tables from its flattened settings, such as ``at.0.do``."""
     found: dict[int, dict[str, Any]] = {}
-    for key, value in settings.items():
+    for key in settings:
         match key.split(".", 2):
             case [first, index, part] if first == name:
-                found.setdefault(int(index), {})[part] = value
+                found.setdefault(int(index), {})[part] = settings[key]
+    if not found and settings.get(name) == []:
+        return list(settings[name])  # counts as a use
     return [found[index] for index in sorted(found)]
 
 

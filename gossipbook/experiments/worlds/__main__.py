@@ -1,65 +1,116 @@
-"""Child process of one benchmark run: reads a JSON request on stdin, prints the JSON result.
+"""Child process of one run: reads a JSON request on stdin, and prints the JSON result.
 
-``rows.py`` starts it in a directory that holds the package under test and the current harnesses. It
-exits when its parent does.
+Every result passes this boundary, which keeps other output away from it, converts the measures, and
+notes what the run has read. The process exits when its parent does.
 """
 
 import json
 import os
+import site
 import sys
+import sysconfig
 import traceback
 from importlib import import_module
+from importlib.util import source_from_cache
 from math import isnan
+from pathlib import Path
 from threading import Thread
-from typing import Any
+from typing import Any, SupportsFloat
 
-from gossipbook.experiments.worlds import Measures, MissingFeature, Unsupported, module_of
+from gossipbook.errors import UsageError
+from gossipbook.experiments.worlds import MissingFeature, Unsupported, module_of
+from gossipbook.experiments.worlds._settings import RunSettings
+
+SYSTEM_FOLDERS = "/proc", "/sys", "/etc", "/usr/share", "/usr/lib"
 
 
 def main() -> None:
     """Execute one request."""
     request = json.loads(sys.stdin.readline())
     # The parent keeps stdin open without writing, so end of file means that the parent has exited.
-    Thread(target=lambda: (sys.stdin.read(), os._exit(1)), daemon=True).start()
-    output, sys.stdout = sys.stdout, sys.stderr
-    print(json.dumps(execute(request)), file=output, flush=True)
+    Thread(target=lambda: (os.read(0, 1), os._exit(1)), daemon=True).start()
+    output = os.fdopen(os.dup(1), "w")
+    os.dup2(2, 1)
+    sys.path += request["path"]
+    reads = Reads()
+    sys.addaudithook(reads.on_audit_event)
+    result = execute(request)
+    result["unarchived"] = result.get("unarchived", []) + reads.unarchived()
+    print(json.dumps(result), file=output, flush=True)
 
 
 def execute(request: dict[str, Any]) -> dict[str, Any]:
-    """Run the requested harness, and return a dict with one key. The key is "measures" on success,
-    "lacks" if a required feature is missing, and "error" otherwise.
+    """Run the requested harness. The result has the key "measures" on success, "lacks" if the
+    package lacks a required feature, and "error" otherwise.
     """
+    settings = RunSettings(request["settings"], request["seed"], request.get("pickles"))
     try:
-        world = import_module(module_of(request["world"]))
-        return {"measures": _without_nan(world.run(request["settings"], request["seed"]))}
+        measures = import_module(module_of(request["world"])).run(settings, request["seed"])
+        return {
+            "measures": {str(name): _plain(name, value) for name, value in measures.items()},
+            "unused": sorted(settings.unused),
+            "unarchived": sorted(settings.unpickled),
+        }
     except Exception as error:
         return _failure(error)
 
 
-def _without_nan(measures: Measures) -> Measures:
-    """Replace each NaN with None. NaN marks a measure that is unavailable on this platform."""
-    absent = [name for name, value in measures.items() if isinstance(value, float) and isnan(value)]
-    return measures | dict.fromkeys(absent)
+class Reads:
+    """Collects the files that this process reads through Python."""
+
+    def __init__(self) -> None:
+        self._is_input: dict[str, bool] = {}  # false if the process wrote the file first
+        libraries = sysconfig.get_path("stdlib"), *site.getsitepackages(), site.USER_SITE or "."
+        self._known = [Path(folder).resolve() for folder in (".", *libraries, *SYSTEM_FOLDERS)]
+
+    def on_audit_event(self, event: str, arguments: tuple[Any, ...]) -> None:
+        if event in ("open", "sqlite3.connect") and not isinstance(arguments[0], int):
+            path = os.path.abspath(os.fsdecode(arguments[0]))
+            if path.endswith(".pyc") and "__pycache__" in path:
+                path = source_from_cache(path)
+            is_write = event == "open" and arguments[2] & (os.O_WRONLY | os.O_TRUNC)
+            self._is_input.setdefault(path, not is_write)
+
+    def unarchived(self) -> list[str]:
+        """Return the files outside the run's archive, the installed libraries and the system."""
+        paths = [Path(path).resolve() for path, is_input in self._is_input.items() if is_input]
+        others = [path for path in paths if not any(map(path.is_relative_to, self._known))]
+        return [str(path) for path in others if path.is_file()]
+
+
+def _plain(name: str, value: Any, *, is_sample: bool = False) -> Any:
+    """Convert a measure for JSON. NaN marks an unavailable measure, and becomes None."""
+    if hasattr(value, "tolist"):  # NumPy
+        value = value.tolist()
+    if value is None or isinstance(value, int) or (isinstance(value, str) and not is_sample):
+        return value
+    if isinstance(value, SupportsFloat):
+        return None if isnan(value) else float(value)
+    if isinstance(value, list | tuple) and not is_sample:
+        return [_plain(name, sample, is_sample=True) for sample in value]
+    if isinstance(value, dict) and not is_sample:
+        return {str(key): _plain(name, item) for key, item in value.items()}
+    raise UsageError(
+        f"the measure {name!r} contains a {type(value).__name__}; "
+        "return a number, a list of numbers, or text"
+    )
 
 
 def _failure(error: BaseException) -> dict[str, str]:
-    """Describe a run's failure: an expected error in one sentence, and any other error by its
-    traceback.
-    """
+    """Describe an expected error in one sentence, and any other error by its traceback."""
     cause = error
     while isinstance(cause, BaseExceptionGroup):  # raised by a nursery
         cause = cause.exceptions[0]
-    if isinstance(cause, ModuleNotFoundError) and cause.name and "." not in cause.name:
-        remedy = "install it there, in a checkout: pip install -e '.[dev,bench]'"
-        return {"error": f"{sys.executable} cannot import {cause.name}; {remedy}"}
-    if isinstance(
-        cause, MissingFeature | ImportError
-    ):  # an older package may lack an imported name
+    is_ours = isinstance(cause, ImportError) and str(cause.name).split(".")[0] == "gossipbook"
+    if is_ours or isinstance(cause, MissingFeature):
         return {"lacks": str(cause)}
-    # Not imported at the top, where a missing dependency would crash the process without a result.
-    errors = sys.modules.get("gossipbook.errors")
-    if isinstance(cause, Unsupported) or (errors and isinstance(cause, errors.UsageError)):
+    if isinstance(cause, ModuleNotFoundError):
+        remedy = "install it there, or list its file in `inputs`"
+        return {"error": f"{sys.executable} cannot import {cause.name}; {remedy}"}
+    if isinstance(cause, Unsupported | UsageError):
         return {"error": str(cause)}
+    if isinstance(cause, FileNotFoundError):
+        error.add_note("A run's directory has only the files that the scenario lists in `inputs`.")
     return {"error": "".join(traceback.format_exception(error))}
 
 

@@ -2,7 +2,7 @@
 
     at = [{ s = 5, do = "split", parts = 3, bridge = 1 }, { s = 15, do = "heal" }]
 
-An event is a function in ``EVENTS`` or in the user's Python file. It receives the cluster and a
+An event is a function in ``EVENTS`` or one of the user's own. It receives the cluster and a
 seeded RNG; the other keys of its table become keyword arguments. With ``every_s``, an event is
 repeated at that interval until the load stops.
 """
@@ -12,11 +12,13 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from dataclasses import replace
-from importlib import import_module
+from functools import partial
 from math import ceil, inf
 from typing import Any
 
 import gossipbook as gb
+from gossipbook.experiments.worlds import tables
+from gossipbook.experiments.worlds._settings import Function, RunSettings
 from gossipbook.randomness import SeededRandom
 
 
@@ -35,13 +37,17 @@ def heal(cluster: Any, random: SeededRandom) -> None:
     cluster.heal()
 
 
-def crash(cluster: Any, random: SeededRandom, *, count: int = 1, share: float = 0.0) -> None:
+def crash(
+    cluster: Any, random: SeededRandom, *, count: int | None = None, share: float | None = None
+) -> None:
     """Crash ``count`` live peers, or the given ``share`` of them, at the same instant."""
     for index in _sample_live_peers(cluster, random, count, share):
         cluster.crash(index)
 
 
-def leave(cluster: Any, random: SeededRandom, *, count: int = 1, share: float = 0.0) -> None:
+def leave(
+    cluster: Any, random: SeededRandom, *, count: int | None = None, share: float | None = None
+) -> None:
     """Shut down ``count`` live peers, or the given ``share`` of them, gracefully."""
     for index in _sample_live_peers(cluster, random, count, share):
         cluster.leave(index)
@@ -63,7 +69,12 @@ def join(cluster: Any, random: SeededRandom, *, count: int = 1) -> None:
 
 
 def clock(
-    cluster: Any, random: SeededRandom, *, ms: float, count: int = 1, share: float = 0.0
+    cluster: Any,
+    random: SeededRandom,
+    *,
+    ms: float,
+    count: int | None = None,
+    share: float | None = None,
 ) -> None:
     """Offset the clocks of some peers by ``ms``; a negative value sets the clocks back."""
     for index in _sample_live_peers(cluster, random, count, share):
@@ -71,19 +82,31 @@ def clock(
 
 
 def slow(
-    cluster: Any, random: SeededRandom, *, ms: float, count: int = 1, share: float = 0.0
+    cluster: Any,
+    random: SeededRandom,
+    *,
+    ms: float,
+    count: int | None = None,
+    share: float | None = None,
 ) -> None:
     """Add ``ms`` of latency to all links of some peers."""
     slowed, usual = set(_sample_live_peers(cluster, random, count, share)), cluster.link
-    slower = replace(usual, latency=tuple(delay_s + ms / 1_000 for delay_s in usual.latency))
-    cluster.set_link(lambda sender, receiver: slower if {sender, receiver} & slowed else usual)
+
+    def link(sender: int, receiver: int) -> gb.Link:
+        before: gb.Link = usual(sender, receiver) if callable(usual) else usual
+        if not {sender, receiver} & slowed:
+            return before
+        shortest_s, longest_s = before.latency
+        return replace(before, latency=(shortest_s + ms / 1_000, longest_s + ms / 1_000))
+
+    cluster.set_link(link)
 
 
 def fork(cluster: Any, random: SeededRandom, *, branches: int = 2) -> None:
     """Make one peer equivocate: it signs several conflicting logs, and sends each log to different
     peers.
     """
-    cluster.equivocate(*_sample_live_peers(cluster, random, 1, 0.0), branches)
+    cluster.equivocate(*_sample_live_peers(cluster, random), branches)
 
 
 def corrupt(cluster: Any, random: SeededRandom, *, what: str = "book") -> None:
@@ -92,7 +115,7 @@ def corrupt(cluster: Any, random: SeededRandom, *, what: str = "book") -> None:
     """
     if what not in ("book", "trades"):
         raise gb.UsageError(f"at: corrupt with what = {what!r}; use 'book' or 'trades'")
-    (index,) = _sample_live_peers(cluster, random, 1, 0.0)
+    (index,) = _sample_live_peers(cluster, random)
     if not cluster.corrupt(index, cluster.genesis.markets[0].symbol, what):
         raise gb.UsageError(
             f"at: peer {index} has nothing to corrupt in its {what}; use a later `s`, or `resting`"
@@ -124,7 +147,7 @@ def churn(
 
     def crash_one() -> None:
         if sum(peer.alive for peer in cluster.peers) > 1:
-            (index,) = _sample_live_peers(cluster, random, 1, 0.0)
+            (index,) = _sample_live_peers(cluster, random)
             cluster.crash(index)
             cluster.call_at(down_s, lambda: cluster.peers[index].alive or cluster.restart(index))
         schedule_crash()
@@ -133,16 +156,33 @@ def churn(
         schedule_crash()
 
 
-EVENTS = {
+EVENTS: dict[str, Function] = {
     event.__name__: event
     for event in (split, heal, crash, leave, restart, join, clock, slow, fork, corrupt, churn)
 }
 
 
-def times_of(event: dict[str, Any], stop_s: float) -> list[float]:
+def timed_actions(
+    settings: RunSettings, cluster: Any, random: SeededRandom, *, stop_s: float | None
+) -> list[tuple[float, Callable[[], object]]]:
+    """Validate the events in ``at``, and return each occurrence with its time."""
+    numbers = sorted({int(key.split(".")[1]) for key in settings if key.startswith("at.")})
+    actions = []
+    for number, event in zip(numbers, tables(settings, "at"), strict=True):
+        function = settings.function(f"at.{number}.do", EVENTS)
+        if function is None or not isinstance(event.get("s"), int | float) or event["s"] < 0:
+            raise gb.UsageError(f"at: {event}; give an event as `do`, and `s` seconds from 0")
+        action = _bind(function, event, cluster, random)
+        actions += [(at_s, action) for at_s in _times_of(event, stop_s)]
+    return actions
+
+
+def _times_of(event: dict[str, Any], stop_s: float | None) -> list[float]:
     """Return the times of an event: its ``s``, and any repetitions before ``stop_s``."""
     if "every_s" not in event:
         return [event["s"]]
+    if stop_s is None:
+        raise gb.UsageError("at: every_s needs a load, whose end it stops at; set follow = 0")
     first_s, every_s = event["s"], event["every_s"]
     if not isinstance(every_s, int | float) or every_s <= 0:
         raise gb.UsageError(f"at: every_s = {every_s!r}; give a positive number of seconds")
@@ -150,34 +190,36 @@ def times_of(event: dict[str, Any], stop_s: float) -> list[float]:
     return [first_s + repeat * every_s for repeat in range(repeats)]
 
 
-def make_action(event: dict[str, Any], peers: int, random: SeededRandom) -> Callable[[Any], None]:
-    """Validate one event definition from a scenario's ``at`` list, and return a function that
-    applies the event to a cluster.
-    """
+def _bind(
+    function: Function, event: dict[str, Any], cluster: Any, random: SeededRandom
+) -> Callable[[], object]:
     options = {name: value for name, value in event.items() if name not in ("s", "every_s", "do")}
-    name = event.get("do", "")
-    action: Any = custom_function(name) or EVENTS.get(name)
-    if action is None:
-        raise gb.UsageError(f"at: unknown event {name!r}; use one of {', '.join(EVENTS)}")
-    known = list(inspect.signature(action).parameters)[2:]
-    if not options.keys() <= set(known):
-        raise gb.UsageError(f"at: {event}; the event {name!r} accepts {known or 'no arguments'}")
-    randomness: Any = random.child(f"{event}")
-    if action is split:  # draws from the RNG of the orders, before any order does
-        parts = options.get("parts", 2)
-        randomness = random.sample(range(peers), peers // parts * (parts - 1))
-    return lambda cluster: action(cluster, randomness, **options)
-
-
-def custom_function(name: str) -> Callable[..., Any] | None:
-    """Return the function ``name`` from the scenario's Python file, or None."""
+    signature = inspect.signature(function)
     try:
-        return getattr(import_module("bench.worlds._own"), name, None)
-    except ModuleNotFoundError:
-        return None
+        signature.bind(cluster, random, **options)
+    except TypeError as error:
+        known = list(signature.parameters)[2:] or "no arguments"
+        raise gb.UsageError(f"at: {event}: {error}; the event accepts {known}") from None
+    randomness: Any = random.child(f"{event}")
+    if inspect.unwrap(function) is split:  # draws from the RNG of the orders, before any order does
+        parts, peers = options.get("parts", 2), len(cluster.peers)
+        if not 2 <= parts <= peers:
+            raise gb.UsageError(f"at: split into {parts} parts; give a number from 2 to `peers`")
+        randomness = random.sample(range(peers), peers // parts * (parts - 1))
+    return partial(function, cluster, randomness, **options)
 
 
-def _sample_live_peers(cluster: Any, random: SeededRandom, count: int, share: float) -> list[int]:
-    """Return the indexes of ``count`` random live peers, or of the given ``share`` of them."""
+def _sample_live_peers(
+    cluster: Any, random: SeededRandom, count: int | None = None, share: float | None = None
+) -> list[int]:
+    """Return the indexes of ``count`` random live peers, of a ``share`` of them, or of one."""
+    if count is not None and share:
+        raise gb.UsageError(f"at: count = {count} and share = {share}; give only one of them")
     up = [peer.index for peer in cluster.peers if peer.alive]
-    return random.sample(up, round(share * len(up)) if share else count)
+    if count is None:
+        count = 1 if share is None else round(share * len(up))
+    if not 0 <= count <= len(up) or (share and not count):
+        raise gb.UsageError(
+            f"at: an event would affect {count} of {len(up)} live peers; change its count or share"
+        )
+    return random.sample(up, count)

@@ -1,6 +1,6 @@
 """Fixed graphs for simulated scenarios: the values of ``topology``.
 
-A topology is a function in ``TOPOLOGIES`` or in the user's Python file. It receives the number of
+A topology is a function in ``TOPOLOGIES`` or one of the user's own. It receives the number of
 peers, the setting ``degree`` and a seeded RNG, and returns the pairs of peers that may link.
 """
 

@@ -6,22 +6,22 @@ from collections.abc import Callable
 from math import inf
 from typing import Any
 
+from gossipbook.experiments.worlds._waits import after_each_call
+
 STARTS_AND_STOPS = "join", "leave", "crash", "restart", "restart_with_new_key"
 
 
 class Uptimes:
-    """Records the starts and stops of a cluster's peers from now on.
-
-    It wraps the cluster's methods, so it also sees the calls of a user's own events.
+    """Records the starts and stops of a cluster's peers from now on, and passes each such peer to
+    ``on_change``.
     """
 
-    def __init__(self, cluster: Any) -> None:
-        self._cluster = cluster
-        self._started_us: dict[int, int] = {}  # of the running peers
+    def __init__(self, cluster: Any, on_change: Callable[[Any], None] = lambda peer: None) -> None:
+        self._cluster, self._on_change = cluster, on_change
+        self._started_us = {peer.index: cluster.now_us for peer in cluster.peers if peer.alive}
         self._ended: list[tuple[int, int, int]] = []  # peer, start, stop
-        self._record()
         for name in STARTS_AND_STOPS:
-            setattr(cluster, name, self._recorded(getattr(cluster, name)))
+            after_each_call(cluster, name, self._record)
 
     def stops_us(self, at_us: int) -> dict[int, float]:
         """Return the peers that were up at ``at_us``, each with the time at which it next stopped.
@@ -32,18 +32,13 @@ class Uptimes:
             peer: stop_us for peer, start_us, stop_us in self._ended if start_us <= at_us < stop_us
         }
 
-    def _recorded(self, method: Callable[..., Any]) -> Callable[..., Any]:
-        def call(*arguments: Any, **options: Any) -> Any:
-            result = method(*arguments, **options)
-            self._record()
-            return result
-
-        return call
-
-    def _record(self) -> None:
+    def _record(self, *_: Any, **__: Any) -> None:
         now_us = self._cluster.now_us
         for peer in self._cluster.peers:
+            if peer.alive == (peer.index in self._started_us):
+                continue
             if peer.alive:
-                self._started_us.setdefault(peer.index, now_us)
-            elif peer.index in self._started_us:
+                self._started_us[peer.index] = now_us
+            else:
                 self._ended.append((peer.index, self._started_us.pop(peer.index), now_us))
+            self._on_change(peer)

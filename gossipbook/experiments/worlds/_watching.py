@@ -1,8 +1,8 @@
 """Watchers: collect measures from a simulated cluster under load. ``watch`` selects them by name.
 
 A watcher samples the cluster every ``sample_s`` simulated seconds, or after every step if it
-overrides ``after_step``, and returns its measures at the end. ``bench/README.md`` defines the
-measures.
+overrides ``after_step``, and returns its measures at the end.
+``docs/reference/experiments.md`` defines the measures.
 """
 
 from __future__ import annotations
@@ -22,10 +22,9 @@ import gossipbook as gb
 from gossipbook.experiments.worlds import Measures, percentile
 from gossipbook.experiments.worlds._platform import signature_check_us
 from gossipbook.experiments.worlds._uptimes import Uptimes
+from gossipbook.experiments.worlds._waits import IN_TIME_S, Waits, after_each_call
 from gossipbook.log.seal import Vote
 from gossipbook.replica.replica import Replica
-
-IN_TIME_S = 1.0
 
 
 class Submit(NamedTuple):
@@ -45,8 +44,6 @@ class Watcher:
     """The submissions so far; the load generator appends to this list."""
     stopped_s: float
     """The time at which the load stops, in seconds after the first order."""
-    event_us: int = 0
-    """The time of the latest scenario event, such as a partition or a crash."""
 
     def __post_init__(self) -> None:
         """Record the cluster's state before the first order."""
@@ -57,19 +54,12 @@ class Watcher:
 
     def after_event(self) -> None:
         """Record that a scenario event has just been applied."""
-        self.event_us = self.cluster.now_us
 
     def sample(self, second: float) -> None:
         """Inspect the cluster every ``sample_s`` seconds; ``second`` is 0 at the first order."""
 
     def after_step(self, cluster: Any) -> None:
         """Inspect the cluster after every simulator step."""
-
-    @property
-    def since_event_s(self) -> float:
-        """The seconds since the latest scenario event, such as a partition or a crash."""
-        now_us: int = self.cluster.now_us
-        return (now_us - self.event_us) / 1_000_000
 
 
 CURVES = "second", "roots", "roots_at_cut", "lacking", "overdue"
@@ -141,14 +131,14 @@ def roots_at_newest_cut(cluster: gb.sim.Cluster) -> int | None:
 
 def time_to_stabilize_s(
     curves: dict[str, list[Any]], name: str, wanted: int, *, since_s: float
-) -> float | None:
+) -> float:
     """Return how long the time series ``name`` takes to settle at the value ``wanted``, in seconds
-    after ``since_s``. Return None if the series ends at another value.
+    after ``since_s``. It is infinite if the series ends at another value.
     """
     pairs = list(zip(curves["second"], curves[name], strict=True))
     other_s = max((second for second, value in pairs if value != wanted), default=-1.0)
     stable = [second for second, _ in pairs if second > other_s and second >= since_s]
-    return round(stable[0] - since_s, 3) if stable else None
+    return round(stable[0] - since_s, 3) if stable else inf
 
 
 class Deliveries(Watcher):
@@ -159,47 +149,46 @@ class Deliveries(Watcher):
     """
 
     def __post_init__(self) -> None:
-        self.uptimes = Uptimes(self.cluster)
+        self.uptimes, self.event_us = Uptimes(self.cluster), self.cluster.now_us
+
+    def after_event(self) -> None:
+        self.event_us = self.cluster.now_us
 
     def measures(self) -> Measures:
-        times: dict[str, list[float]] = {"half_s": [], "most_s": [], "all_s": [], "hops": []}
-        deliveries_s: list[float] = []
-        expected = late = late_us = 0
+        names = "half_s", "most_s", "all_s", "hops", "delivery_s"
+        times: dict[str, list[float]] = {name: [] for name in names}
+        expected, late, late_us, is_late = 0, 0, 0, False
         for at_us, author, pending in self.submits:
             stops_us = self.uptimes.stops_us(at_us)
             up_s = {peer: (stop_us - at_us) / 1_000_000 for peer, stop_us in stops_us.items()}
-            if up_s.get(author, 0) <= IN_TIME_S or not pending.receipts:
+            if up_s.get(author, 0) <= IN_TIME_S:
                 continue  # the author stopped, perhaps before any other peer had its order
-            delays_s, hops = self._received(pending.receipts[0], at_us, up_s)
-            deliveries_s += [time_s for peer, time_s in delays_s.items() if peer != author]
-            times["hops"].append(hops)
-            reached = sorted(delays_s.values())
-            missed_s = [time_s for peer, time_s in up_s.items() if peer not in delays_s]
+            delays_s, hops = self._received(pending, at_us, up_s)
+            others_s = [time_s for peer, time_s in delays_s.items() if peer != author]
+            times["delivery_s"] += others_s
+            times["hops"].append(inf if inf in others_s else hops)
+            for name, percent in (("half_s", 50), ("most_s", 90), ("all_s", 100)):
+                times[name].append(percentile(list(delays_s.values()), percent))
             if at_us >= self.event_us:
-                in_time = sum(time_s <= IN_TIME_S for time_s in reached)
-                missing = sum(time_s > IN_TIME_S for time_s in (*reached, *missed_s))
-                expected, late = expected + in_time + missing - 1, late + missing
-                late_us = at_us - self.event_us if missing else late_us
-            if reached and inf not in missed_s:
-                times["half_s"].append(percentile(reached, 50))
-                times["most_s"].append(percentile(reached, 90))
-                times["all_s"].append(reached[-1])
-        found = {"worst_s": max(times["all_s"], default=None)}
-        found |= {"late_share": late / max(1, expected), "repaired_s": late_us / 1_000_000}
-        return {
-            **times,
-            **found,
-            "delivery_s": sorted(deliveries_s)[:: len(deliveries_s) // 1_000 + 1],
+                missing = sum(time_s > IN_TIME_S for time_s in others_s)
+                expected, late, is_late = expected + len(others_s), late + missing, missing > 0
+                late_us = at_us - self.event_us if is_late else late_us
+        repaired_s = inf if is_late else late_us / 1_000_000
+        return times | {
+            "worst_s": max(times["all_s"], default=None),
+            "late_share": share(late, expected),
+            "repaired_s": repaired_s if expected else None,
+            "left_out": len(self.submits) - len(times["all_s"]),
         }
 
     def _received(
-        self, receipt: gb.Receipt, at_us: int, up_s: dict[int, float]
+        self, pending: Any, at_us: int, up_s: dict[int, float]
     ) -> tuple[dict[int, float], int]:
-        """Return the delay at each peer that received an order within its time in ``up_s``, and the
-        most hops to any of these peers.
+        """Return an order's delay at each peer, which is infinite unless the order arrived within
+        the peer's time in ``up_s``, and the most hops to any peer that it reached.
         """
-        delays_s, hops = {}, 0
-        for arrival in self.cluster.arrivals(receipt):
+        delays_s, hops = {peer: inf for peer, time_s in up_s.items() if time_s > IN_TIME_S}, 0
+        for arrival in self.cluster.arrivals(pending.receipts[0]) if pending.receipts else ():
             delay_s = (round(1_000_000 * arrival.at_s) - at_us) / 1_000_000
             if delay_s <= up_s.get(arrival.peer, -1):
                 delays_s[arrival.peer], hops = delay_s, max(hops, arrival.hops)
@@ -214,22 +203,12 @@ class Repairs(Watcher):
 
     def __post_init__(self) -> None:
         self._read = {peer.index: len(peer.events) for peer in self.cluster.peers}
-        self._corrupted_s: dict[int, float] = {}  # by peer, until the repair
-        self._reported_s: dict[int, float] = {}
-        self._detected_s: list[float] = []
-        self._repaired_s: list[float] = []
+        self._detections, self._repairs = Waits(self.cluster), Waits(self.cluster)
+        after_each_call(self.cluster, "corrupt", self._on_corrupt)
 
-    @contextmanager
-    def installed(self) -> Iterator[None]:
-        corrupt = self.cluster.corrupt
-
-        def recorded(index: int, *arguments: Any, **options: Any) -> Any:
-            if change := corrupt(index, *arguments, **options):
-                self._corrupted_s.setdefault(index, self.cluster.now)
-            return change
-
-        with mock.patch.object(self.cluster, "corrupt", recorded):
-            yield
+    def _on_corrupt(self, change: object, index: int, *_: Any, **__: Any) -> None:
+        if change:
+            self._detections.start((index, self.cluster.now_us))
 
     def after_step(self, cluster: Any) -> None:
         for peer in cluster.peers:
@@ -239,83 +218,101 @@ class Repairs(Watcher):
             self._read[peer.index] = len(peer.events)
 
     def _on_divergence(self, index: int, status: str) -> None:
-        now_s = self.cluster.now
-        for corrupt in self._corrupted_s.keys() - self._reported_s.keys():
-            self._reported_s[corrupt] = now_s
-            self._detected_s.append(now_s - self._corrupted_s[corrupt])
-        if status == "healed" and index in self._corrupted_s:
-            del self._corrupted_s[index]
-            self._repaired_s.append(now_s - self._reported_s.pop(index))
+        for corruption in list(self._detections.started_us):
+            self._detections.finish(corruption)
+            self._repairs.start(corruption)
+        for corruption in list(self._repairs.started_us):
+            if status == "healed" and corruption[0] == index:
+                self._repairs.finish(corruption)
 
     def measures(self) -> Measures:
+        unrepaired = self._detections.started_us | self._repairs.started_us
         return {
-            "corruption_detected_s": sorted(self._detected_s),
-            "corruption_repaired_s": sorted(self._repaired_s),
-            "unrepaired": len(self._corrupted_s),
+            "corruption_detected_s": sorted(self._detections.samples()),
+            "corruption_repaired_s": sorted(self._repairs.samples()),
+            "unrepaired": len({index for index, _ in unrepaired}),
         }
 
 
-@dataclass
 class Links(Watcher):
     """Measures failure detection: the time to drop links to dead peers, and false positives."""
 
-    seen: dict[int, int] = field(default_factory=dict)
-    detected_s: list[float] = field(default_factory=list)
-    false_alarms: int = 0
+    def __post_init__(self) -> None:
+        self._read = {peer.index: len(peer.events) for peer in self.cluster.peers}
+        self._waits = Waits(self.cluster)  # by the waiting peer, the dead peer's id and the link
+        self._false_alarms = 0
+        Uptimes(self.cluster, self._on_change)
+
+    def _on_change(self, changed: Any) -> None:
+        if changed.alive:
+            return
+        for wait in [wait for wait in self._waits.started_us if wait[0] == changed.index]:
+            self._waits.abandon(wait)
+        for peer in self.cluster.peers:
+            for link, other in self.cluster.links_of(peer.index):
+                if other == changed.index:
+                    self._waits.start((peer.index, changed.peer_id, link))
 
     def sample(self, second: float) -> None:
+        dead_links = {wait[:2] for wait in self._waits.started_us}
         alive = {peer.peer_id for peer in self.cluster.peers if peer.alive}
         for peer in self.cluster.peers:
-            for event in peer.events[self.seen.get(peer.index, len(peer.events)) :]:
-                if not isinstance(event, gb.PeerDown) or "silent" not in event.reason:
-                    continue
-                if event.peer_id in alive:
-                    self.false_alarms += 1
-                else:
-                    self.detected_s.append(self.since_event_s)
-            self.seen[peer.index] = len(peer.events)
+            for event in peer.events[self._read.get(peer.index, 0) :]:
+                if isinstance(event, gb.PeerDown) and "silent" in event.reason:
+                    was_dead = (peer.index, event.peer_id) in dead_links
+                    self._false_alarms += event.peer_id in alive and not was_dead
+            self._read[peer.index] = len(peer.events)
+        for index, dead, link in list(self._waits.started_us):
+            if link not in self.cluster.peers[index].connections:
+                self._waits.finish((index, dead, link))
 
     def measures(self) -> Measures:
-        return {"detected_s": self.detected_s, "false_alarms": self.false_alarms}
+        return {"detected_s": self._waits.samples(), "false_alarms": self._false_alarms}
 
 
-@dataclass
 class Forks(Watcher):
     """Measures the time until all correct peers have the proof of an author's equivocation."""
 
-    proven_s: dict[int, float] = field(default_factory=dict)
+    def __post_init__(self) -> None:
+        self._waits = Waits(self.cluster)
+        after_each_call(self.cluster, "equivocate", self._on_fork)
+
+    def _on_fork(self, result: None, index: int, *_: Any, **__: Any) -> None:
+        self._waits.start(self.cluster.peers[index].peer_id)
 
     def sample(self, second: float) -> None:
-        for peer in self.cluster.correct_peers:
-            if peer.replica.proofs():
-                self.proven_s.setdefault(peer.index, self.since_event_s)
+        for author in list(self._waits.started_us):
+            logs = (peer.replica.logs.get(author) for peer in self.cluster.correct_peers)
+            if all(log is not None and log.proof for log in logs):
+                self._waits.finish(author)
 
     def measures(self) -> Measures:
-        is_complete = len(self.proven_s) == len(self.cluster.correct_peers)
-        return {"proven_s": max(self.proven_s.values()) if is_complete else None}
+        return {"proven_s": max(self._waits.samples(), default=None)}
 
 
-@dataclass
 class Joins(Watcher):
     """Measures the time and the bytes that new and restarted peers need to catch up."""
 
-    behind: list[int] = field(default_factory=list)
-    times_s: list[float] = field(default_factory=list)
-    sizes: list[int] = field(default_factory=list)
+    def __post_init__(self) -> None:
+        self._waits = Waits(self.cluster)
+        self._sizes: list[float] = []
+        Uptimes(self.cluster, self._on_change)
 
-    def after_event(self) -> None:
-        super().after_event()
-        self.behind = [peer.index for peer in self.cluster.correct_peers if not peer.caught_up]
+    def _on_change(self, peer: Any) -> None:
+        if peer.alive:
+            self._waits.start(peer.index)
+        elif peer.index in self._waits.started_us:
+            self._waits.abandon(peer.index)
 
     def sample(self, second: float) -> None:
-        for peer in [self.cluster.peers[index] for index in self.behind]:
-            if peer.alive and peer.caught_up:
-                self.behind.remove(peer.index)
-                self.times_s.append(self.since_event_s)
-                self.sizes.append(sum(peer.running.statistics.received_bytes.values()))
+        for peer in [self.cluster.peers[index] for index in self._waits.started_us]:
+            if peer.caught_up:
+                self._waits.finish(peer.index)
+                self._sizes.append(sum(peer.running.statistics.received_bytes.values()))
 
     def measures(self) -> Measures:
-        return {"joined_s": None if self.behind else self.times_s, "joined_bytes": self.sizes}
+        times_s = self._waits.samples()
+        return {"joined_s": times_s, "joined_bytes": self._sizes + [inf] * times_s.count(inf)}
 
 
 @dataclass
@@ -343,54 +340,58 @@ class Trades(Watcher):
 
     def measures(self) -> Measures:
         late = {age: sum(age_s > age for age_s in self.ages_s) for age in (0, 1, 2, 5)}
-        shares = {f"taken_back_{age}s": count / max(1, self.emitted) for age, count in late.items()}
+        shares = {f"taken_back_{age}s": share(count, self.emitted) for age, count in late.items()}
         return {"told_trades": self.emitted, **shares, "taken_back_s": self.ages_s}
 
 
-@dataclass
 class Finality(Watcher):
-    """Measures the time until an order is final at its author. This is how long ``place`` waits.
+    """Measures the time until an order is final at its author. This is how long ``place`` waits."""
 
-    A pending order is not counted if its author is down.
-    """
+    def __post_init__(self) -> None:
+        self._waits = Waits(self.cluster)  # by the position in `submits`
+        self._waiting: dict[int, list[int]] = {}  # these positions, by author
+        self._seals: dict[int, int] = {}
+        self._seen_count = self._last_final_us = 0
+        Uptimes(self.cluster, self._on_change)
 
-    seen_count: int = 0
-    waiting: dict[int, list[Submit]] = field(default_factory=dict)
-    seals: dict[int, int] = field(default_factory=dict)
-    final_s: list[float] = field(default_factory=list)
-    last_final_us: int = 0
+    def _on_change(self, peer: Any) -> None:
+        self._start_waits()
+        for position in self._waiting.pop(peer.index, ()):
+            self._waits.abandon(position)
+
+    def _start_waits(self) -> None:
+        for position, submit in enumerate(self.submits[self._seen_count :], self._seen_count):
+            self._waiting.setdefault(submit.author, []).append(position)
+            self._waits.started_us[position] = submit.at_us
+        self._seen_count = len(self.submits)
 
     def after_step(self, cluster: Any) -> None:
-        for submit in self.submits[self.seen_count :]:
-            self.waiting.setdefault(submit.author, []).append(submit)
-        self.seen_count = len(self.submits)
-        for author in list(self.waiting):
-            peer = cluster.peers[author]
-            if peer.alive and peer.replica.sealed.number != self.seals.get(author):
-                self.seals[author] = peer.replica.sealed.number
+        self._start_waits()
+        for peer in [cluster.peers[author] for author in self._waiting]:
+            if peer.alive and peer.replica.sealed.number != self._seals.get(peer.index):
+                self._seals[peer.index] = peer.replica.sealed.number
                 self._record_final(peer)
 
     def _record_final(self, peer: Any) -> None:
-        waiting, log = self.waiting[peer.index], peer.replica.logs.get(peer.peer_id)
-        for submit in [other for other in waiting if other.pending.receipts]:
-            if submit.pending.receipts[0].command_id.seq < log.sealed_length:
-                waiting.remove(submit)
-                self.final_s.append((self.cluster.now_us - submit.at_us) / 1_000_000)
-                self.last_final_us = self.cluster.now_us
+        waiting, log = self._waiting[peer.index], peer.replica.logs.get(peer.peer_id)
+        for position in list(waiting):
+            receipts = self.submits[position].pending.receipts
+            if receipts and receipts[0].command_id.seq < log.sealed_length:
+                waiting.remove(position)
+                self._waits.finish(position)
+                self._last_final_us = self.cluster.now_us
         if not waiting:
-            del self.waiting[peer.index]
+            del self._waiting[peer.index]
 
     def measures(self) -> Measures:
-        peers = self.cluster.peers
-        waiting = sum(len(own) for author, own in self.waiting.items() if peers[author].alive)
-        is_drained = self.final_s and not waiting
+        self._start_waits()
+        final_s, waiting = self._waits.samples(), len(self._waits.started_us)
+        drained_us = inf if waiting else self._last_final_us
         return {
-            "final_s": self.final_s,
-            "final_p99_s": percentile(self.final_s, 99) if self.final_s else None,
+            "final_s": final_s,
+            "final_p99_s": percentile(final_s, 99) if final_s else None,
             "not_final": waiting,
-            "drained_s": (self.last_final_us - self.submits[-1].at_us) / 1e6
-            if is_drained
-            else None,
+            "drained_s": max(0, drained_us - self.submits[-1].at_us) / 1e6 if final_s else None,
         }
 
 
@@ -502,7 +503,12 @@ class Priority(Watcher):
         swapped = [
             first[1] > second[1] for first, second in pairwise(found) if first[0] != second[0]
         ]
-        return {"priority_lost": sum(swapped) / max(1, len(swapped))}
+        return {"priority_lost": share(sum(swapped), len(swapped))}
+
+
+def share(count: int, total: int) -> float | None:
+    """Return a share, which is unavailable rather than 0 if nothing was observed."""
+    return count / total if total else None
 
 
 WATCHERS: dict[str, Any] = {

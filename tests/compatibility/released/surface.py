@@ -45,6 +45,7 @@ MODULES = (
     "gossipbook.replica.membership",
     "gossipbook.replica.stored",
     "gossipbook.replica.trade_sums",
+    "gossipbook.experiments",
     "gossipbook.services.health",
     "gossipbook.services.lan",
     "gossipbook.services.metrics",
@@ -73,6 +74,7 @@ PRIVATE_CONSTRUCTORS = (
     "gossipbook.aio.Peer",
     "gossipbook.aio.Subscription",
     "gossipbook.log.entry.Entry",
+    "gossipbook.experiments.Results",
     "gossipbook.sim.SimulatedPeer",
     "gossipbook.testing.LiveCluster",
 )

@@ -67,7 +67,7 @@ def test_spread_figure_has_a_push_model_curve_for_each_fan_out() -> None:
     seconds, rounds, hops = drawn(spread_rows(1, 5), scenario.load("spread").show).axes
 
     def references(panel: Any) -> dict[str, float]:
-        lines = (line for line in panel.lines if not line.get_label().startswith("_"))
+        lines = (line for line in panel.lines if line.get_color() == "0.3")
         return {line.get_label(): round(line.get_ydata()[-1], 2) for line in lines}
 
     # For 36 peers, ln N is 3.58; log2 N is 5.17, and log6 N is 2.

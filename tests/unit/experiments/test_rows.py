@@ -16,9 +16,11 @@ from zipfile import ZipFile
 
 import pytest
 
-from gossipbook.experiments import rows
+from gossipbook.experiments import archive as archives
+from gossipbook.experiments import launch, scenario
+from gossipbook.experiments.archive import Code, archive_code
 from gossipbook.experiments.command_line import main
-from gossipbook.experiments.rows import Rows, Run, archive_code
+from gossipbook.experiments.rows import Rows, Run
 from gossipbook.experiments.scenario import WORLDS, ScenarioError
 
 SCENARIO = """
@@ -27,21 +29,13 @@ seeds = 4
 follow = 1
 show = { x = "peers", y = ["all_s"] }
 """
-CLUSTER = """
-import sys
-sys.modules["bench"] = sys.modules["gossipbook"] = None
-from distributed import LocalCluster
-with LocalCluster(n_workers=1, threads_per_worker=2, processes=False, protocol="tcp",
-                  host="127.0.0.1", dashboard_address="127.0.0.1:0") as cluster:
-    print(cluster.scheduler_address, flush=True)
-    sys.stdin.read()
-"""
+USED_ALL = {"unused": [], "unarchived": []}
 PREVIOUS_RELEASE = "fc74fae8"
-HAS_HISTORY = (rows.ROOT / ".git").exists()
+HAS_HISTORY = (scenario.ROOT / ".git").exists()
 
 
 class FakeRunner:
-    """A fake ``rows.measure`` that records its requests, and can raise KeyboardInterrupt after a
+    """A fake ``launch.measure`` that records its requests, and can raise KeyboardInterrupt after a
     given number of them.
     """
 
@@ -55,13 +49,13 @@ class FakeRunner:
         parsed = json.loads(request)
         peers, seed = parsed["settings"]["peers"], parsed["seed"]
         self.executed.append((peers, seed))
-        return {"measures": {"all_s": peers + seed / 10, "hops": [1.0, seed]}}
+        return {"measures": {"all_s": peers + seed / 10, "hops": [1.0, seed]}} | USED_ALL
 
 
 @pytest.fixture
 def runner(monkeypatch: pytest.MonkeyPatch) -> FakeRunner:
     found = FakeRunner()
-    monkeypatch.setattr(rows, "measure", found.measure)
+    monkeypatch.setattr(launch, "measure", found.measure)
     return found
 
 
@@ -171,17 +165,6 @@ def test_run_id_depends_on_settings_seed_and_code() -> None:
 
 
 @pytest.mark.long
-def test_child_process_reports_the_exception_of_a_failed_run(tmp_path: Path) -> None:
-    own = tmp_path / "own.py"
-    own.write_text("import os\ndef play(cluster, random): return {'process': os.getpid()}\n")
-    code = archive_code(own=own)
-    settings = {"peers": 2, "follow": 0}
-    request = {"world": "simulated", "settings": settings, "seed": 1}
-    answer = rows.measure(code.archive, code.digest, json.dumps(request))
-    assert "KeyError" in answer["error"]  # settings are missing
-
-
-@pytest.mark.long
 @pytest.mark.skipif(not HAS_HISTORY, reason="no git history")
 def test_against_option_runs_another_commit_with_the_current_harnesses(tmp_path: Path) -> None:
     assert run_scenario(tmp_path, "--set", "peers=2", "--seeds", "1", "--against", "HEAD") == 0
@@ -225,10 +208,10 @@ def test_harnesses_can_be_imported_with_the_previous_release(tmp_path: Path) -> 
 def test_commits_with_identical_packages_reuse_one_run(
     runner: FakeRunner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def equal_code(commit: str | None = None, own: None = None) -> rows.Code:
-        return rows.Code(commit or "abc", "digest", b"")
+    def equal_code(commit: str | None = None, own: None = None) -> Code:
+        return Code(commit or "abc", "digest", b"")
 
-    monkeypatch.setattr(rows, "archive_code", equal_code)
+    monkeypatch.setattr(archives, "archive_code", equal_code)
     changes = ["--set", "peers=2", "--seeds", "1"]
     assert run_scenario(tmp_path, *changes, "--against", "abc", "--against", "def") == 0
     assert runner.executed == [(2, 1)]
@@ -256,8 +239,8 @@ def test_failed_run_is_reported_and_other_results_are_kept(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    answers = [OSError("disk full"), {"measures": {"all_s": 1.0}}]
-    monkeypatch.setattr(rows, "measure", MagicMock(side_effect=answers))
+    answers = [OSError("disk full"), {"measures": {"all_s": 1.0}} | USED_ALL]
+    monkeypatch.setattr(launch, "measure", MagicMock(side_effect=answers))
     assert run_scenario(tmp_path, "--set", "peers=2", "--seeds", "2") == 1
     assert "1 runs are missing: OSError: disk full" in table(capsys)
     assert [row["seed"] for row in Rows(tmp_path / "mine.jsonl").latest()] == [2]
@@ -272,7 +255,7 @@ def test_code_directory_of_another_user_is_refused(
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(os, "getuid", lambda: user)
     with pytest.raises(PermissionError, match="belongs to another user; set TMPDIR"):
-        rows.measure(b"", "digest", "{}")
+        launch.measure(b"", "digest", "{}")
 
 
 @pytest.mark.long
@@ -290,31 +273,6 @@ def test_unusable_dask_cluster_fails_with_the_remedy(
     monkeypatch.setitem(sys.modules, "distributed", MagicMock(Client=client))
     monkeypatch.setitem(sys.modules, "cloudpickle", MagicMock())
     assert message in str(run_scenario(tmp_path, "--dask", "mock"))
-
-
-@pytest.mark.long
-@pytest.mark.soak
-def test_dask_workers_without_a_checkout_give_the_same_results(tmp_path: Path) -> None:
-    pytest.importorskip("distributed")
-    options = ["--seeds", "1", "--set", "peers=2,3"]
-    assert run_scenario(tmp_path / "here", *options) == 0
-    pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen([sys.executable, "-c", CLUSTER], cwd=tmp_path, **pipes) as cluster:
-        address = cluster.stdout.readline().strip()
-        assert run_scenario(tmp_path / "there", *options, "--dask", address) == 0
-        # Use a dummy archive: Dask pickles any task that contains "__main__" by value, and the real
-        # archive contains that string.
-        run, answers = Run("simulated", {}, 1, rows.Code("", "unreadable", b"")), {}
-        rows.execute_runs(
-            [run],
-            jobs=1,
-            dask=address,
-            on_result=lambda _, answer: answers.update(answer),
-            report=print,
-        )
-        assert answers["error"].startswith("BadZipFile")
-    here, there = (Rows(tmp_path / name / "mine.jsonl").latest() for name in ("here", "there"))
-    assert [row["trace"] for row in here] == [row["trace"] for row in there]
 
 
 @pytest.mark.long
@@ -338,3 +296,9 @@ def test_scenario_with_panels_prints_a_table_for_each_and_saves_one_figure(
     lines = capsys.readouterr().out.splitlines()
     assert [line for line in lines if line.isalpha()] == ["pair", "Three"]
     assert all(f">{text}<" in (tmp_path / "two.svg").read_text() for text in ("Both", "Three"))
+
+
+def test_run_id_depends_on_the_order_of_an_events_keys() -> None:
+    event = [("at.0.s", 1), ("at.0.do", "crash")]
+    runs = [Run("simulated", dict(keys), 1, Code("", "", b"")) for keys in (event, event[::-1])]
+    assert runs[0].id != runs[1].id

@@ -63,6 +63,7 @@ def test_set_option_replaces_the_sweep_and_drops_conflicting_cases(path: Path) -
         for settings in others.combinations()
     ]
     assert found == [(6, 0, 3), (7, 0, 3)] * 2
+    assert others.notices == ["the sweep of peers drops 2 cases without a name"]
 
 
 @pytest.mark.parametrize(
@@ -141,4 +142,4 @@ def test_each_panel_has_its_own_runs_and_view(path: Path) -> None:
     assert runs(load(str(path), small=True)) == [("size", 2, 0.0), ("loss", 5, 0.1)]
     assert scenario.panels["loss"] == {"x": "link.loss", "y": ["all_s"], "title": ""}
     assert runs(scenario.with_values([("follow", [3])])) == runs(scenario)
-    assert runs(scenario.with_values([("peers", [9])])) == [("", 9, 0.0)]
+    assert runs(scenario.with_values([("peers", [9])])) == [("size", 9, 0.0), ("loss", 9, 0.1)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any
 
 import pytest
@@ -13,8 +14,17 @@ from gossipbook.experiments.show import grouped, print_table, view_of
 
 
 def cells(capsys: pytest.CaptureFixture[str], count: int) -> list[list[str]]:
-    """Return the last ``count`` printed lines, split into cells."""
-    return [line.split() for line in capsys.readouterr().out.rstrip().splitlines()[-count:]]
+    """Return the last ``count`` printed lines, split into cells, except that about intervals."""
+    lines = capsys.readouterr().out.rstrip().splitlines()
+    return [line.split() for line in lines if "confidence" not in line][-count:]
+
+
+def test_table_counts_what_never_happened_and_states_its_confidence(capsys) -> None:
+    rows = [row(peers=8, all_s=value) for value in ([1], [2, 2, inf], [inf], None)]
+    print_table(view_of(rows, {"x": "peers", "y": ["all_s"]}), rows)
+    table = capsys.readouterr().out
+    assert "2 (1-never) [2 of 5 never] [in 3 of 4 runs]" in table
+    assert "median of the seeds' medians, with its 75 % confidence interval" in table
 
 
 def test_table_has_a_line_for_each_setting_with_median_and_range(

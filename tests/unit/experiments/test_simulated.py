@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from math import inf
 from statistics import median
 from types import SimpleNamespace
 from typing import Any
@@ -12,8 +13,12 @@ import pytest
 
 import gossipbook as gb
 from gossipbook.experiments import scenario
+from gossipbook.experiments.summary import pooled
 from gossipbook.experiments.worlds import Measures, simulated
 from gossipbook.experiments.worlds._events import churn
+from gossipbook.experiments.worlds._flow import PURPOSE_OF, SYMBOL
+from gossipbook.experiments.worlds._settings import RunSettings
+from gossipbook.experiments.worlds._waits import Waits
 from gossipbook.experiments.worlds._watching import time_to_stabilize_s
 from gossipbook.log.seal import Vote
 from gossipbook.protocol import messages
@@ -22,12 +27,14 @@ from gossipbook.randomness import SeededRandom
 
 def measured(seed: int = 1, **changes: Any) -> Measures:
     """Return the measures of one run. ``changes`` may contain nested tables, as a scenario does."""
-    return simulated.run(scenario.defaults("simulated") | scenario.flat(changes), seed)
+    return simulated.run(
+        RunSettings(scenario.defaults("simulated") | scenario.flat(changes), seed), seed
+    )
 
 
 def quiet_cluster(peers: int, *, latency: tuple[float, float], **options: Any) -> Any:
     """Return an idle cluster with established links, whose disk writes take 1 ms."""
-    genesis = gb.Genesis("test", [gb.Market(simulated.SYMBOL, "0.01", "0.0001")])
+    genesis = gb.Genesis("test", [gb.Market(SYMBOL, "0.01", "0.0001")])
     delays = {"link": gb.Link(latency=latency), "store_delay": (0.001, 0.001)}
     cluster = gb.sim.Cluster(genesis, peers=peers, seed=5, **delays, **options)
     cluster.run_for(4.0)
@@ -37,7 +44,7 @@ def quiet_cluster(peers: int, *, latency: tuple[float, float], **options: Any) -
 def test_order_in_a_full_mesh_arrives_after_disk_and_link_delays() -> None:
     cluster = quiet_cluster(5, latency=(0.01, 0.01), track_arrivals=True)
     since_s = cluster.now
-    submit = simulated.follow(cluster, 2, simulated.random_order(SeededRandom(1)))
+    submit = simulated.follow(cluster, 2, simulated.random_order(SeededRandom(1)), Waits(cluster))
     arrivals = cluster.arrivals(submit.pending.receipts[0])
     # 1 ms for the disk write, 10 ms for the link.
     assert [round(arrival.at_s - since_s, 6) for arrival in arrivals] == [0.001] + [0.011] * 4
@@ -50,7 +57,7 @@ def test_order_in_a_full_mesh_arrives_after_disk_and_link_delays() -> None:
 @pytest.mark.long
 def test_arrivals_take_at_least_the_hops_of_the_shortest_path() -> None:
     cluster = quiet_cluster(40, latency=(0.005, 0.05), track_arrivals=True)
-    submit = simulated.follow(cluster, 7, simulated.random_order(SeededRandom(1)))
+    submit = simulated.follow(cluster, 7, simulated.random_order(SeededRandom(1)), Waits(cluster))
     arrivals = cluster.arrivals(submit.pending.receipts[0])
     distance = {7: 0}
     queue = deque([7])
@@ -101,7 +108,7 @@ def test_all_members_are_witnesses_unless_configured_otherwise(
     witnesses: int, expected: int
 ) -> None:
     changes = {"peers": 4, "members": True, "witnesses": witnesses, "warm_s": 0.0}
-    cluster, _ = simulated.make_cluster(scenario.defaults("simulated") | changes, 1)
+    cluster, _ = simulated.make_cluster(RunSettings(scenario.defaults("simulated") | changes, 1), 1)
     assert set(cluster.genesis.members) == {peer.peer_id for peer in cluster.peers}
     assert len(cluster.genesis.witnesses) == expected
 
@@ -118,14 +125,14 @@ def test_votes_and_seals_are_counted_as_consensus_traffic() -> None:
 
 
 def test_traffic_categories_list_only_existing_message_kinds() -> None:
-    assert simulated.PURPOSE_OF.keys() <= {kind.__name__ for kind in messages.KINDS}
+    assert PURPOSE_OF.keys() <= {kind.__name__ for kind in messages.KINDS}
 
 
 @pytest.mark.long
 def test_crash_delays_no_delivery_and_is_detected_without_false_alarms() -> None:
     at = [{"s": 1, "do": "crash", "share": 0.5}]
     found = measured(peers=8, load={"seconds": 8.0}, at=at, watch=["deliveries", "links"])
-    assert found["settled_s"] is not None and found["late_share"] == 0
+    assert found["settled_s"] < inf and found["late_share"] == 0
     assert (
         found["false_alarms"] == 0 and 2 < min(found["detected_s"]) <= max(found["detected_s"]) < 6
     )
@@ -166,10 +173,12 @@ def test_books_are_equal_one_link_delay_after_an_order_despite_a_crash() -> None
 
 def test_order_is_followed_until_a_corrupt_book_is_repaired() -> None:
     cluster = quiet_cluster(3, latency=(0.01, 0.01))
-    offer = gb.LimitOrder(simulated.SYMBOL, "sell", price=200, quantity=1)
-    simulated.follow(cluster, 0, offer)
-    cluster.corrupt(1, simulated.SYMBOL)
-    simulated.follow(cluster, 0, offer)  # joins the corrupt price level, which is then rehashed
+    offer = gb.LimitOrder(SYMBOL, "sell", price=200, quantity=1)
+    simulated.follow(cluster, 0, offer, Waits(cluster))
+    cluster.corrupt(1, SYMBOL)
+    simulated.follow(
+        cluster, 0, offer, Waits(cluster)
+    )  # joins the corrupt price level, which is then rehashed
     events = [event for event in cluster.peers[1].events if isinstance(event, gb.Divergence)]
     assert events[-1].status == "healed"
 
@@ -195,7 +204,7 @@ def test_each_repeated_corruption_is_detected_and_repaired() -> None:
 def test_corruption_that_no_other_peer_can_notice_is_reported_as_unrepaired() -> None:
     load, at = {"orders_per_s": 0.0, "seconds": 5.0}, [{"s": 0, "do": "corrupt"}]
     found = measured(peers=1, resting=5, load=load, at=at, watch=["repairs"])
-    assert (found["corruption_detected_s"], found["unrepaired"]) == ([], 1)
+    assert (found["corruption_detected_s"], found["unrepaired"]) == ([inf], 1)
 
 
 def test_order_crosses_half_of_a_ring() -> None:
@@ -203,7 +212,7 @@ def test_order_crosses_half_of_a_ring() -> None:
     assert measured(peers=8, topology="ring", degree=2, link=link, follow=2)["hops"] == [4, 4]
 
 
-def test_python_file_supplies_a_topology_and_a_push_function(
+def test_module_supplies_a_topology_and_a_push_function(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     pushes = set()
@@ -215,8 +224,8 @@ def test_python_file_supplies_a_topology_and_a_push_function(
         pushes.update((sender, receiver) for receiver in candidates)
         return candidates
 
-    monkeypatch.setitem(sys.modules, "bench.worlds._own", SimpleNamespace(star=star, flood=flood))
-    found = measured(peers=4, topology="star", push="flood", follow=4)
+    monkeypatch.setitem(sys.modules, "ideas", SimpleNamespace(star=star, flood=flood))
+    found = measured(peers=4, topology="ideas:star", push="ideas:flood", follow=4)
     assert max(found["hops"]) == 2 and pushes and all(0 in pair for pair in pushes)
 
 
@@ -237,7 +246,7 @@ def test_order_is_final_when_its_author_holds_the_seal() -> None:
 def test_orders_without_a_quorum_are_never_final() -> None:
     load, at = {"seconds": 1.0, "rest_s": 1.0}, [{"s": 0, "do": "crash", "count": 2}]
     found = measured(peers=4, members=True, load=load, at=at, watch=["finality"])
-    assert found["final_s"] == [] and found["drained_s"] is None
+    assert {*found["final_s"], found["final_p99_s"], found["drained_s"]} == {inf}
     assert found["orders"] - 1 <= found["not_final"] <= found["orders"] > 5  # one before the crash
 
 
@@ -285,8 +294,16 @@ def test_clock_skew_causes_time_priority_inversions() -> None:
             "accepts no arguments",
         ),
         ({"load": {"seconds": 1.0}, "watch": ["weather"]}, "use one of roots, deliveries"),
-        ({"follow": 1, "topology": "torus"}, "use overlay, ring, grid, random"),
-        ({"follow": 1, "push": "mine"}, "use default, or a function"),
+        ({"follow": 1, "topology": "torus"}, "use one of ring, grid, random"),
+        ({"follow": 1, "push": "mine"}, "MODULE:FUNCTION"),
+        ({"follow": 1, "at": [{"s": 99, "do": "heal"}]}, "ended before the event at s = 99"),
+        ({"follow": 1, "at": [{"do": "heal"}]}, "`s` seconds from 0"),
+        ({"follow": 1, "at": [{"s": 0, "do": "slow"}]}, "required.* 'ms'"),
+        ({"follow": 1, "at": [{"s": 0, "do": "crash", "share": 0.1}]}, "affect 0 of 2"),
+        ({"follow": 1, "at": [{"s": 0, "do": "crash", "count": 3}]}, "affect 3 of 2"),
+        ({"follow": 1, "at": [{"s": 0, "do": "crash", "count": 1, "share": 1}]}, "only one"),
+        ({"follow": 1, "regions": 2, "between": [{"regions": [0, 2]}]}, "two below 2"),
+        ({"follow": 1, "load": {"seconds": 0.1}, "watch": ["deliveries"]}, "both measure all_s"),
         ({"follow": 1, "at": [{"s": 0, "do": "heal", "every_s": 1}]}, "every_s needs a load"),
         ({"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "heal", "every_s": 0}]}, "positive"),
         ({"follow": 1, "at": [{"s": 0, "do": "corrupt"}]}, "nothing to corrupt"),
@@ -303,5 +320,38 @@ def test_invalid_settings_are_rejected_with_a_remedy(changes: dict[str, Any], me
 def test_stabilization_time_is_measured_up_to_the_last_change() -> None:
     curves = {"second": [0.0, 0.1, 0.2, 0.3, 0.4], "roots": [1, 3, 1, 2, 1]}
     assert time_to_stabilize_s(curves, "roots", 1, since_s=0.1) == 0.3
-    assert time_to_stabilize_s(curves, "roots", 2, since_s=0.1) is None
+    assert time_to_stabilize_s(curves, "roots", 2, since_s=0.1) == inf
     assert time_to_stabilize_s({**curves, "roots": [1] * 5}, "roots", 1, since_s=0.2) == 0.0
+
+
+@pytest.mark.long
+def test_orders_that_never_cross_a_partition_are_censored() -> None:
+    found = measured(peers=2, follow=2, at=[{"s": 0, "do": "split"}])
+    assert found["equal_s"] == found["all_s"] == found["delivery_s"] == found["hops"] == [inf, inf]
+    assert found["worst_s"] == found["repaired_s"] == inf
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("event", "watcher", "measure"),
+    [
+        ("crash", "links", "detected_s"),
+        ("join", "joins", "joined_s"),
+        ("fork", "forks", "proven_s"),
+    ],
+)
+def test_wait_counts_from_its_own_event_and_is_censored_by_the_end(event, watcher, measure):
+    def samples(*at):
+        load = {"seconds": 6.0, "orders_per_s": 2.0}
+        return pooled([measured(peers=3, load=load, at=list(at), watch=[watcher])], measure)
+
+    usual = samples({"s": 1, "do": event})
+    assert 0 < min(usual) <= max(usual) < 5
+    assert samples({"s": 1, "do": event}, {"s": 1.01, "do": "clock", "ms": 0}) == usual
+    assert samples({"s": 6, "do": event}) == [inf] * len(usual)
+
+
+def test_slow_adds_to_regions_and_to_itself() -> None:
+    delays = {"link": {"latency_ms": [10, 10]}, "disk_ms": [1, 1], "regions": 2, "apart_ms": 20.0}
+    at = [{"s": 0, "do": "slow", "ms": ms} for ms in (40, 80)]
+    assert measured(peers=2, follow=1, at=at, **delays)["all_s"] == [0.151]

@@ -1,0 +1,61 @@
+"""Conversion of a scenario that is written in Python to the values that a TOML file has."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from gossipbook.errors import UsageError
+
+
+def takes_function(setting: str) -> bool:
+    """Return whether the value of a flat setting names a function."""
+    is_event = setting.startswith("at.") and setting.endswith(".do")
+    return is_event or setting in ("topology", "push", "play", "measures", "link.function")
+
+
+class Converter:
+    """Names a function "module:function", and pickles it if another process cannot import it."""
+
+    def __init__(self) -> None:
+        self.pickles: dict[str, str] = {}
+        self._names: dict[int, str] = {}  # by the function's identity
+
+    def to_toml(self, key: str, value: Any) -> Any:
+        """Return a copy of the setting ``key`` that has only tables, lists, numbers and text."""
+        if hasattr(value, "tolist"):  # NumPy
+            value = value.tolist()
+        if isinstance(value, str | int | float):
+            return value
+        if isinstance(value, Mapping):
+            prefix = "" if key in ("", "sweep", "cases", "panels", "small") else f"{key}."
+            return {str(name): self.to_toml(f"{prefix}{name}", value[name]) for name in value}
+        if isinstance(value, list | tuple | range):
+            return [self.to_toml(key, item) for item in value]
+        if isinstance(value, os.PathLike):
+            return os.fspath(value)
+        if callable(value) and takes_function(key):
+            return self._names.get(id(value)) or self._name(key, value)
+        raise UsageError(f"{key} = {value!r}; give a number, text, a list or a dict")
+
+    def _name(self, key: str, function: Any) -> str:
+        name = getattr(function, "__name__", type(function).__name__)
+        module = getattr(function, "__module__", "__main__")
+        if module != "__main__" and getattr(sys.modules.get(module), name, None) is function:
+            return f"{module}:{name}"
+        name = f"<{name.strip('<>')}>"  # distinct from any built-in name
+        if name in self.pickles:
+            name = f"{name} {len(self.pickles) + 1}"
+        try:
+            from cloudpickle import dumps
+
+            self.pickles[name] = dumps(function).hex()
+        except Exception as error:
+            raise UsageError(
+                f"{key}: cannot send {name} to another process ({error}); define it at the top of "
+                "a module and import it from there, or install the extra `experiments`"
+            ) from error
+        self._names[id(function)] = name
+        return name

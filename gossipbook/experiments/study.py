@@ -1,0 +1,182 @@
+"""A study: executes the runs of a scenario that are not stored yet, and returns the results."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from gossipbook.experiments.archive import archive_codes, import_path
+from gossipbook.experiments.execution import execute_runs
+from gossipbook.experiments.figure import save_figure, save_grid
+from gossipbook.experiments.rows import LABELS, UNARCHIVED, UNUSED, Rows, Run
+from gossipbook.experiments.scenario import Scenario, ScenarioError, from_mapping, is_setting, load
+from gossipbook.experiments.show import (
+    grouped,
+    is_numeric,
+    measures_of,
+    overridden,
+    panel_views,
+    varied_settings,
+    view_of,
+)
+from gossipbook.experiments.summary import Summary, median_or_none, summarize
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+
+COLUMN_WIDTH_IN = 3.5
+
+
+def run(
+    scenario: str | os.PathLike[str] | Mapping[str, Any],
+    *,
+    results: str | os.PathLike[str],
+    jobs: int | None = None,
+    dask: str | None = None,
+) -> Results:
+    """Run a scenario, which is a TOML file or a mapping with its keys, and return its results.
+
+    Each run is stored in the folder ``results`` when it ends, and is reused for the same inputs, so
+    an interrupted call resumes. ``jobs`` runs execute at a time, each in its own process. ``dask``
+    is the address of a scheduler whose workers execute them instead. Progress goes to stderr.
+
+    Raises UsageError if the scenario is invalid, if a run fails, or if no run uses a given setting.
+    The other runs are stored first.
+    """
+    selected = (
+        from_mapping(scenario) if isinstance(scenario, Mapping) else load(os.fspath(scenario))
+    )
+    rows = Rows(Path(results) / f"{selected.name}.jsonl")
+    if problems := complete(selected, rows, jobs=jobs, dask=dask):
+        raise ScenarioError("\n".join(problems))
+    return Results(selected, rows)
+
+
+class Results:
+    """The results of `run`. A time until something that never happened is ``math.inf``."""
+
+    def __init__(self, scenario: Scenario, stored: Rows) -> None:
+        self._scenario, self._rows = scenario, stored.latest(lists=True)
+
+    @property
+    def rows(self) -> list[dict[str, Any]]:
+        """A flat dict for each run, with its seed, its settings and the median of each measure."""
+        names = measures_of(self._rows)
+        return [
+            row | {name: median_or_none(row[name]) for name in names if type(row.get(name)) is list}
+            for row in self._rows
+        ]
+
+    def summary(self, measure: str) -> list[dict[str, Any]]:
+        """Return a dict for each combination of the varied settings, with a measure's statistics.
+
+        ``median`` is the median of the runs' medians. ``low`` and ``high`` enclose its true value
+        with the probability ``confidence``. It rests on ``runs`` runs with ``samples`` samples, of
+        which ``censored`` are infinite. Without samples, the first four are None.
+        """
+        known = [name for name in measures_of(self._rows) if is_numeric(self._rows, name)]
+        if measure not in known:
+            raise ScenarioError(f"no numeric measure {measure!r}; use one of {', '.join(known)}")
+        varied, empty = varied_settings(self._rows), (None, None, None, None, 0, 0, 0)
+        return [
+            dict(zip(varied, key, strict=True))
+            | dict(zip(Summary._fields, summarize(group, measure) or empty, strict=True))
+            for key, group in grouped(self._rows, varied)
+        ]
+
+    def figure(self, path: str | os.PathLike[str] | None = None, **show: Any) -> Figure:
+        """Return a matplotlib figure, and save it as PNG, SVG or PDF if a path is given.
+
+        The keywords, such as ``x``, ``y`` and ``by``, override the scenario's ``show``.
+        """
+        file, usual = None if path is None else Path(path), self._scenario.show
+        figure: Figure
+        if self._scenario.panels and not show:
+            parts = panel_views(self._scenario.panels, self._rows).values()
+            drawn = [(view, rows) for view, rows in parts if view.y]
+            figure = save_grid(usual.get("title", ""), drawn, file, width_in=COLUMN_WIDTH_IN)
+        elif (view := view_of(self._rows, overridden(usual, show))).y:
+            figure = save_figure(view, self._rows, file, width_in=COLUMN_WIDTH_IN)
+        else:
+            raise ScenarioError("these runs have no values to draw; choose other measures with y")
+        return figure
+
+
+def complete(
+    scenario: Scenario,
+    rows: Rows,
+    *,
+    jobs: int | None,
+    dask: str | None,
+    against: Iterable[str] = (),
+) -> list[str]:
+    """Execute and store the scenario's missing runs. Return a sentence for each problem."""
+    codes = archive_codes(scenario, against)
+    runs = [  # interleave the commits
+        rows.reusable(Run(scenario.world, settings, seed, code))
+        for settings in scenario.combinations()
+        for seed in range(1, scenario.seeds + 1)
+        for code in codes
+    ]
+    rows.record_query(runs)
+    distinct = {item.id: item for item in reversed(runs)}
+    todo = [item for item in runs if distinct[item.id] is item and item.id not in rows.by_run]
+    _report(f"{scenario.name}: {len(distinct)} runs, {len(distinct) - len(todo)} already stored")
+    for notice in scenario.notices:
+        _report(notice)
+    for code in codes[1:]:
+        if code.digest == codes[0].digest:
+            _report(
+                f"{code.commit} has the same package as the checkout, so both use the same runs"
+            )
+    failures: Counter[str] = Counter()
+
+    def on_result(item: Run, result: dict[str, Any]) -> None:
+        if failure := _failure(item, result):
+            failures[failure] += 1
+        else:
+            rows.add(item, result)
+
+    if jobs is None:
+        jobs = len(todo) if dask else (os.cpu_count() or 1) if scenario.parallel else 1
+    context = {"path": import_path(scenario), "pickles": scenario.pickles}
+    execute_runs(
+        todo, context=context, jobs=max(1, jobs), dask=dask, on_result=on_result, report=_report
+    )
+    if failures:
+        return [f"{count} runs are missing: {failure}" for failure, count in failures.items()]
+    if unarchived := sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]}):
+        _report(
+            f"runs that used {', '.join(unarchived)} will not be reused; import each function from "
+            "a module, list other files in `inputs`, and open them by that relative path"
+        )
+    return _unused_settings(scenario, runs, rows)
+
+
+def _failure(item: Run, result: dict[str, Any]) -> str | None:
+    """Return why a run's result cannot be stored, if there is a reason."""
+    if "lacks" in result:
+        return f"{item.code.commit} lacks {result['lacks']}"
+    for name in result.get("measures", ()):
+        if name in LABELS or is_setting(item.world, name):
+            return f"the measure {name!r} has the name of a setting; rename it"
+    return result.get("error")
+
+
+def _unused_settings(scenario: Scenario, runs: list[Run], rows: Rows) -> list[str]:
+    """Describe each given value that some runs had, but none of them used."""
+    problems = {}
+    unused = [(item.settings, rows.details[item.id][UNUSED]) for item in runs]
+    for name, value in scenario.given:
+        ignored = [name in names for settings, names in unused if settings.get(name) == value]
+        if ignored and all(ignored):
+            problems[name] = f"no run used {name} = {value!r}; remove it, or enable what it affects"
+    return list(problems.values())
+
+
+def _report(text: str) -> None:
+    print("   ", text, file=sys.stderr, flush=True)

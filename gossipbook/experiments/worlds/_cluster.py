@@ -1,0 +1,134 @@
+"""Construction of a simulated cluster from the settings of a run."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime
+from hashlib import sha256
+from inspect import unwrap
+from itertools import islice
+from math import ceil
+from typing import Any
+
+import gossipbook as gb
+from gossipbook.experiments.worlds import MissingFeature, tables
+from gossipbook.experiments.worlds._flow import SYMBOL
+from gossipbook.experiments.worlds._settings import RunSettings
+from gossipbook.experiments.worlds._topologies import TOPOLOGIES
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.randomness import SeededRandom
+from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
+
+RESTING_BATCH = 250
+FILL_GAP_S = 0.1
+
+
+def make_cluster(
+    settings: RunSettings, seed: int, *, tracked: bool = False, watched: bool = False
+) -> tuple[Any, SeededRandom]:
+    """Return a warmed-up cluster, and the RNG for its orders and events."""
+    keypairs = member_keypairs(settings["peers"], seed) if settings["members"] else []
+    members = [keypair.peer_id for keypair in keypairs] or None
+    symbols = [SYMBOL, *(f"M{number}-USD" for number in range(1, settings["markets"]))]
+    markets = [gb.Market(symbol, "0.01", "0.0001") for symbol in symbols]
+    if settings["closed"]:
+        batches = ceil(len(symbols) * settings["resting"] / RESTING_BATCH)
+        markets = closing(markets, settings["warm_s"] + (batches + 2) * FILL_GAP_S)
+    genesis = gb.Genesis("bench convergence", markets, members)
+    given = {name[7:]: settings[name] for name in settings if name.startswith("gossip.")}
+    shortest_ms, longest_ms = settings["disk_ms"]
+    link, overlay = links(settings), overlay_options(settings, seed)
+    try:
+        cluster = gb.sim.Cluster(
+            genesis,
+            peers=settings["peers"],
+            seed=seed,
+            link=link,
+            store_delay=(shortest_ms / 1_000, longest_ms / 1_000),
+            watched=watched,
+            config=GossipConfig(**given),
+            keypairs=keypairs,
+            witnesses=settings["witnesses"],
+            track_arrivals=tracked,
+            **overlay,
+        )
+    except TypeError as error:  # an older package lacks a setting
+        raise MissingFeature(str(error)) from None
+    cluster.run_for(settings["warm_s"])
+    if settings["resting"]:
+        fill_books(cluster, symbols, settings["resting"], settings["levels"])
+        cluster.run_for(settings["warm_s"])
+    if settings["closed"]:
+        totals = [cluster.peers[0].replica.market(symbol).engine.totals for symbol in symbols]
+        assert not any(total.rejections for total in totals), (
+            "a market closed before its book was filled"
+        )
+    return cluster, SeededRandom(seed).child("orders")
+
+
+def overlay_options(settings: RunSettings, seed: int) -> dict[str, Any]:
+    """Return the arguments of ``Cluster`` for a fixed topology and a custom push function."""
+    options: dict[str, Any] = {}
+    if graph := settings.function("topology", TOPOLOGIES):
+        degree = 4 if unwrap(graph) is TOPOLOGIES["grid"] else settings["degree"]
+        options["topology"] = graph(settings["peers"], degree, SeededRandom(seed).child("topology"))
+    if push := settings.function("push"):
+        options["push_targets"] = push
+    return options
+
+
+def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
+    """Return copies of the markets that have ample funds and close at ``after_s`` simulated
+    seconds.
+    """
+    closes = datetime.fromtimestamp(DEFAULT_EPOCH_MS / 1_000 + after_s, UTC)
+    funds: dict[gb.PeerId | None, gb.Funds] = {None: gb.Funds(quantity=10**6, cash=10**9)}
+    return [replace(market, funds=funds, closes=closes) for market in markets]
+
+
+def fill_books(cluster: Any, symbols: list[str], count: int, levels: int) -> None:
+    """Submit ``count`` offers per market from peer 0. The offers are priced above every order that
+    ``random_order`` returns.
+    """
+    offers = (
+        gb.LimitOrder(symbol, "sell", price=200 + number % levels, quantity=1)
+        for symbol in symbols
+        for number in range(count)
+    )
+    while batch := list(islice(offers, RESTING_BATCH)):
+        cluster.submit_nowait(0, batch)
+        cluster.run_for(FILL_GAP_S)
+
+
+def member_keypairs(count: int, seed: int) -> list[gb.Keypair]:
+    """Return keypairs derived from the seed."""
+    seeds = (sha256(f"member {index} of seed {seed}".encode()).digest() for index in range(count))
+    return [gb.Keypair.from_seed(key_seed) for key_seed in seeds]
+
+
+def links(settings: RunSettings) -> Any:
+    """Return the link model: one ``Link``, or a function of sender and receiver."""
+    if own := settings.function("link.function"):
+        return own
+
+    def make_link(latency_ms: list[float], loss: float = settings["link.loss"]) -> gb.Link:
+        latency: Any = tuple(delay_ms / 1_000 for delay_ms in latency_ms)
+        bandwidth = 1_000 * settings["link.kb_per_s"] or None
+        duplication = settings["link.duplication"]
+        return gb.Link(latency, loss=loss, duplication=duplication, bandwidth=bandwidth)
+
+    default = make_link(settings["link.latency_ms"])
+    if (regions := settings["regions"]) == 1:
+        return default
+    far = make_link([delay_ms + settings["apart_ms"] for delay_ms in settings["link.latency_ms"]])
+    pairs = {frozenset((first, second)): far for first in range(regions) for second in range(first)}
+    for rule in tables(settings, "between"):
+        pair = frozenset(rule.pop("regions", ()))
+        if len(pair) not in (1, 2) or not pair <= set(range(regions)):
+            raise gb.UsageError(f"between: regions = {sorted(pair)}; give two below {regions}")
+        pairs[pair] = make_link(**rule)
+
+    def link(sender: int, receiver: int) -> gb.Link:
+        return pairs.get(frozenset((sender % regions, receiver % regions)), default)
+
+    return link

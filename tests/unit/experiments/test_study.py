@@ -1,0 +1,146 @@
+"""Tests of `experiments.run`: what the user gives is used or refused, and no row is stale."""
+
+import json
+import subprocess
+import sys
+from math import inf
+from pathlib import Path
+
+import pytest
+
+import gossipbook as gb
+from gossipbook import experiments
+from gossipbook.experiments.command_line import main, parser
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(autouse=True)
+def in_own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def run(**scenario):
+    return experiments.run({"peers": 2, "seeds": 1, **scenario}, results="results")
+
+
+def play(body, **scenario):
+    Path("ideas.py").write_text(f"def play(cluster, random):\n    {body}\n")
+    return run(play="ideas:play", **scenario)
+
+
+def test_row_is_reused_until_its_module_or_an_input_changes(capsys):
+    def measured(data, factor):
+        Path("data.txt").write_text(data)
+        body = f"return {{'x': {factor} * int(open('data.txt').read())}}"
+        (row,) = play(body, inputs=["*.txt"]).rows
+        return row["x"], "1 already stored" in capsys.readouterr().err
+
+    found = [measured("3", 1), measured("3", 1), measured("4", 1), measured("4", 2)]
+    assert found == [(3, False), (3, True), (4, False), (8, False)]
+
+
+def test_row_that_read_an_unlisted_file_is_named_and_never_reused(capsys):
+    for value in (1, 22):
+        Path("model.py").write_text(f"X = {value}")
+        assert play("import model; return {'x': model.X}").rows[0]["x"] == value
+        assert "model.py will not be reused" in capsys.readouterr().err
+
+
+def test_functions_of_a_script_are_sent_with_their_state_and_never_reused():
+    script = """
+import sys
+from gossipbook import experiments
+base = int(sys.argv[1])
+plays = [lambda cluster, random, step=step: {"x": base + step} for step in (1, 2)]
+found = experiments.run({"peers": 1, "seeds": 1, "sweep": {"play": plays}}, results="results")
+print([row["x"] for row in found.rows])
+"""
+    for base, expected in (("10", "[11, 12]\n"), ("20", "[21, 22]\n")):
+        assert subprocess.check_output([sys.executable, "-c", script, base], text=True) == expected
+
+
+def test_output_global_randomness_and_number_types_do_not_disturb_a_run():
+    body = (
+        "import decimal, numpy, os, random; os.system('echo hello'); return {"
+        "'draw': random.random() + numpy.random.rand() + hash('a') % 99, "
+        "'price': decimal.Decimal('1.5'), 'sizes': numpy.array([1, 2, 9])}"
+    )
+    first, second = play(body, sweep={"case": ("a", "b")}).rows
+    assert (first["draw"], first["price"], first["sizes"]) == (second["draw"], 1.5, 2)
+
+
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [
+        ("import absent_package", "cannot import absent_package"),
+        ("from os import absent_name", "ImportError: cannot import name 'absent_name'"),
+        ("yield", "returned a generator"),
+        ("pass", "play returned a NoneType"),
+        ("return {'x': {1}}", "measure 'x' contains a set"),
+        ("return {'seed': 5}", "'seed' has the name of a setting"),
+    ],
+)
+def test_broken_function_fails_with_its_cause(body, message):
+    with pytest.raises(gb.UsageError, match=message):
+        play(body)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "message"),
+    [
+        ({"inputs": ["*.csv"]}, "matches no file"),
+        ({"inputs": ["../*"]}, "stays in it"),
+        ({"case": print}, "give a number, text"),
+        ({"play": 5}, "MODULE:FUNCTION"),
+        ({"cases": []}, "list of tables"),
+        ({"panels": [{"case": "a", "seeds": 2}]}, "seeds applies to all panels"),
+    ],
+)
+def test_invalid_mapping_is_refused_before_any_run(scenario, message):
+    with pytest.raises(gb.UsageError, match=message):
+        run(**scenario)
+    assert not Path("results").exists()
+
+
+def test_setting_is_refused_unless_some_run_uses_it():
+    scenario = {"peers": 3, "follow": 1, "degree": 2}
+    assert len(run(**scenario, sweep={"topology": ["grid", "ring"]}).rows) == 2
+    with pytest.raises(gb.UsageError, match="no run used degree = 2"):
+        run(**scenario, topology="grid")  # also for a stored row
+
+
+def test_definitions_of_a_python_file_replace_built_ins_but_its_imports_do_not():
+    Path("mine.py").write_text(
+        "import random\n"
+        "from os.path import join\n"
+        "def crash(cluster, random): cluster.join()\n"
+        "def measures(cluster): return {'size': len(cluster.correct_peers)}\n"
+    )
+    at = [{"s": 0, "do": "crash"}, {"s": 0, "do": "join"}]
+    assert run(python="mine.py", follow=1, at=at).rows[0]["size"] == 4
+
+
+def test_what_never_happened_is_counted_in_rows_summaries_and_figures():
+    found = play("return {'wait_s': [1, 1e999, 1e999]}")
+    assert (found.rows[0]["wait_s"], found.rows[0]["censored.wait_s"]) == (inf, 2)
+    counts = {"confidence": 0, "runs": 1, "samples": 3, "censored": 2}
+    assert found.summary("wait_s") == [{"median": inf, "low": inf, "high": inf, **counts}]
+    stored = json.loads(Path("results/study.jsonl").read_text())
+    assert (stored["wait_s"], stored["censored.wait_s"]) == (None, 2)
+    note = found.figure("wait.png", x="peers", y="wait_s").get_supxlabel()
+    assert "count as infinite: 2" in " ".join(note.split())
+
+
+def test_failed_runs_are_counted_in_table_and_figure(capsys):
+    Path("ideas.py").write_text("def play(cluster, _): return {'x': 1 / (cluster.seed - 1)}")
+    Path("mine.toml").write_text('peers = 1\nseeds = 2\nplay = "ideas:play"')
+    with pytest.raises(SystemExit, match="True"):
+        main(["run", "mine.toml", "--save", "x.svg"])
+    assert " 1 of 2\n" in capsys.readouterr().out
+    assert "1 of 2." in Path("x.svg").read_text()
+
+
+def test_options_before_the_command_apply():
+    options = parser().parse_args(["--small", "--jobs", "2", "run", "spread"])
+    assert (options.small, options.jobs) == (True, 2)
