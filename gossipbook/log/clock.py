@@ -11,7 +11,7 @@ relates three:
 The correction is the median offset of the linked peers' clocks and our own, so a majority overrules
 our clock. In a tie, as between two peers, the clock moves halfway, but by at most half a second.
 Two peers that are a second apart therefore meet in the middle, and one peer that is hours off does
-no harm.
+no harm. A peer with one link may follow that link instead (``gossip/clock_sync.py``).
 """
 
 from collections.abc import Iterable
@@ -36,6 +36,9 @@ MAX_STEP_US = 2_000_000
 larger step is treated as a jump. NTP makes smaller steps, and an entry dated 2 s ahead blocks its
 author only briefly.
 """
+
+MIN_STEP_US = 5_000
+"""A smaller change of one clock against another is noise from reading them, and not a step."""
 
 JUMP_CONFIRMATION_US = 2_000_000
 """The time that peers have to confirm a jump of our wall clock. Each link is pinged during this
@@ -119,17 +122,18 @@ class NetworkClock:
         self._ahead_us: int | None = None  # the wall clock's lead over the monotonic clock
         self._middle_us = (0, 0)
 
-    def detect_jump(self, now: Instant) -> None:
-        """Detect whether the wall clock has jumped since the previous call."""
+    def detect_jump(self, now: Instant) -> int:
+        """Detect a wall clock jump since the previous call. Return a smaller step's size, or 0."""
         ahead_us = now.wall_us - now.monotonic_us
         jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
         if -MAX_STEP_US <= jump_us <= MAX_STEP_US:
             self._ahead_us, self.jump_us, self.is_jump_unconfirmed = ahead_us, 0, False
-            return
+            return jump_us if abs(jump_us) >= MIN_STEP_US else 0
         if abs(jump_us - self.jump_us) > MAX_STEP_US:
             self.jump_deadline_us = now.monotonic_us + JUMP_CONFIRMATION_US
             self.is_jump_unconfirmed = self._is_linked
         self.jump_us = jump_us
+        return 0
 
     def accept_jump(self) -> None:
         """Accept the jump: the next reading of the wall clock becomes the new reference."""
