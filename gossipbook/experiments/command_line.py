@@ -45,12 +45,12 @@ def main(arguments: list[str] | None = None, *, program: str = PROGRAM) -> None:
             if not (vars(options).get("scenario") or scenario.names()):
                 raise ScenarioError("only a checkout has built-in scenarios; use `run FILE.toml`")
             sys.exit(not options.act(options))
-    except UsageError as error:
-        sys.exit(escape_controls(f"{program}: {error}"))
     except ModuleNotFoundError as error:  # matplotlib, or distributed
         sys.exit(f"{program}: {error}; install gossipbook with the extras experiments and dask")
     except BrokenPipeError:  # the reader of the pipe, such as `head`, has exited
         os._exit(0)
+    except (UsageError, OSError) as error:
+        sys.exit(escape_controls(f"{program}: {error}"))
     except KeyboardInterrupt:
         sys.exit("interrupted; run the same command again to resume")
 
@@ -100,10 +100,6 @@ def _show_view(wanted: dict[str, Any], rows: list[Row], options: argparse.Namesp
     """Print one table and save its figure. The options override the scenario's ``show``."""
     changes = {"x": options.x, "y": options.y and options.y.split(","), "by": options.by}
     wanted = overridden(wanted, {key: value for key, value in changes.items() if value})
-    if options.by and rows and not any(options.by in row for row in rows):
-        raise ScenarioError(
-            f"--by {options.by}: no run has this setting; `list SCENARIO` shows the settings"
-        )
     view = view_of(rows, wanted)
     print_table(view, rows)
     if "y" not in wanted:
@@ -139,17 +135,15 @@ def print_list(options: argparse.Namespace) -> bool:
     if options.scenario is None:
         scenarios = [scenario.load(name) for name in scenario.names()]
         for group, heading in scenario.GROUPS.items():
-            if lines := [
-                f"  {item.name:<14}{item.about}" for item in scenarios if item.group == group
-            ]:
+            if members := [item for item in scenarios if item.group == group]:
+                lines = (f"  {item.name:<14}{item.about}" for item in members)
                 print(heading, *lines, sep="\n", end="\n\n")
         return True
     selected = scenario.load(options.scenario)
     print(f"{selected.about}\n\n--set NAME=VALUE,VALUE changes:")
-    for name in dict.fromkeys(name for settings in selected.combinations() for name in settings):
-        values = dict.fromkeys(
-            json.dumps(settings.get(name)) for settings in selected.combinations()
-        )
+    combinations = selected.combinations()
+    for name in dict.fromkeys(name for settings in combinations for name in settings):
+        values = dict.fromkeys(json.dumps(settings.get(name)) for settings in combinations)
         print(f"  {name:<24}{', '.join(values)}")
     for name, value in scenario.import_world(selected.world).SETTINGS.items():
         if isinstance(value, type) and is_dataclass(value):

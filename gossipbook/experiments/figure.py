@@ -190,6 +190,7 @@ def _draw(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> list
     _set_scales(panel, view, rows, with_lines="rounds" in names[0])
     unit = {"s": "seconds", "ms": "milliseconds"}.get(y_caption.unit, y_caption.unit)
     label = y_caption.axis if len(set(names) - set(MODELS)) == 1 else unit
+    label = view.caption(names[0]).axis if len(names) == 1 else label
     panel.set_ylabel("\n".join(wrap(label, 34 if len(view.y) == 1 else 27)))
     panel.yaxis.set_major_formatter(lambda value, _: y_caption.format_value(value))
     return summaries
@@ -259,7 +260,7 @@ def _draw_stack(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -
     places, floors = range(len(groups)), [0.0] * len(groups)
     for name in names:
         heights = [mean(pooled(group, name) or [0]) for _, group in groups]
-        panel.bar(places, heights, 0.65, floors, label=caption(name).label)
+        panel.bar(places, heights, 0.65, floors, label=view.caption(name).label)
         floors = [floor + height for floor, height in zip(floors, heights, strict=True)]
     totals = {}
     for place, (_, group) in enumerate(groups):
@@ -304,7 +305,7 @@ def _set_scales(panel: Any, view: View, rows: Sequence[Row], *, with_lines: bool
         panel.text(event["s"], 1, f" {event['do']}", color="0.3", **place)
     panel.set_yscale("log" if "y" in view.log else "linear")
     if "y" not in view.log:
-        panel.set_ylim(0, 1.05 * panel.get_ylim()[1])
+        panel.set_ylim(min(0, 1.05 * panel.dataLim.y0), max(0, 1.05 * panel.get_ylim()[1]))
 
 
 def _draw_references(

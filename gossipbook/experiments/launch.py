@@ -9,41 +9,35 @@ import io
 import json
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from subprocess import PIPE, Popen
 from time import time
 from typing import Any
 from zipfile import ZipFile
+
+SHARED = "gossipbook/", "bench/worlds/", "bench/__init__.py"
 
 
 def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
     """Unpack the code, execute the request in a new process, and return the result."""
     folder = _unpacked(archive, digest)
     path = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
-    process = subprocess.Popen(
-        [sys.executable, "-m", "gossipbook.experiments.worlds"],
-        cwd=folder,
-        env={
-            **os.environ,
-            "PYTHONPATH": path,
-            "PYTHONDONTWRITEBYTECODE": "",
-            "PYTHONHASHSEED": "0",
-        },
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    )
-    with process:
-        assert process.stdin is not None and process.stdout is not None
-        process.stdin.write(request + "\n")
-        process.stdin.flush()  # stdin stays open, so that the child exits when this process does
-        output = process.stdout.read()
+    variables = {"PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": "", "PYTHONHASHSEED": "0"}
+    command = [sys.executable, "-m", "gossipbook.experiments.worlds"]
+    # Each run gets its own copy of the user's files, so that nothing it writes reaches another run.
+    with tempfile.TemporaryDirectory() as own, ZipFile(io.BytesIO(archive)) as files:
+        files.extractall(own, [name for name in files.namelist() if not name.startswith(SHARED)])
+        with Popen(command, cwd=own, env=os.environ | variables, stdin=PIPE, stdout=PIPE) as child:
+            assert child.stdin is not None and child.stdout is not None
+            child.stdin.write(f"{request}\n".encode())
+            child.stdin.flush()  # stdin stays open, so the child exits when this process does
+            output = child.stdout.read()
     if not output:
         remedy = f"see its stderr, and check that {sys.executable} has gossipbook's dependencies"
-        return {"error": f"the run exited with status {process.returncode} and no result; {remedy}"}
+        return {"error": f"the run exited with status {child.returncode} and no result; {remedy}"}
     answer: dict[str, Any] = json.loads(output)
     return answer
 

@@ -182,10 +182,8 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     settings = defaults(world) | given
     scenario = Scenario(path.stem, about, world, settings, cases, show=show, own=own)
     scenario = replace(scenario, group=group, parallel=parallel, folder=path.parent, inputs=inputs)
-    scenario = replace(
-        scenario, given=[item for table in (given, *cases) for item in table.items()]
-    )
-    return scenario.with_seeds(seeds).with_values(sweep.items())
+    items = [item for table in (given, *cases) for item in table.items()]
+    return replace(scenario, given=items).with_seeds(seeds).with_values(sweep.items())
 
 
 def _with_panels(whole: Scenario, parts: list[Scenario]) -> Scenario:
@@ -193,6 +191,7 @@ def _with_panels(whole: Scenario, parts: list[Scenario]) -> Scenario:
     case_names = [part.settings.get("case", "") for part in parts]
     if not all(case_names) or len(set(case_names)) < len(parts):
         raise ScenarioError(f"panels with case = {case_names}; give each panel a distinct case")
+    whole = replace(whole, settings=defaults(whole.world))  # a panel may have removed an event
     cases = [
         {name: value for name, value in settings.items() if value != whole.settings.get(name)}
         for part in parts
@@ -267,6 +266,8 @@ def _checked(world: str, name: str, value: Any) -> Any:
         hint = _suggestion(name, known) or f"; use one of {', '.join(defaults(world))}"
         raise ScenarioError(f"unknown setting {name!r}{hint}")
     default = "MODULE:FUNCTION" if takes_function(name) else known.get(name, ...)
+    if name in ("at", "between") and value != []:
+        raise ScenarioError(f"{name} = {value!r}; give a list of tables, and vary it with `cases`")
     if type(default) is float and type(value) is int:
         return float(value)
     if default is not ... and type(value) is not type(default):

@@ -8,7 +8,7 @@ settings other than ``x`` gets its own line.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from math import inf
 from statistics import median
 from textwrap import wrap
@@ -20,6 +20,13 @@ from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
 from gossipbook.experiments.summary import describe_intervals, median_or_none, pooled, summarize
 
 DEFAULT_COLUMNS, DEFAULT_PANELS = 4, 2
+SHOW_TYPES: dict[str, tuple[type, ...]] = {
+    **dict.fromkeys(("x", "log", "title", "note"), (str,)),
+    **dict.fromkeys(("y", "by"), (list, tuple, str)),
+    **dict.fromkeys(("table", "lines", "fixed"), (list, tuple)),
+    "stack": (bool,),
+    "labels": (dict,),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +61,11 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     """Build the view that ``wanted`` describes, choosing defaults from the settings that vary."""
     if not rows:
         raise ScenarioError("no results to show yet; use `run` first")
-    keys = [member.name for member in fields(View)]
-    if unknown := sorted(wanted.keys() - set(keys)):
-        raise ScenarioError(f"show: unknown key {unknown[0]!r}; use one of {keys}")
+    for key, value in wanted.items():
+        if key not in SHOW_TYPES:
+            raise ScenarioError(f"show: unknown key {key!r}; use one of {list(SHOW_TYPES)}")
+        if not isinstance(value, SHOW_TYPES[key]):
+            raise ScenarioError(f"show: {key} = {value!r}; give a {SHOW_TYPES[key][0].__name__}")
     settings, varied = _settings(rows), varied_settings(rows)
     if unknown := [name for name in wanted.get("lines", []) if name not in REFERENCES]:
         raise ScenarioError(f"show: unknown line {unknown[0]!r}; use one of {list(REFERENCES)}")
@@ -69,12 +78,14 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     by = [by] if isinstance(by, str) else by
     own_columns = [name for name in wanted.get("table", []) if name not in CAPTIONS]
     for name in (*by, *wanted.get("fixed", [])):
-        if name not in LABELS and not is_setting(rows[0]["world"], name):
+        if name != "commit" and not is_setting(rows[0]["world"], name):
             raise ScenarioError(f"show: {name!r} is no setting; use one of {varied or settings}")
     if missing := [name for name in shown + own_columns if not any(name in row for row in rows)]:
         raise ScenarioError(f"no run has {missing[0]!r}; --y can be {', '.join(measures_of(rows))}")
-    if x and not any(x in row for row in rows):
-        raise ScenarioError(f"no run has {x!r}; --x can be {', '.join(varied or settings)}")
+    if x and x not in settings and not is_list(rows, x):
+        raise ScenarioError(f"{x!r} is no setting; --x can be {', '.join(varied or settings)}")
+    if is_list(rows, x) and not all(_is_series(rows, x, name) for name in shown):
+        x = ""
     if not is_list(rows, x):
         if is_list(rows, shown[0]) and "x" not in wanted:
             x = ""
@@ -135,6 +146,12 @@ def panel_views(
     return {
         case: (view_of(own, panels[case]), own) for case, own in by_case.items() if measures_of(own)
     }
+
+
+def _is_series(rows: Sequence[Row], x: str, name: str) -> bool:
+    """Return whether a measure has a value for each instant in ``x``."""
+    pairs = [(row.get(x) or [], row[name]) for row in rows if row.get(name) is not None]
+    return all(isinstance(values, list) and len(values) == len(times) for times, values in pairs)
 
 
 def _has_numbers(rows: Sequence[Row], name: str) -> bool:

@@ -61,7 +61,10 @@ class Reads:
     def __init__(self) -> None:
         self._is_input: dict[str, bool] = {}  # false if the process wrote the file first
         libraries = sysconfig.get_path("stdlib"), *site.getsitepackages(), site.USER_SITE or "."
-        self._known = [Path(folder).resolve() for folder in (".", *libraries, *SYSTEM_FOLDERS)]
+        archived = ".", str(Path(__file__).parents[3])
+        self._known = [
+            Path(folder).resolve() for folder in (*archived, *libraries, *SYSTEM_FOLDERS)
+        ]
 
     def on_audit_event(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event in ("open", "sqlite3.connect") and not isinstance(arguments[0], int):
@@ -111,7 +114,8 @@ def _failure(error: BaseException) -> dict[str, str]:
         return {"error": str(cause)}
     if isinstance(cause, FileNotFoundError):
         error.add_note("A run's directory has only the files that the scenario lists in `inputs`.")
-    return {"error": "".join(traceback.format_exception(error))}
+    # Without the run's own directory, equal failures of several runs are reported once.
+    return {"error": "".join(traceback.format_exception(error)).replace(os.getcwd() + os.sep, "")}
 
 
 if __name__ == "__main__":

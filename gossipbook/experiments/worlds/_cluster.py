@@ -72,6 +72,8 @@ def overlay_options(settings: RunSettings, seed: int) -> dict[str, Any]:
     if graph := settings.function("topology", TOPOLOGIES):
         degree = 4 if unwrap(graph) is TOPOLOGIES["grid"] else settings["degree"]
         options["topology"] = graph(settings["peers"], degree, SeededRandom(seed).child("topology"))
+        if options["topology"] is None:  # which would select the overlay
+            raise gb.UsageError("topology returned None; return the pairs of peers that may link")
     if push := settings.function("push"):
         options["push_targets"] = push
     return options
@@ -126,6 +128,8 @@ def links(settings: RunSettings) -> Any:
         pair = frozenset(rule.pop("regions", ()))
         if len(pair) not in (1, 2) or not pair <= set(range(regions)):
             raise gb.UsageError(f"between: regions = {sorted(pair)}; give two below {regions}")
+        if rule.keys() - {"loss"} != {"latency_ms"}:
+            raise gb.UsageError(f"between: {rule}; give regions, latency_ms and optionally loss")
         pairs[pair] = make_link(**rule)
 
     def link(sender: int, receiver: int) -> gb.Link:

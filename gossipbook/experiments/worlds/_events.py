@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from math import ceil, inf
-from typing import Any
+from typing import Any, get_type_hints
 
 import gossipbook as gb
 from gossipbook.experiments.worlds import tables
@@ -96,8 +96,8 @@ def slow(
         before: gb.Link = usual(sender, receiver) if callable(usual) else usual
         if not {sender, receiver} & slowed:
             return before
-        shortest_s, longest_s = before.latency
-        return replace(before, latency=(shortest_s + ms / 1_000, longest_s + ms / 1_000))
+        latency: Any = tuple(delay_s + ms / 1_000 for delay_s in before.latency)
+        return replace(before, latency=latency)
 
     cluster.set_link(link)
 
@@ -200,6 +200,11 @@ def _bind(
     except TypeError as error:
         known = list(signature.parameters)[2:] or "no arguments"
         raise gb.UsageError(f"at: {event}: {error}; the event accepts {known}") from None
+    if inspect.unwrap(function) in EVENTS.values():
+        for name, value in options.items():
+            if not isinstance(value, get_type_hints(function)[name] | int):
+                kind = signature.parameters[name].annotation.removesuffix(" | None")
+                raise gb.UsageError(f"at: {name} = {value!r}; give a value of type {kind}")
     randomness: Any = random.child(f"{event}")
     if inspect.unwrap(function) is split:  # draws from the RNG of the orders, before any order does
         parts, peers = options.get("parts", 2), len(cluster.peers)

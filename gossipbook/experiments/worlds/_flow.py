@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 import gossipbook as gb
 from gossipbook.experiments.worlds import Measures
-from gossipbook.experiments.worlds._watching import Submit
+from gossipbook.experiments.worlds._watching import Submit, live_peers
 from gossipbook.log.entry import encode_run
 from gossipbook.randomness import SeededRandom
 
@@ -106,11 +106,12 @@ class Flow:
         else:
             again = counted.pop("duplicate_entries") / max(1, counted.pop("novel_entries"))
             parts = {name: count / (orders * (peers - 1)) for name, count in counted.items()}
-            entries = self._cluster.peers[0].replica.merged_entries()
+            entries = live_peers(self._cluster)[0].replica.merged_entries()
+            sizes = [len(encode_run([entry])) for entry in entries]
             self.traffic |= {f"{name}_bytes": size for name, size in parts.items()}
             self.traffic["bytes_per_delivery"] = sum(parts.values())
             self.traffic["copies_again"] = again
-            self.traffic["entry_bytes"] = mean(len(encode_run([entry])) for entry in entries)
+            self.traffic["entry_bytes"] = mean(sizes) if sizes else None
 
     def _count(self) -> dict[str, int]:
         """Return the bytes sent so far by category, and the numbers of new and duplicate entries
@@ -122,19 +123,17 @@ class Flow:
         """
         names = "first", "again", *PURPOSES, "upkeep"
         total = dict.fromkeys((*names, "novel_entries", "duplicate_entries"), 0)
-        for peer in self._cluster.peers:
-            if peer.alive:
-                statistics = peer.running.statistics
-                for kind, size_bytes in statistics.sent_bytes.items():
-                    total[PURPOSE_OF.get(kind, "upkeep")] += size_bytes
-                total["first"] += statistics.novel_bytes
-                total["again"] += statistics.duplicate_bytes
-                total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes
-                total["novel_entries"] += statistics.novel_entries
-                total["duplicate_entries"] += statistics.duplicate_entries
+        alive = [peer for peer in self._cluster.peers if peer.alive]
+        for statistics in (peer.running.statistics for peer in alive):
+            for kind, size_bytes in statistics.sent_bytes.items():
+                total[PURPOSE_OF.get(kind, "upkeep")] += size_bytes
+            total["first"] += statistics.novel_bytes
+            total["again"] += statistics.duplicate_bytes
+            total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes
+            total["novel_entries"] += statistics.novel_entries
+            total["duplicate_entries"] += statistics.duplicate_entries
         counters = self._cluster.counters
         total |= {"messages": counters.messages, "sent": counters.message_bytes}
-        alive = [peer for peer in self._cluster.peers if peer.alive]
         total["seals"] = max([peer.replica.sealed.number for peer in alive], default=0)
         return total | {"restarts": sum(peer.incarnation for peer in self._cluster.peers)}
 

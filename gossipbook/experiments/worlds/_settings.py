@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 from functools import cached_property, wraps
 from importlib import import_module
 from importlib.util import find_spec
-from pkgutil import resolve_name
 from typing import Any
 
 from gossipbook.errors import UsageError
@@ -71,7 +70,10 @@ class RunSettings(dict[str, Any]):
             found = pickle.loads(bytes.fromhex(self._pickles[name]))
         elif ":" in name:
             self._seed_global_randomness()
-            found = resolve_name(name)
+            module, _, attribute = name.partition(":")
+            found = import_module(module)
+            for part in attribute.split("."):
+                found = getattr(found, part, None)
         else:  # the file's definitions replace built-in functions, but its imports do not
             found = self._python_file.get(name)
             is_imported = inspect.isroutine(found) and found.__module__ != PYTHON_FILE

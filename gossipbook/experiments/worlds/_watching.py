@@ -48,7 +48,7 @@ class Watcher:
     def __post_init__(self) -> None:
         """Record the cluster's state before the first order."""
 
-    def installed(self) -> AbstractContextManager[None]:
+    def installed(self) -> AbstractContextManager[object]:
         """Return a context manager that installs this watcher's process-wide hooks."""
         return nullcontext()
 
@@ -82,11 +82,9 @@ class Roots(Watcher):
     def sample(self, second: float) -> None:
         if self.event_s is None:
             self.event_s = second
-        roots = len({peer.root for peer in self.cluster.correct_peers})  # also creates the cuts
-        lacking, overdue = (
-            self._most_lacking(self._written()),
-            self._most_lacking(self.written_at_event),
-        )
+        roots = len({peer.root for peer in live_peers(self.cluster)})  # also creates the cuts
+        lacking = self._most_lacking(self._written())
+        overdue = self._most_lacking(self.written_at_event)
         row = second, roots, roots_at_newest_cut(self.cluster), lacking, overdue
         for values, value in zip(self.curves.values(), row, strict=True):
             values.append(value)
@@ -407,16 +405,14 @@ class Work(Watcher):
         self._found: Measures = {}
         self._entry_checks, self._began_s = self._entries_received(), process_time()
 
-    @contextmanager
-    def installed(self) -> Iterator[None]:
+    def installed(self) -> AbstractContextManager[object]:
         is_good = Vote.is_good
 
         def counted(vote: Vote, network_id: bytes) -> bool:
             self._vote_checks[vote.signature] += 1
             return is_good(vote, network_id)
 
-        with mock.patch.object(Vote, "is_good", counted):
-            yield
+        return mock.patch.object(Vote, "is_good", counted)
 
     def sample(self, second: float) -> None:
         if self._found or second < self.stopped_s:
@@ -424,12 +420,10 @@ class Work(Watcher):
         spent_s, peers = process_time() - self._began_s, len(self.cluster.correct_peers)
         checks = self._vote_checks.total() + self._entries_received() - self._entry_checks
         shared = max(0, checks - len(self._vote_checks) - len(self.submits))
+        spent_s += shared * signature_check_us() / 1e6
         self._found = {
-            "checks_per_order": checks / peers / len(self.submits) if self.submits else None,
-            "cpu_ms_per_s": 1_000
-            * (spent_s + shared * signature_check_us() / 1e6)
-            / peers
-            / second,
+            "checks_per_order": share(checks, peers * len(self.submits)),
+            "cpu_ms_per_s": 1_000 * spent_s / peers / second,
         }
 
     def measures(self) -> Measures:
@@ -479,7 +473,7 @@ class Pauses(Watcher):
         }
 
     def _latest_checkpoint(self) -> int:
-        return int(self.cluster.peers[0].replica.checkpoints[-1].number)
+        return int(live_peers(self.cluster)[0].replica.checkpoints[-1].number)
 
 
 class Priority(Watcher):
@@ -489,21 +483,19 @@ class Priority(Watcher):
 
     def measures(self) -> Measures:
         entries = self.cluster.correct_peers[0].replica.merged_entries()
-        positions = {(entry.author, entry.seq): position for position, entry in enumerate(entries)}
-        ids = [
-            command.command_id
-            for submit in self.submits
-            for command in submit.pending.receipts or ()
-        ]
-        found = [
-            (command.author, positions[key])
-            for command in ids
-            if (key := (command.author, command.seq)) in positions
-        ]
-        swapped = [
-            first[1] > second[1] for first, second in pairwise(found) if first[0] != second[0]
-        ]
+        ranks = {(entry.author, entry.seq): rank for rank, entry in enumerate(entries)}
+        receipts = (receipt for submit in self.submits for receipt in submit.pending.receipts or ())
+        keys = ((receipt.command_id.author, receipt.command_id.seq) for receipt in receipts)
+        pairs = pairwise(key for key in keys if key in ranks)
+        swapped = [ranks[first] > ranks[then] for first, then in pairs if first[0] != then[0]]
         return {"priority_lost": share(sum(swapped), len(swapped))}
+
+
+def live_peers(cluster: gb.sim.Cluster) -> list[Any]:
+    """Return the correct peers that are up, for a measure that needs at least one."""
+    if not (peers := cluster.correct_peers):
+        raise gb.UsageError("at: no peer is left to measure; stop fewer peers")
+    return peers
 
 
 def share(count: int, total: int) -> float | None:
@@ -511,19 +503,4 @@ def share(count: int, total: int) -> float | None:
     return count / total if total else None
 
 
-WATCHERS: dict[str, Any] = {
-    watcher.__name__.lower(): watcher
-    for watcher in (
-        Roots,
-        Deliveries,
-        Links,
-        Forks,
-        Joins,
-        Trades,
-        Finality,
-        Work,
-        Pauses,
-        Priority,
-        Repairs,
-    )
-}
+WATCHERS: dict[str, Any] = {kind.__name__.lower(): kind for kind in Watcher.__subclasses__()}

@@ -1,20 +1,14 @@
 """Simulator harness: single orders on a quiet network, or a steady load with injected faults.
 
-Time is simulated, so all measures except CPU time and memory depend only on the seed and the code.
-A scenario can request two experiments, each on a separate cluster with the events in ``at``:
-
-- ``follow``: this many orders on a quiet network, each traced until the books are equal again;
-- ``load``: orders at random times for ``seconds``, while the watchers in ``watch`` measure. At the
-  end, any partition heals and all peers must converge.
-
-A function in ``play`` replaces both. ``docs/reference/experiments.md`` defines the settings.
+``docs/reference/experiments.md`` defines the settings and the measures.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from math import inf
+from functools import partial
+from math import ceil, inf
 from statistics import mean
 from time import process_time
 from typing import Any
@@ -28,7 +22,13 @@ from gossipbook.experiments.worlds._platform import resident_bytes
 from gossipbook.experiments.worlds._settings import RunSettings
 from gossipbook.experiments.worlds._theory import push_rounds
 from gossipbook.experiments.worlds._waits import Waits
-from gossipbook.experiments.worlds._watching import WATCHERS, Deliveries, Submit, Watcher
+from gossipbook.experiments.worlds._watching import (
+    WATCHERS,
+    Deliveries,
+    Submit,
+    Watcher,
+    live_peers,
+)
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.randomness import SeededRandom
 
@@ -77,10 +77,12 @@ SETTINGS: dict[str, Any] = {
     "play": ...,
     "measures": ...,
 }
+POSITIVE = "markets", "levels", "regions", "load.batch", "load.prices", "load.authors", "sample_s"
 
 
 def run(settings: RunSettings, seed: int) -> Measures:
     """Run the experiments that the settings request, and return their measures."""
+    _check_ranges(settings)
     if play := settings.function("play"):
         cluster, random = make_cluster(settings, seed, tracked=True)
         with events_scheduled(settings, cluster, random):
@@ -101,6 +103,16 @@ def run(settings: RunSettings, seed: int) -> Measures:
     return measures
 
 
+def _check_ranges(settings: RunSettings) -> None:
+    for name, value in settings.items():
+        if name in POSITIVE and value <= 0:
+            raise gb.UsageError(f"{name} = {value}; give a positive number")
+        if isinstance(value, int | float) and value < 0 and not name.startswith("at."):
+            raise gb.UsageError(f"{name} = {value}; give 0 or more")
+        if name == "disk_ms" and len(value) != 2:
+            raise gb.UsageError(f"{name} = {value}; give [shortest, longest]")
+
+
 def _checked(key: str, result: object) -> Measures:
     if not isinstance(result, Mapping):
         raise gb.UsageError(f"{key} returned a {type(result).__name__}; return a dict of measures")
@@ -108,12 +120,14 @@ def _checked(key: str, result: object) -> Measures:
 
 
 @contextmanager
-def events_scheduled(settings: RunSettings, cluster: Any, random: SeededRandom) -> Iterator[None]:
-    """Schedule the events for an experiment of unknown length, and fail if it ends before one."""
+def events_scheduled(settings: RunSettings, cluster: Any, random: SeededRandom) -> Iterator[int]:
+    """Schedule the events for an experiment of unknown length, and fail if it ends before one.
+    Yield the time of the last event, in microseconds.
+    """
     actions, began_s = timed_actions(settings, cluster, random, stop_s=None), cluster.now
     for at_s, action in actions:
         cluster.call_at(at_s, action)
-    yield
+    yield cluster.now_us + round(1_000_000 * max((at_s for at_s, _ in actions), default=0))
     if late := [at_s for at_s, _ in actions if began_s + at_s >= cluster.now]:
         raise gb.UsageError(
             f"at: the run ended before the event at s = {late[0]}; "
@@ -125,12 +139,12 @@ def follow_orders(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     """Measure the propagation of single orders from random authors, with a pause after each."""
     cluster, random = make_cluster(settings, seed, tracked=True)
     deliveries, waits, live_counts = Deliveries(cluster, [], 0.0), Waits(cluster), []
-    with events_scheduled(settings, cluster, random):
+    with events_scheduled(settings, cluster, random) as last_event_us:
+        deliveries.event_us = last_event_us
         for _ in range(settings["follow"]):
-            if not (live := [peer.index for peer in cluster.correct_peers]):
-                raise gb.UsageError("at: no peer is left to submit an order; stop fewer peers")
+            live = live_peers(cluster)
             live_counts.append(len(live))
-            author = live[random.below(len(live))]
+            author = live[random.below(len(live))].index
             deliveries.submits.append(follow(cluster, author, random_order(random), waits))
             cluster.run_for(0.5 + random.below(500_000) / 1_000_000)  # no fixed phase to timers
     measures = deliveries.measures() | {"equal_s": waits.samples()}
@@ -168,7 +182,7 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Sub
             lacking.pop()
         if lacking:
             return False
-        return len({peer.root for peer, number in incarnations if _is_up(peer, number)}) == 1
+        return len({peer.root for peer, number in incarnations if peer.incarnation == number}) == 1
 
     lacking = list(incarnations)
     deadline_s = cluster.now + (LATER_DEADLINE_S if waits.started_us else DEADLINE_S)
@@ -184,13 +198,9 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Sub
     return submit
 
 
-def _is_up(peer: Any, incarnation: int) -> bool:
-    """Return whether a peer has not stopped since it had this incarnation number."""
-    return bool(peer.incarnation == incarnation)
-
-
 def _is_waiting_for(command: gb.OrderId, peer: Any, incarnation: int) -> bool:
-    return _is_up(peer, incarnation) and peer.replica.head(command.author).length <= command.seq
+    stayed_up: bool = peer.incarnation == incarnation
+    return stayed_up and peer.replica.head(command.author).length <= command.seq
 
 
 def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
@@ -214,32 +224,22 @@ def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
         if type(watcher).after_step is not Watcher.after_step:  # per-step hooks are slow
             cluster.on_step(watcher.after_step)
 
-    def apply_event(action: Callable[[], object]) -> None:
-        action()
-        for watcher in watchers:
-            watcher.after_event()
-
-    def sample(second: float) -> None:
-        for watcher in watchers:
-            watcher.sample(second)
-
-    moments: list[tuple[float, Callable[..., object], tuple[Any, ...]]] = [
-        (lead_s, flow.count_from_now, ()),
-        (0.0, flow.start, ()),
-        *((at_s, apply_event, (action,)) for at_s, action in events),
-        (stop_s, flow.stop, ()),
-    ]
-    # Appended last, so that samples follow events at the same time.
+    moments: list[tuple[float, Callable[[], object]]] = []  # at equal times, in this order
+    moments += [(lead_s, flow.count_from_now), (0.0, flow.start)]
+    for at_s, action in events:
+        moments += [(at_s, action), *((at_s, watcher.after_event) for watcher in watchers)]
+    moments.append((stop_s, flow.stop))
     if any(type(watcher).sample is not Watcher.sample for watcher in watchers):
         every_s = settings["sample_s"]
-        seconds = [round(step * every_s, 3) for step in range(round(end_s / every_s) + 1)]
-        moments += [(second, sample, (second,)) for second in seconds]
+        seconds = [round(step * every_s, 3) for step in range(ceil(end_s / every_s))]
+        for second in [*(second for second in seconds if second < end_s), end_s]:
+            moments += [(second, partial(watcher.sample, second)) for watcher in watchers]
     with ExitStack() as hooks:
         for watcher in watchers:
             hooks.enter_context(watcher.installed())
-        for at_s, action, arguments in sorted(moments, key=lambda moment: moment[0]):
+        for at_s, action in sorted(moments, key=lambda moment: moment[0]):
             cluster.run_for((began_us - cluster.now_us) / 1_000_000 + at_s)
-            action(*arguments)
+            action()
         cluster.run_for((began_us - cluster.now_us) / 1_000_000 + end_s)
     measures = converge(cluster) | flow.traffic
     grown_bytes, entries = resident_bytes() - warm_bytes, max(1, len(flow.submits))
@@ -263,11 +263,7 @@ def converge(cluster: gb.sim.Cluster) -> Measures:
         converged_s = cluster.run_until_converged(DEADLINE_S).simulated_s
     except gb.NotConverged:
         converged_s = inf  # some peers never reconnected
-    peers = cluster.correct_peers
+    peers = live_peers(cluster)
     count = cluster.counters.commands_undone + sum(peer.replica.undone_count for peer in peers)
-    rolled_back = count / max(1, sum(peer.entry_count for peer in peers))
-    return {
-        "settled_s": converged_s,
-        "trades": peers[0].replica.trade_count(),
-        "undone": rolled_back,
-    }
+    undone = count / max(1, sum(peer.entry_count for peer in peers))
+    return {"settled_s": converged_s, "trades": peers[0].replica.trade_count(), "undone": undone}

@@ -110,3 +110,9 @@ def test_grid_panel_states_its_title_its_fixed_settings_and_the_theory() -> None
     assert panels[0].get_ylabel() == "time to equal books (s)"
     (theory,) = [line for line in panels[0].lines if line.get_linestyle() == "--"]
     assert list(theory.get_ydata()) == [0.08, 0.16]
+
+
+def test_own_measure_has_its_label_and_its_negative_values() -> None:
+    rows = [row(peers=2, profit=-5), row(peers=3, profit=5)]
+    (panel,) = drawn(rows, {"y": "profit", "labels": {"profit": "gain (USD)"}}).axes
+    assert panel.get_ylabel() == "gain (USD)" and panel.get_ylim()[0] < -5

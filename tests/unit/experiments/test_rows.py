@@ -140,7 +140,7 @@ def test_list_valued_measures_are_loaded_with_their_rows(
 
 @pytest.mark.long
 def test_by_option_with_an_unknown_setting_is_refused(runner: FakeRunner, tmp_path: Path) -> None:
-    assert "--by weather: no run has this setting" in str(run_scenario(tmp_path, "--by", "weather"))
+    assert "'weather' is no setting" in str(run_scenario(tmp_path, "--by", "weather"))
 
 
 def test_list_command_shows_settings_that_come_from_a_dataclass(
@@ -302,3 +302,8 @@ def test_run_id_depends_on_the_order_of_an_events_keys() -> None:
     event = [("at.0.s", 1), ("at.0.do", "crash")]
     runs = [Run("simulated", dict(keys), 1, Code("", "", b"")) for keys in (event, event[::-1])]
     assert runs[0].id != runs[1].id
+
+
+@pytest.mark.long
+def test_results_folder_that_is_a_file_is_named_without_a_traceback(tmp_path: Path) -> None:
+    assert "mine.toml" in str(run_scenario(tmp_path, "--results", str(tmp_path / "mine.toml")))

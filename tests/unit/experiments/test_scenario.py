@@ -143,3 +143,14 @@ def test_each_panel_has_its_own_runs_and_view(path: Path) -> None:
     assert scenario.panels["loss"] == {"x": "link.loss", "y": ["all_s"], "title": ""}
     assert runs(scenario.with_values([("follow", [3])])) == runs(scenario)
     assert runs(scenario.with_values([("peers", [9])])) == [("size", 9, 0.0), ("loss", 9, 0.1)]
+
+
+def test_events_of_a_panel_replace_those_above_it(path: Path) -> None:
+    path.write_text(
+        """
+        at = [{ s = 1, do = "split" }, { s = 2, do = "heal" }]
+        panels = [{ case = "unhealed", at = [{ s = 1, do = "split" }] }]
+        """
+    )
+    (settings,) = load(str(path)).combinations()
+    assert tables(settings, "at") == [{"s": 1, "do": "split"}]

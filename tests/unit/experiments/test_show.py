@@ -122,6 +122,9 @@ def test_unavailable_measure_is_printed_as_a_dash_and_not_plotted(
         (ROWS, {"y": ["all_s"], "colour": "red"}, "'colour'"),
         (ROWS, {"y": ["all_s"], "x": "weather"}, "--x can be peers, link.loss"),
         (ROWS, {"y": ["all_s"], "lines": ["N"]}, "use one of .*push model"),
+        (ROWS, {"y": ["all_s"], "x": "hops"}, "'hops' is no setting"),
+        (ROWS, {"y": ["all_s"], "by": "seed"}, "'seed' is no setting"),
+        (ROWS, {"y": ["all_s"], "log": True}, "log = True; give a str"),
         ([row(peers=8)], {}, "no measures"),
     ],
 )
@@ -136,3 +139,9 @@ def test_latency_ranges_are_sorted_by_number() -> None:
     rows = [row(link__latency_ms=pair) for pair in ([150, 150], [5, 50], [45, 45], [5, 5])]
     keys = [key for (key,), _ in grouped(rows, ["link.latency_ms"])]
     assert keys == [(5, 5), (5, 50), (45, 45), (150, 150)]
+
+
+@pytest.mark.parametrize("value", [0.5, [0.5]])
+def test_measure_that_is_no_time_series_is_shown_against_a_setting(value: object) -> None:
+    rows = [row(peers=8, second=[0, 1], equal_s=value)]
+    assert view_of(rows, {"x": "second", "y": ["equal_s"]}).x == "peers"

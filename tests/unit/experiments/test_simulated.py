@@ -288,6 +288,15 @@ def test_clock_skew_causes_time_priority_inversions() -> None:
     ("changes", "message"),
     [
         ({}, "set follow"),
+        ({"follow": -1}, "follow = -1; give 0 or more"),
+        ({"follow": 1, "markets": 0}, "markets = 0; give a positive"),
+        ({"follow": 1, "disk_ms": [1]}, "shortest, longest"),
+        ({"follow": 1, "push": "math:flod"}, "'math:flod' is no ordinary function"),
+        ({"follow": 1, "topology": "builtins:print"}, "topology returned None"),
+        ({"follow": 1, "regions": 2, "between": [{"regions": [0, 1]}]}, "give regions, latency_ms"),
+        ({"follow": 1, "at": [{"s": 0, "do": "split", "one_way": "False"}]}, "type bool"),
+        ({"follow": 1, "at": [{"s": 0, "do": "crash", "count": 0.5}]}, "type int$"),
+        ({"load.seconds": 0.1, "at": [{"s": 0, "do": "crash", "count": 2}]}, "no peer is left"),
         ({"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "splt"}]}, "use one of split, heal"),
         (
             {"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "heal", "x": 1}]},
@@ -355,3 +364,25 @@ def test_slow_adds_to_regions_and_to_itself() -> None:
     delays = {"link": {"latency_ms": [10, 10]}, "disk_ms": [1, 1], "regions": 2, "apart_ms": 20.0}
     at = [{"s": 0, "do": "slow", "ms": ms} for ms in (40, 80)]
     assert measured(peers=2, follow=1, at=at, **delays)["all_s"] == [0.151]
+
+
+def test_slow_adds_to_measured_delays() -> None:
+    delays = {"link": {"latency_ms": [10, 10, 10]}, "disk_ms": [1, 1]}
+    at = [{"s": 0, "do": "slow", "ms": 40}]
+    assert measured(peers=2, follow=1, at=at, **delays)["all_s"] == [0.051]
+
+
+def test_end_of_a_run_is_sampled_whatever_the_resolution() -> None:
+    load = {"seconds": 0.5, "orders_per_s": 0.0}
+    found = measured(peers=2, load=load, watch=["roots"], sample_s=0.4)
+    assert (found["second"], found["equal_s"]) == ([0, 0.4, 0.5], 0)
+
+
+def test_followed_order_before_the_latest_event_is_not_counted_as_late() -> None:
+    found = measured(peers=2, follow=2, at=[{"s": 0, "do": "split"}, {"s": 2, "do": "heal"}])
+    assert found["worst_s"] > 2 and found["late_share"] == 0
+
+
+def test_traffic_is_measured_while_the_first_peer_is_down() -> None:
+    load, at = {"lead_s": 0.2, "seconds": 0.5}, [{"s": 0, "do": "crash", "count": 2}]
+    assert measured(peers=3, load=load, at=at, watch=["pauses"])["entry_bytes"] > 0

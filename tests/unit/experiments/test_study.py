@@ -40,6 +40,11 @@ def test_row_is_reused_until_its_module_or_an_input_changes(capsys):
     assert found == [(3, False), (3, True), (4, False), (8, False)]
 
 
+def test_file_that_a_run_writes_does_not_reach_the_next_run():
+    body = "print(file=open('cache', 'a'), flush=True); return {'x': len(open('cache').read())}"
+    assert [row["x"] for row in play(body, seeds=2).rows] == [1, 1]
+
+
 def test_row_that_read_an_unlisted_file_is_named_and_never_reused(capsys):
     for value in (1, 22):
         Path("model.py").write_text(f"X = {value}")
@@ -93,6 +98,7 @@ def test_broken_function_fails_with_its_cause(body, message):
         ({"inputs": ["../*"]}, "stays in it"),
         ({"case": print}, "give a number, text"),
         ({"play": 5}, "MODULE:FUNCTION"),
+        ({"sweep": {"at": [[], [{"s": 0, "do": "crash"}]]}}, "vary it with `cases`"),
         ({"cases": []}, "list of tables"),
         ({"panels": [{"case": "a", "seeds": 2}]}, "seeds applies to all panels"),
     ],
@@ -101,6 +107,11 @@ def test_invalid_mapping_is_refused_before_any_run(scenario, message):
     with pytest.raises(gb.UsageError, match=message):
         run(**scenario)
     assert not Path("results").exists()
+
+
+def test_equal_failures_are_reported_once():
+    with pytest.raises(gb.UsageError, match="2 runs are missing"):
+        play("1 / 0", seeds=2)
 
 
 def test_setting_is_refused_unless_some_run_uses_it():
