@@ -111,7 +111,7 @@ def names() -> list[str]:
 
 
 def load(name: str, *, small: bool = False) -> Scenario:
-    """Load a built-in scenario or a ``.toml`` file. Raises ScenarioError if it is invalid."""
+    """Load a built-in scenario or a TOML file. Raises ScenarioError if it is invalid."""
     path = Path(name) if name.endswith(".toml") else FOLDER / f"{name}.toml"
     try:
         scenario = _read(path, read_table(path), small=small)

@@ -23,7 +23,7 @@ ABSENT = nan
 STATUS = Path("/proc/self/status")
 FINE_TICK_S = 0.001
 """The coarsest usable clock resolution. On Windows, CPU time advances in ticks of 15.6 ms, as does
-``monotonic`` before Python 3.13.
+the monotonic clock before Python 3.13.
 """
 
 

@@ -16,7 +16,7 @@ from gossipbook.errors import UsageError
 Function = Callable[..., Any]
 
 PYTHON_FILE = "scenario_python_file"
-"""The module as which a run imports the file of the key ``python``."""
+"""The module as which a run imports the scenario's Python file."""
 DEFAULTS = "default", "overlay"
 """The values that select no function."""
 
