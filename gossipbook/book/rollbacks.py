@@ -30,6 +30,7 @@ Reason: TypeAlias = Literal[
     "expired",
     "market-closed",
     "insufficient-funds",
+    "too-many-orders",
     "author-ended",
     "market-revised",
     "repaired",
@@ -43,6 +44,7 @@ EXPLANATIONS: dict[str, str] = {
     "expired": "an order expired before the trade became final",
     "market-closed": "the market closed before the trade became final",
     "insufficient-funds": "earlier orders changed, and funds no longer covered one of its orders",
+    "too-many-orders": "earlier orders changed, and one of its orders exceeded the market's cap",
     "author-ended": "the key of an order's author forked its log, or was removed or replaced",
     "market-revised": "the market's terms or funds changed before the trade became final",
     "repaired": "this peer found its book corrupt, and rebuilt it",
@@ -130,7 +132,7 @@ class _Comparison:
                 self._first_steps.setdefault("reordered", step)
             if outcome != before and (reason := _reason_for_change(before, outcome)):
                 self._hits[command] = step, reason
-                if reason != "insufficient-funds":  # only ever the effect of an earlier change
+                if reason not in ("insufficient-funds", "too-many-orders"):  # mere effects
                     self._first_steps.setdefault(reason, step)
 
     def _note_late_hits(self, new: Sequence[Event]) -> None:
@@ -185,7 +187,9 @@ def _reason_for_change(before: Event, outcome: Event) -> Reason | None:
     outcome merely follows from another book.
     """
     match before, outcome:
-        case _, Rejected(reason="expired" | "market-closed" | "insufficient-funds" as reason):
+        case _, Rejected(
+            reason="expired" | "market-closed" | "insufficient-funds" | "too-many-orders" as reason
+        ):
             return reason
         case Rejected(reason="market-closed"), _:
             return "replayed"  # the market opened before the command was sealed

@@ -24,7 +24,8 @@ from gossipbook.storage.offline_peer import open_ledger
 from gossipbook.util.disk import sync_folder
 
 TICK_SIZE, LOT_SIZE = "0.01", "1"
-DEFAULT_MARKET = Market("DEMO", tick_size=TICK_SIZE, lot_size=LOT_SIZE)
+MAX_OPEN_ORDERS = 10_000  # ample for a market maker, yet it stops a runaway bot
+DEFAULT_MARKET = Market("DEMO", TICK_SIZE, LOT_SIZE, max_open_orders=MAX_OPEN_ORDERS)
 
 ALL_MEMBERS = (
     "         have ALL members repeat their `join` command first: 20 s after the first has linked,",

@@ -56,8 +56,8 @@ async def start_market(
 
     - ``folder`` holds the key, the network file and the store. The first call creates it, and later
       calls resume it, also after a cancellation or a crash at any point.
-    - ``market`` is what is traded; by default DEMO, with a tick size of 0.01. To resume, omit it or
-      pass that of the first call, with the same hours. ``ListMarket`` changes a market.
+    - ``market`` is what is traded; by default DEMO, with a tick size of 0.01 and up to 10,000 open
+      orders. To resume, omit it or pass that of the first call. ``ListMarket`` changes a market.
     - ``listen`` and ``advertise`` are those of ``TlsTransport``. Port 0 means the folder's last
       port if that is free, and otherwise any.
     - ``name`` is the founder's name in a new market; by default the folder's name.

@@ -2,6 +2,7 @@
 
 import trio
 
+from gossipbook.genesis.member_names import name_key
 from gossipbook.identity import PeerId
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.membership import Admit
@@ -31,4 +32,14 @@ def name_to_admit(peer: PeerView, key: PeerId) -> str | None:
     for change, approved_by, _ in peer.membership.proposals:
         if isinstance(change, Admit) and change.key == key:
             return roster.proposed_name(key, approved_by)
+    return None
+
+
+def pending_guest(peer: PeerView, name: str) -> PeerId | None:
+    """Return the key that awaits admission under this name, if any."""
+    for change, _, _ in peer.membership.proposals:
+        if isinstance(change, Admit) and not peer.replica.may_write(change.key):
+            proposed = name_to_admit(peer, change.key)
+            if proposed and name_key(proposed) == name_key(name):
+                return change.key
     return None

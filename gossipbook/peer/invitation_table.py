@@ -34,6 +34,7 @@ class Issued:
     name: str | None
     replaces: PeerId | None
     guests: set[PeerId] = field(default_factory=set)
+    turned_away: set[PeerId] = field(default_factory=set)
     is_revoked: bool = False
 
     @property
@@ -77,6 +78,11 @@ class InvitationTable:
         """Return the invitations that can still be used, oldest first."""
         return [issued for issued in self._issued.values() if issued.is_open(now)]
 
+    def turn_away(self, key: PeerId) -> None:
+        """Make the invitations so far refuse a key. Its use stays spent, as it knows the secret."""
+        for issued in self._issued.values():
+            issued.turned_away.add(key)
+
     def get(self, secret: bytes) -> Issued | None:
         """Return the invitation with this secret, whether it is open or has ended."""
         return self._issued.get(sha256(secret).digest())
@@ -108,6 +114,8 @@ class InvitationTable:
 
 def require_usable(issued: Issued, key: PeerId, name: str, now: datetime) -> None:
     """Raise UsageError if this guest may not use the invitation. A key needs only one use."""
+    if key in issued.turned_away:
+        raise UsageError("the inviter has turned you away; to try again, ask for a new invitation")
     if issued.is_revoked:
         raise UsageError(f"the invitation was revoked; {ASK_AGAIN}")
     if not issued.uses_left and key not in issued.guests:

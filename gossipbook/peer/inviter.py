@@ -22,7 +22,7 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair, PeerId, short
-from gossipbook.peer.approvals import name_to_admit, wait_until_sealed
+from gossipbook.peer.approvals import name_to_admit, pending_guest, wait_until_sealed
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.invitation import Invitation, address_for_guests
 from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
@@ -35,10 +35,19 @@ from gossipbook.replica.membership import (
     decode_change,
     new_key,
 )
+from gossipbook.replica.names.directory import with_suffix
 from gossipbook.replica.names.roster import Name
 from gossipbook.replica.names.statements import Kind, decode_statements
 from gossipbook.transport.address import parse
-from gossipbook.transport.join_frames import PIN_BYTES, Refusal, Reply, Request, Waiting, Welcome
+from gossipbook.transport.join_frames import (
+    PIN_BYTES,
+    OutdatedRequest,
+    Refusal,
+    Reply,
+    Request,
+    Waiting,
+    Welcome,
+)
 
 RETIRED = "your key is retired"
 """The beginning of a refusal by which a guest recognizes that its membership has ended."""
@@ -83,6 +92,7 @@ class Inviter:
         if replaces is not None:
             self._require_replaceable(replaces)
         elif name is not None and self._is_taken(name, None):
+            self._require_not_pending(name)
             raise UsageError(
                 f"{name} is a member's name; choose another, or write `invite {name} lost-key` to "
                 "replace that member's key"
@@ -102,6 +112,20 @@ class Inviter:
                 "invite(). Invitations end by themselves when their peer stops"
             )
         issued.is_revoked = True
+
+    async def turn_away(self, guest: PeerId, withdrawal: bytes) -> None:
+        """Sign the withdrawal about a non-member, refuse its retries, and free its name."""
+        peer = self._peer
+        async with self._redeeming:  # an approval in progress must be signed first
+            self._table.turn_away(guest)
+            await self._driver.submit((), withdrawal)
+        await wait_until_sealed(peer)  # the other witnesses may have been faster
+        name = peer.replica.roster.claim(Kind.NAME, guest).value.decode()
+        is_refused = not (self._is_approved(guest) or peer.replica.is_closed(guest))
+        if is_refused and name and not name.endswith(short(guest)):
+            renaming = Name(guest, with_suffix(name, guest))
+            await self._driver.submit((), peer._approval(renaming, force=False))
+            await wait_until_sealed(peer)
 
     def require_able(self) -> None:
         """Raise UsageError if this peer cannot invite."""
@@ -130,10 +154,18 @@ class Inviter:
     def open_invitations(self) -> list[Issued]:
         return self._table.open(self._now)
 
+    def _require_not_pending(self, name: str) -> None:
+        if pending_guest(self._peer, name) is not None:
+            raise UsageError(
+                f"the name {name} is taken by a guest that awaits approval; choose another, or "
+                f"have its witnesses turn it away with `withdraw {name}` (Peer.withdraw_approvals)"
+            )
+
     def _require_replaceable(self, old: PeerId) -> None:
         peer, who = self._peer, self._name_of(old)
         if old == peer.peer_id:
             raise UsageError(f"{who} is this peer, whose key is not lost; name another member")
+        self._require_not_pending(who)
         change = Replace(old, Keypair.generate().peer_id)
         if peer.membership.is_made(change, peer.replica.is_closed, peer.replica.has_endowment):
             raise UsageError(
@@ -166,6 +198,12 @@ class Inviter:
                 "the invitation is to another market than the one that you have joined under this "
                 "name; use another name or directory"
             )
+        level = peer.running.activation.consent.expected_level
+        if isinstance(request, OutdatedRequest) and level > 1:
+            raise UsageError(
+                "this market needs gossipbook 0.6 or newer (protocol level 2); upgrade gossipbook, "
+                "and repeat the command"
+            )
         if peer.replica.is_closed(key):
             raise UsageError(self._describe_retired(key))
         if self._table.replaces(request.secret, key, self._now):
@@ -196,6 +234,7 @@ class Inviter:
             self._require_replaceable(issued.replaces)
             changes = [Replace(issued.replaces, key)]
         elif self._is_taken(name, key):
+            self._require_not_pending(name)
             raise UsageError(
                 f"the name {name} is taken; choose another. If it is yours, use the folder with "
                 f"which you first joined, or ask for `invite {name} lost-key`"

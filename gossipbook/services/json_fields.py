@@ -143,7 +143,11 @@ def terms_fields(market: Market) -> Fields:
         {"peer_id": None if key is None else key.hex(), **funds_fields(funds)}
         for key, funds in (market.funds or {}).items()
     ]
-    return {"funds": rows or None, **pick(market, "opens", "closes")}
+    return {"funds": rows or None, **pick(market, "opens", "closes"), **cap_fields(market)}
+
+
+def cap_fields(market: Market) -> Fields:
+    return pick(market, "max_open_orders") if market.max_open_orders else {}
 
 
 def funds_fields(funds: Funds) -> Fields:

@@ -32,6 +32,7 @@ from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, Entry, EntryId
 from gossipbook.log.fork import ForkProof
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.levels import level_after
 from gossipbook.replica.membership import approvals_in
 from gossipbook.replica.revisions.market_table import MarketTable
 
@@ -356,7 +357,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
         _apply(table, engines, covered, seal.not_before_ms)
         forked = {ForkProof.decode(proof, genesis.network_id).author for proof in seal.proofs}
         entries = [entry for _, entry in sorted(covered, key=lambda pair: pair[0])]
-        approvals = approvals_in(entries)
+        approvals = approvals_in(entries, level_after(table.level, seal))
         membership, removed, replaced = membership.after(
             approvals,
             is_closed=(ended | forked).__contains__,

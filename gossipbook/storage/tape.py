@@ -13,6 +13,7 @@ so its length is unlimited::
     frame([entries, book root])
 
     "gossipbook tape 3\\n"  begins a tape that holds an upgrade seal or an extended checkpoint
+    "gossipbook tape 4\\n"  begins a tape that reaches protocol level 2
     frame(x) = length of x in 4 bytes, big-endian, then x
     run      = consecutive entries of one author, as on the wire
 """
@@ -38,13 +39,14 @@ from gossipbook.log.entry import (
 )
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.merge import merge_key
-from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, Vote, pack_votes, unpack_votes
+from gossipbook.log.seal import FinalSeal, Seal, Vote, pack_votes, unpack_votes
 from gossipbook.replica.checkpoint import CHUNK_BYTES, MAX_CHUNKS, Checkpoint
+from gossipbook.replica.levels import first_level, level_after
 from gossipbook.replica.membership import Membership, Replace, approvals_in
 
-MAGIC = b"gossipbook tape 3\n"
-MAGIC_BEFORE_UPGRADE = b"gossipbook tape 2\n"
-"""The header of a tape that ends before activation."""
+MAGICS = b"gossipbook tape 2\n", b"gossipbook tape 3\n", b"gossipbook tape 4\n"
+"""The header of a tape, by the protocol level at its end."""
+MAGIC = MAGICS[-1]
 MAX_GENESIS_BYTES = 16 * 1024 * 1024
 MAX_CHECKPOINT_BYTES = MAX_CHUNKS * CHUNK_BYTES
 RUN_ENTRIES = 64
@@ -65,7 +67,7 @@ def is_tape(file: BinaryIO) -> bool:
     """Return whether the file starts with a tape header, and rewind it."""
     begin = file.read(len(MAGIC))
     file.seek(0)
-    return begin in (MAGIC, MAGIC_BEFORE_UPGRADE)
+    return begin in MAGICS
 
 
 def write_tape(
@@ -81,10 +83,8 @@ def write_tape(
     entries. The entries must be in merge order. ``checkpoint`` is the state before the first entry.
     """
     finals = list(seals)
-    is_upgraded = (checkpoint is not None and checkpoint.extension is not None) or any(
-        isinstance(final.seal, UpgradeSeal) for final in finals
-    )
-    file.write(MAGIC if is_upgraded else MAGIC_BEFORE_UPGRADE)
+    level = level_after(checkpoint.level if checkpoint else 0, *(seal for seal, _ in finals))
+    file.write(MAGICS[max(level, first_level(genesis))])
     _write_frame(file, genesis.encode())
     _write_frame(file, b"" if checkpoint is None else replace(checkpoint, beside=b"").encode())
     rest, count = iter(entries), 0
@@ -109,7 +109,7 @@ class TapeSeal(NamedTuple):
     quorum: int
     closed: tuple[PeerId, ...]
     """The authors whose logs this seal closes to further entries."""
-    has_new_witnesses: bool
+    forces_checkpoint: bool
     membership: Membership
     """The members and witnesses after this seal."""
     replaced: tuple[Replace, ...]
@@ -131,8 +131,8 @@ class TapeReader:
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
-        if file.read(len(MAGIC)) not in (MAGIC, MAGIC_BEFORE_UPGRADE):
-            raise StoreError("this is not a tape: it does not begin with 'gossipbook tape 2' or 3")
+        if file.read(len(MAGIC)) not in MAGICS:
+            raise StoreError("this is not a tape: it does not begin with 'gossipbook tape 2' to 4")
         try:
             self.genesis = Genesis.decode(self._frame(MAX_GENESIS_BYTES))
             data = self._frame(MAX_CHECKPOINT_BYTES)
@@ -147,6 +147,7 @@ class TapeReader:
         self._latest = _BEFORE_ALL
         self._count = 0
         self._membership = state.membership
+        self._level = max(1, first_level(self.genesis), self.checkpoint.level)
         self._closed = {author for author, _, is_closed in state.logs if is_closed}
         self._latest_seal = self.checkpoint.number, state.seal_id
         self.not_before_ms = 0
@@ -222,7 +223,8 @@ class TapeReader:
         before, network_id = self._membership, self.genesis.network_id
         closed = [ForkProof.decode(proof, network_id).author for proof in final.seal.proofs]
         self._closed.update(closed)
-        approvals = approvals_in(sorted(approved, key=merge_key))
+        self._level = level_after(self._level, final.seal)
+        approvals = approvals_in(sorted(approved, key=merge_key), self._level)
         self._membership, removed, replaced = before.after(
             approvals, is_closed=self._closed.__contains__, has_estate=self.has_endowment
         )
@@ -234,7 +236,7 @@ class TapeReader:
             before.witnesses,
             before.quorum,
             tuple(closed),
-            changed,
+            changed or (bool(removed) and self._level >= 2),
             self._membership,
             tuple(replaced),
         )

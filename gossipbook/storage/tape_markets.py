@@ -66,7 +66,7 @@ class TapeMarkets:
             market.close(sealed.closed, sealed.seal.time_ms)
         may_revise = table.advance(sealed.seal, self._approvals, sealed.membership, sealed.replaced)
         is_interval_full = self._interval.add([self._length] if self._length else [])
-        needs_checkpoint = is_interval_full or sealed.has_new_witnesses
+        needs_checkpoint = is_interval_full or sealed.forces_checkpoint
         self._length, self._approvals = 0, []
         self._open_listed()
         if may_revise or needs_checkpoint:

@@ -3,6 +3,7 @@
 The connection ends with the reply, and never becomes a link.
 """
 
+from dataclasses import astuple
 from secrets import token_bytes
 from ssl import SSLError
 from typing import Protocol
@@ -18,10 +19,12 @@ from gossipbook.transport.handshake import MAX_FRAME_BYTES, NONCE_BYTES, Transcr
 from gossipbook.transport.join_frames import (
     GUEST,
     INVITER,
+    LEVEL_MARK,
     MAX_REPLY_BYTES,
     WRONG_PIN,
     Identity,
     Knock,
+    OutdatedRequest,
     Reply,
     Request,
     decode_frame,
@@ -69,7 +72,7 @@ async def ask_inviter(
 
 async def _verify_inviter(tls: TlsStream, reader: FrameReader, pin: bytes) -> Transcript:
     """Have the other end prove that it has the pinned key, and return the signed transcript."""
-    knock = encode_frame(Knock(pin, token_bytes(NONCE_BYTES)))
+    knock = encode_frame(Knock(pin, LEVEL_MARK + token_bytes(NONCE_BYTES - len(LEVEL_MARK))))
     await send_frames(tls, knock)
     answer = await next_frame(tls, reader)
     identity = None if answer == WRONG_PIN else decode_frame(answer)
@@ -104,4 +107,6 @@ async def answer_guest(
     if not isinstance(request := decode_frame(await next_frame(tls, reader)), Request):
         raise ProtocolViolation("the guest's second frame is not a request")
     transcript.check(GUEST, request.key, request.signature)
+    if not first.nonce.startswith(LEVEL_MARK):
+        request = OutdatedRequest(*astuple(request))
     await send_frames(tls, encode_frame(await handler.answer(request, source)))

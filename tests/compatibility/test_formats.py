@@ -33,7 +33,7 @@ RELEASED = {
 """The formats of each released version. These entries never change."""
 
 UNRELEASED = {
-    "0.6.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
+    "0.6.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
 }
 """The formats of the version under development. Keep the entry in step with the code, and move it
 to ``RELEASED`` at the release.
@@ -49,7 +49,7 @@ def test_code_writes_the_formats_listed_for_its_version() -> None:
     assert Formats(
         genesis.RULES,
         max(LINK_VERSIONS),
-        schema.SCHEMA_VERSION,
+        schema.LEVEL_2_VERSION,
         tape.MAGIC.decode().split()[-1],
         genesis.file.FILE_HEADS[-1].split()[-1],
         identity._KEY_FILE_HEAD.split()[-1],

@@ -42,6 +42,8 @@ def check_markets(peer: PeerView, replay: Replay) -> None:
     assert set(peer.listings) <= set(listings)  # it omits those whose change has been made
     pending = {listing.market: listing.approved_by for listing in listings}
     assert pending == replay.listings.pending(), f"{peer}: wrong pending listings"
+    assert set(peer.membership.witnesses) == replay.members.witnesses, f"{peer}: wrong witnesses"
+    assert peer.replica.table.level == max(1, replay.listings.level), f"{peer}: wrong level"
 
 
 def check_books(peer: PeerView, replay: Replay) -> None:

@@ -251,7 +251,11 @@ class NaiveMarket:
             self.id(key), "open", side, self.price(price), self.size(quantity),
             self.size(quantity), self.size(0), None, self.time,
         )  # fmt: skip
-        if not self._is_covered(order):
+        cap = self.market.max_open_orders
+        is_full = cap and sum(resting.key[0] == key[0] for resting in self.resting) >= cap
+        if is_full and price > 0 and time_in_force in (0, 3):
+            self._reject("too-many-orders")
+        elif not self._is_covered(order):
             self._reject("insufficient-funds")
         elif self._has_expired(expires_ms):
             self._reject("expired")
@@ -510,7 +514,7 @@ class NaiveMarket:
 REJECTIONS = [
     "fok-unfillable", "post-only-would-trade", "target-not-earlier",
     "already-filled", "already-cancelled", "unknown-order", "expired",
-    "out-of-range", "market-closed", "insufficient-funds",
+    "out-of-range", "market-closed", "insufficient-funds", "too-many-orders",
 ]  # fmt: skip
 
 

@@ -136,3 +136,15 @@ def test_repair_is_the_reason() -> None:
     market = cluster.peers[BUYER].replica.market("TEA")
     market.engine._history.lots[-1] += 1
     assert [*market.rebuild(watched=True).reasons.values()] == ["repaired"]
+
+
+def test_cap_is_the_reason_if_a_late_order_leaves_another_resting() -> None:
+    cluster = network()
+    cluster.approve(WITNESS, gb.ListMarket(gb.Market("TEA", max_open_orders=1)))
+    cluster.run_for(1)
+    cluster.partition([WITNESS])
+    cluster.submit(WITNESS, order("buy", 6))
+    cluster.submit(BUYER, order("buy", 5))
+    cluster.run_for(0.3)
+    trade_without_the_witness(cluster, order("sell", 5), order("sell"))
+    assert "too-many-orders" in reasons_after_healing(cluster)

@@ -18,7 +18,14 @@ from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.cli.prompt.commands.invitations import describe_invitation
-from gossipbook.folder.founder import DEFAULT_MARKET, LOT_SIZE, TICK_SIZE, Founder, found
+from gossipbook.folder.founder import (
+    DEFAULT_MARKET,
+    LOT_SIZE,
+    MAX_OPEN_ORDERS,
+    TICK_SIZE,
+    Founder,
+    found,
+)
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.saved_address import choose_address
 
@@ -72,7 +79,9 @@ def start(name: str, market: str | None, funds: tuple[str, str] | None, **others
 
 def make_market(symbol: str, funds: tuple[str, str] | None) -> gb.Market:
     default_funds = None if funds is None else gb.Funds(quantity=funds[0], cash=funds[1])
-    return gb.Market(symbol, tick_size=TICK_SIZE, lot_size=LOT_SIZE, funds=default_funds)
+    return gb.Market(
+        symbol, TICK_SIZE, LOT_SIZE, funds=default_funds, max_open_orders=MAX_OPEN_ORDERS
+    )
 
 
 def require_same_terms(

@@ -67,6 +67,8 @@ class Gap(NamedTuple):
     """1 if the market may have been outside its trading hours in the history that state sync
     skipped; else 0.
     """
+    has_cap: int = 0
+    """1 if the market capped open orders in the history that state sync skipped; else 0."""
 
 
 class _Order(NamedTuple):
@@ -272,6 +274,8 @@ class MissedOrders:
             yield "rejected", "expired"
         if may_be_rejected and self.gap.has_funds:
             yield "rejected", "insufficient-funds"
+        if may_be_rejected and self.gap.has_cap and order.order_type not in (IOC, FOK):
+            yield "rejected", "too-many-orders"
         if may_be_rejected and self.gap.has_hours:
             yield "rejected", "market-closed"
         if order.order_type == FOK:
@@ -294,7 +298,8 @@ class MissedOrders:
     def encode(self) -> bytes:
         """Encode the orders for the store. Fills are omitted, and re-read from the ledger later."""
         orders, changes = [*map(_digits, self.orders)], [*map(_digits, self.changes)]
-        return encode([self.market.fields(), _digits(self.gap), [*orders], [*changes]])
+        gap = self.gap if self.gap.has_cap else self.gap[:-1]  # as release 0.5 reads it
+        return encode([self.market.fields(), _digits(gap), [*orders], [*changes]])
 
     @staticmethod
     def decode(data: bytes, owner: PeerId) -> "MissedOrders":

@@ -32,6 +32,7 @@ from gossipbook.ledger.tree import Reference, pack_references, unpack_references
 from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.history.missed_orders import MissedOrders
+from gossipbook.replica.listing import CONSENT
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.trade_sums import NOTHING, TotalsByAuthor, TradeTotals, digest_of
 
@@ -100,6 +101,8 @@ class PrunedHistory:
         """
         self.roster = Roster(owner)
         """The roster as of the latest seal. To replay earlier seals into it changes nothing."""
+        self.has_consented = False
+        """Whether the owner has approved the highest protocol level, perhaps in a pruned entry."""
         self._digest: tuple[TradeTotals, bytes] | None = None
         self._first: TradeTotals | None = None
         """Trade totals from the store that start at a later checkpoint than the replica has
@@ -333,7 +336,7 @@ class PrunedHistory:
             self.missed,
             self.anchors,
         )
-        history.roster = self.roster
+        history.roster, history.has_consented = self.roster, self.has_consented
         return history
 
     def next_to_reissue(self, own_length: int) -> ReissuedEntry | None:
@@ -380,6 +383,8 @@ class PrunedHistory:
         if roster := self.roster.encode():
             # It takes the form of a symbol without anchors, which release 0.4 skips.
             anchors.append([b64encode(roster), b""])
+        if self.has_consented:  # release 0.5 takes it for an empty roster
+            anchors.append([b64encode(CONSENT), b""])
         return [encode([missed, anchors])] if missed or anchors else []
 
     def _read_gaps(self, data: bytes) -> None:
@@ -391,6 +396,8 @@ class PrunedHistory:
         for symbol, packed in anchors:
             if packed:
                 self.add_anchors(symbol.decode(), unpack_references(packed))
+            elif b64decode(symbol) == CONSENT:
+                self.has_consented = True
             else:
                 self.roster.restore(b64decode(symbol))
 

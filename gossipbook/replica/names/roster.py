@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, TypeAlias
 from gossipbook.genesis.member_names import composed
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import KIND_APPROVAL, Entry
+from gossipbook.replica.levels import withdrawn_by
 from gossipbook.replica.membership import MAX_APPROVALS, Membership, Remove, Replace
 from gossipbook.replica.names.directory import Directory
 from gossipbook.replica.names.statements import (
@@ -25,6 +26,7 @@ from gossipbook.replica.names.statements import (
     decode_statements,
     encode_statements,
 )
+from gossipbook.replica.requested import Requestable
 
 MAX_STATEMENTS: Final = 4_096
 """The most names that hold, and the most statements of one kind that a witness repeats or has
@@ -36,7 +38,7 @@ NO_SUCCESSOR: Final = Claim(0, b"")
 
 
 @dataclass(frozen=True, slots=True)
-class Name:
+class Name(Requestable):
     """Give the member with this key a display name at all peers.
 
     It holds once more witnesses have approved it than may be faulty: two of four. A name in the
@@ -175,6 +177,9 @@ class Roster:
             is_counted = entry.kind == KIND_APPROVAL and entry.author in membership.witnesses
             statements = decode_statements(entry.payload) if is_counted else ()
             self.activity_count += not statements
+            if is_counted and isinstance(key := withdrawn_by(entry.payload), bytes):
+                for kind in (Kind.PROPOSED_NAME, Kind.PROPOSED_SUCCESSOR):
+                    self._waiting_of(entry.author, kind).pop(key, None)
             for statement in statements:
                 if _is_plausible(statement, number, is_retired):
                     self._count(entry.author, statement, membership)

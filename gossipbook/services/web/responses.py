@@ -215,13 +215,14 @@ class _Sizes(TypedDict):
 
 class MarketSummary(_Sizes):
     """A market's definition, without its table of funds. The optional fields are present if the
-    market has funds or trading hours.
+    market has funds, trading hours or a cap on open orders.
     """
 
     state: NotRequired[MarketState]
     has_funds: NotRequired[bool]
     opens: NotRequired[Time | None]
     closes: NotRequired[Time | None]
+    max_open_orders: NotRequired[int]
 
 
 class Market(_Sizes):
@@ -230,6 +231,7 @@ class Market(_Sizes):
     has_funds: bool
     opens: Time | None
     closes: Time | None
+    max_open_orders: NotRequired[int]
     funds: list[Endowment] | None
 
 
@@ -285,6 +287,7 @@ class Peer(TypedDict):
     obstacle: str | None
     last_client_id: str | None
     finality: Finality | None
+    protocol_level: int
     stall: Stall | None
     reachability: Reachability
     links: list[Link]

@@ -16,6 +16,7 @@ from gossipbook.peer.peer import Peer
 from gossipbook.peer.subscriptions import next_despite_exclusion
 from gossipbook.services.json_fields import (
     Fields,
+    cap_fields,
     exact,
     link_fields,
     market_fields,
@@ -150,6 +151,7 @@ def describe(peer: Peer) -> Fields:
         if (highest := peer.running.own.calls.highest_id())
         else None,
         "finality": finality and pick(finality, *votes) | {"unlinked": unlinked},
+        "protocol_level": peer.protocol_level,
         "stall": stall_fields(peer),
         "reachability": reachability_fields(peer),
         "links": [
@@ -176,7 +178,7 @@ def _summary(market: Market, now: datetime) -> Fields:
 
 def _status(market: Market, now: datetime) -> Fields:
     status = {"state": market_state(market, now), "has_funds": market.funds is not None}
-    return status | pick(market, "opens", "closes")
+    return status | pick(market, "opens", "closes") | cap_fields(market)
 
 
 LINK = (

@@ -288,7 +288,9 @@ def seal(data: bytes) -> None:
         parts = found.number, found.parent, found.time_ms, found.logs, found.proofs
         made = plain = Seal.make(NETWORK, *parts)
         if isinstance(found, UpgradeSeal):
-            made = UpgradeSeal.of(plain, NETWORK, found.totals_since, found.totals_digest)
+            made = UpgradeSeal.of(
+                plain, NETWORK, found.totals_since, found.totals_digest, found.level
+            )
             assert len(found.totals_digest) == 32 and found.id != plain.id
         assert made == found, "logs or proofs out of order"
     with suppress(ProtocolViolation):

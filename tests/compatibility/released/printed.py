@@ -96,6 +96,7 @@ alice  wait seconds 1
 bob    members
 bob    news
 bob    list THREE tick 0.5 lot 2
+alice  demote bob
 """
 TERMS = """\
 alice  list TWO quantity 5 cash 500 opens 2000-01-31T09:00Z closes 2130-01-31T09:00Z
@@ -106,6 +107,7 @@ alice  halt TWO
 alice  sell 1 50 in TWO
 alice  markets
 alice  reopen TWO
+alice  withdraw TWO
 alice  news
 """
 WITNESS_OFFLINE = """\

@@ -10,6 +10,7 @@ from gossipbook.book.outcomes import (
     REJECTION_REASONS,
     REPLACED_TO,
     TOO_LATE,
+    TOO_MANY_ORDERS,
     History,
     pack_code,
 )
@@ -48,7 +49,8 @@ def test_market_totals_are_updated_when_history_grows_or_shrinks():
 
 
 def test_each_rejection_has_its_own_reason():
-    assert len(set(REJECTION_REASONS)) == INSUFFICIENT_FUNDS - FOK_UNFILLABLE + 1
+    assert len(set(REJECTION_REASONS)) == TOO_MANY_ORDERS - FOK_UNFILLABLE + 1
+    assert REJECTION_REASONS[TOO_MANY_ORDERS - FOK_UNFILLABLE] == "too-many-orders"
     assert REJECTION_REASONS[INSUFFICIENT_FUNDS - FOK_UNFILLABLE] == "insufficient-funds"
     assert REJECTION_REASONS[MARKET_CLOSED - FOK_UNFILLABLE] == "market-closed"
     assert REJECTION_REASONS[OUT_OF_RANGE - FOK_UNFILLABLE] == "out-of-range"

@@ -292,3 +292,20 @@ def refusal_by_model(invitation, minute):
     if not invitation["uses"]:
         return "used up"
     return "expired" if minute >= invitation["until"] else None
+
+
+@pytest.mark.long
+@pytest.mark.trio
+@pytest.mark.parametrize("witness_count", [2, 4])
+async def test_guest_that_is_turned_away_frees_its_name_and_place(autojump_clock, witness_count):
+    keys = [keypair(number) for number in range(1, witness_count + 1)]
+    async with door(gb.Genesis("club", [TEA], [key.peer_id for key in keys]), keys) as ann:
+        await trio.sleep(2)
+        secret = await ann.invite("3")
+        assert isinstance(await ann.ask(10, secret, "cy"), Waiting)
+        assert is_refused(await ann.ask(11, secret, "cy"), "`withdraw cy`")
+        assert (await ann.desk.do("withdraw cy")).fields["done"]
+        assert is_refused(await ann.ask(10, secret, "cy"), "turned you away")
+        assert (await ann.desk.do("members")).fields["changes"] == []
+        assert isinstance(await ann.ask(11, secret, "cy"), Waiting)
+        assert isinstance(await ann.ask(10, await ann.invite(), "cyd"), Waiting)

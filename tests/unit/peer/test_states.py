@@ -45,6 +45,7 @@ events                ok       ok        ok           ok       ok       ok      
 join                  ok       ok        ok           ok       ok       ok       closed   closed
 now                   ok       ok        ok           ok       ok       ok       closed   closed
 approve               usage    usage     usage        usage    usage    usage    closed   closed
+withdraw_approvals    usage    usage     usage        usage    usage    usage    closed   closed
 invite                usage    usage     usage        usage    member   usage    closed   closed
 revoke                usage    usage     usage        usage    member   usage    closed   closed
 exposure              ok       not-yet   not-yet      ok       ok       member   ok       ok
@@ -80,6 +81,7 @@ class World:
             "address": "peer-0",
             "change": gb.Admit(keypair(9).peer_id),
             "client_id": 1,
+            "subject": keypair(9).peer_id,
             "command": limit(price=1),
             "command_id": self.receipt.command_id,
             "invitation": "127.0.0.1:7000/" + "a" * 32,

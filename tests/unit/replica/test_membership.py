@@ -210,7 +210,7 @@ def test_membership_change_survives_encoding(change: MemberChange) -> None:
         (Admit(b"short"), "is not a public key"),
         (Remove(bytes(32)), "is not a public key"),
         (Replace(A, "text"), "is not a public key"),
-        ("admit everybody", "approve an Admit, a Remove or a Replace"),
+        ("admit everybody", "approve an Admit, a Remove, a Replace or a Demote"),
     ],
 )
 def test_invalid_change_is_refused_with_the_reason(change: MemberChange, message: str) -> None:

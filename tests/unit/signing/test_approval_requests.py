@@ -42,7 +42,9 @@ def requests(peer):
         gb.Remove(KEY),
         gb.Replace(KEY, OTHER),
         gb.Name(KEY, "kim"),
-        gb.ListMarket(gb.Market("JAM", "0.5"), clear=("funds", "opens", "closes")),
+        gb.ListMarket(
+            gb.Market("JAM", "0.5"), clear=("funds", "opens", "closes", "max_open_orders")
+        ),
         gb.ListMarket(gb.Market("TEA", "0.01")),
         gb.ListMarket(gb.Market("TEA"), clear="funds"),
         HALT,

@@ -21,7 +21,7 @@ def test_statement_is_repeated_only_if_it_precedes_the_checkpoint(begins, repeti
         roster=Mock(has_skipped_history=False, held_statements=lambda: [NAME], own_proposals=list),
     )
     replica.sealed.membership.witnesses = [WITNESS]
-    own, outbox = Mock(waiting_approvals=[]), Mock(next_token=lambda: 1)
+    own, outbox = Mock(waiting_approvals=[], unsealed_approvals=[]), Mock(next_token=lambda: 1)
     RosterRepeater(
         own_id=WITNESS, replica=replica, outbox=outbox, own=own, head_check=Mock()
     ).after_step()

@@ -84,6 +84,7 @@ for listed in (
     *(operations.news, operations.peers),
     *(invitations.invite, invitations.revoke),
     *(governance.members, governance.admit, governance.remove, governance.replace_key),
+    *(governance.demote, governance.withdraw),
     *(governance.list_market, governance.halt, governance.reopen, governance.upgrade),
     *(governance.network, governance.name),
     *(operations.join, operations.status, operations.health, operations.whoami),

@@ -16,6 +16,7 @@ export const REASONS = {
   "reduced-to-zero": "reduced to zero",
   "out-of-range": "it is too large for the market's finer units",
   "insufficient-funds": "it needs more funds than are available",
+  "too-many-orders": "you have as many open orders as the market allows",
   "market-closed": "the market was not open",
   expired: "it expired",
 };

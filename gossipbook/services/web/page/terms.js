@@ -13,7 +13,7 @@ export function drawTerms({ market, view }) {
   write($("#hours"), hours);
   $("#jump").hidden = !!whyClosed(market);
 
-  write($("#sizes"), market ? `tick ${market.tick_size} · lot ${market.lot_size}` : "");
+  write($("#sizes"), market ? sizesOf(market) : "");
 
   const available = view?.available;
   $("#available").hidden = !(view ? available : market?.has_funds); // no jump while it loads
@@ -24,6 +24,12 @@ export function drawTerms({ market, view }) {
 // Why the market rejects new orders now; undefined if it accepts them.
 export function whyClosed(market) {
   return CLOSED[market?.state];
+}
+
+function sizesOf(market) {
+  const sizes = `tick ${market.tick_size} · lot ${market.lot_size}`;
+  const cap = market.max_open_orders;
+  return cap ? `${sizes} · open orders up to ${grouped(String(cap))}` : sizes;
 }
 
 function hoursOf({ state, opens, closes }) {

@@ -83,7 +83,7 @@ OFFERED = {
     "wait peers 2 ": ["within"],
     "admit ": ["alice", "bob", "carol"],
     "remove B": ["bob"],
-    "admit bob ": ["as", "witness", "no-witness", "force"],
+    "admit bob ": ["as", "witness", "no-witness", "force", "request"],
     "replace-key bob ": ["alice", "bob", "carol"],
 }
 

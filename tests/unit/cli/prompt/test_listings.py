@@ -116,11 +116,12 @@ async def test_status_and_upgrade_show_which_witnesses_are_ready() -> None:
         assert first.lines[1].text == "not active yet; 1 of 2 witnesses needed are ready: alice"
         assert first.fields["upgrade"] == {
             "active": False,
+            "level": 0,
             "ready": [ALICE.peer_id.hex()],
             "outdated": [],
         }
         is_bob_ready.set()
-        assert await bob.output("upgrade") == ["approved, and done: the upgrade is active"]
+        assert (await bob.output("upgrade"))[0] == "approved, and done: the upgrade is active"
 
 
 async def test_status_of_release_0_3_store_shows_the_pending_upgrade(tmp_path: Path) -> None:
@@ -137,7 +138,7 @@ async def test_pending_halt_is_announced_as_the_command_halt() -> None:
         assert (await alice.do("halt btc-usd")).fields["change"] == "halt BTC-USD"
         await trio.sleep(1)
         assert carol.notice_texts("members") == [
-            "alice approves `halt BTC-USD` (closes: not set -> halted); 2 more needed"
+            "alice approves `halt BTC-USD request 1` (closes: not set -> halted); 2 more needed"
         ]
         for witness in (alice, bob, carol):
             await witness.do("list btc-usd tick 0.1")

@@ -49,7 +49,9 @@ async def test_key_is_admitted_after_quorum_of_approvals() -> None:
             f"approved; 2 more needed, by witnesses who type `{admit} witness`"
         ]
         await trio.sleep(1)
-        assert bob.notice_texts("members") == [f"alice approves `{admit} witness`; 2 more needed"]
+        assert bob.notice_texts("members") == [
+            f"alice approves `{admit} witness request 1`; 2 more needed"
+        ]
         assert (await bob.do(admit)).fields["done"] is False
         listed = await alice.do("members")
         expected = f"`{admit} witness`: approved by alice, bob; 1 more needed"
@@ -178,7 +180,7 @@ async def test_notification_avoids_a_name_that_means_another_key_here() -> None:
         await alice.do("remove carol")
         await trio.sleep(1)
         assert bob.notice_texts("members") == [
-            f"alice approves `remove {CAROL.peer_id.hex()}`; 1 more needed"
+            f"alice approves `remove {CAROL.peer_id.hex()} request 1`; 1 more needed"
         ]
 
 
@@ -266,3 +268,52 @@ async def test_invalid_listing_is_refused_immediately(line: str, message: str) -
     async with linked(ALICE, BOB) as (alice, _):
         with pytest.raises(gb.UsageError, match=message):
             await alice.do(line)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("command", "subject"),
+    [
+        ("halt BTC-USD", "btc-usd"),
+        ("list JAM tick 1", "JAM"),
+        ("list eth-usd tick 0.5", "eth-usd"),
+        ("demote carol", "carol"),
+        (f"admit {DAVE_KEY} no-witness", DAVE_KEY),
+    ],
+)
+async def test_command_in_a_notice_answers_only_its_request(command: str, subject: str) -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
+        await trio.sleep(2)
+        await alice.do(command)
+        await trio.sleep(1)
+        (answer,) = [notice.fields["answer"] for notice in bob.notices if notice.kind == "members"]
+        assert "1 more needed" in (await bob.output(answer))[0]
+        for witness in (alice, bob):
+            await witness.do(f"withdraw {subject}")
+        await trio.sleep(1)
+        with pytest.raises(gb.UsageError, match="has ended"):
+            await carol.do(answer)
+        assert (await carol.do("members")).fields["changes"] == []
+
+
+@pytest.mark.long
+async def test_founder_raises_the_level_sets_a_cap_and_hands_over(monkeypatch) -> None:
+    monkeypatch.setattr("gossipbook.consensus.level_consent.FOUNDING_SEALS", 0)
+    genesis = gb.Genesis("club", [gb.Market("TEA")], MEMBERS, witnesses=[ALICE.peer_id])
+    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        await alice.do("upgrade")
+        assert any("level 2 awaits `upgrade 2`" in line for line in await alice.output("status"))
+        assert (await alice.do("upgrade 2 force")).fields["upgrade"]["level"] == 2
+        assert "  max-open-orders: no limit -> 1" in await alice.output(
+            "list TEA max-open-orders 1"
+        )
+        assert (await alice.do("terms TEA")).fields["max_open_orders"] == 1
+        await alice.do("admit bob witness")
+        await trio.sleep(1)
+        for witness in (alice, bob):
+            await witness.do("demote alice")
+        assert (await bob.do("list TEA clear max-open-orders")).fields["done"]
+        assert "may still trade" in alice.notice_texts("members")[-1]
+        assert (
+            await alice.peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        ).state == "open"

@@ -97,7 +97,9 @@ async def test_admit_as_names_a_member_for_everybody() -> None:
         await bob.do(admit)
         assert await carol.output(admit) == ["approved, and done"]
         await trio.sleep(1)
-        assert dave.notice_texts("members")[0] == f"alice approves `{admit}`; 2 more needed"
+        assert (
+            dave.notice_texts("members")[0] == f"alice approves `{admit} request 1`; 2 more needed"
+        )
         assert dave.notice_texts("members")[-1] == "erin may trade from now on"
         assert (await dave.do("members")).fields["changes"] == []
 
@@ -137,7 +139,9 @@ async def test_name_given_by_a_witness_awaits_another_and_then_holds_everywhere(
             f"approved; 1 more needed, by witnesses who type `{command}`",
         ]
         await trio.sleep(1)
-        assert bob.notice_texts("members") == [f"alice approves `{command}`; 1 more needed"]
+        assert bob.notice_texts("members") == [
+            f"alice approves `{command} request 1`; 1 more needed"
+        ]
         listed = f"`{command}`: approved by alice; 1 more needed"
         assert (await bob.output("members"))[-1] == listed
         assert (await bob.do(command)).fields["done"]

@@ -260,3 +260,14 @@ def test_rejected_replacement_causes_no_wrong_status_after_state_sync(
     seen = member.order(order_id)
     assert (seen and seen.state) == seen_state
     assert not member.replica.pruned_history.missed
+
+
+def test_rejection_at_the_cap_is_not_mistaken_for_another_after_state_sync():
+    markets = [gb.Market("ONE", max_open_orders=1), gb.Market("TWO")]
+    cluster = Cluster(gb.Genesis("club", markets, checkpoint_every=64), peers=2, witnesses=1)
+    cluster.run_for(1)
+    offer = gb.LimitOrder("ONE", "sell", price=100, quantity=1, post_only=True)
+    _, receipt = leave_after_signing(cluster, [offer, offer])
+    assert cluster.peers[WITNESS].order(receipt.order_id).reason == "too-many-orders"
+    prune(cluster)
+    assert restart_member(cluster).order(receipt.order_id).reason is None

@@ -161,7 +161,7 @@ def test_approvals_in_one_seal_take_effect_in_order():
     for market in (SOL, finest, FINER):
         cluster.approve(0, gb.ListMarket(market))
     cluster.run_for(1)
-    assert cluster.genesis.revisions == (ONE, SOL, finest, FINER)
+    assert cluster.genesis.revisions == (ONE, SOL, FINER, finest)  # the last by its renewal
     assert cluster.peers[0].listings == []
 
 

@@ -296,3 +296,16 @@ def test_funds_in_a_snapshot_reflect_the_trades_skipped_by_state_sync() -> None:
     pass_checkpoints(alice)
     cluster.heal()
     assert reader.sent_after(5) == amounts(7, 300)
+
+
+@pytest.mark.long
+@real_time
+async def test_cap_and_level_are_reported_and_the_cap_rejects_orders() -> None:
+    genesis = network_of(gb.Market("TEA", max_open_orders=1))
+    async with gb.open_peer(genesis, KEYS[0], alone=True) as peer, client_of(peer) as client:
+        await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        assert "too-many-orders" in (await client.post("/api/orders", json=ORDER)).text
+        assert (await client.get("/api/market?market=TEA")).json()["max_open_orders"] == 1
+        status = (await client.get("/api/peer")).json()
+        assert [market.get("max_open_orders") for market in status["markets"]] == [1, None]
+        assert status["protocol_level"] == 2

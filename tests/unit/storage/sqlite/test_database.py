@@ -268,13 +268,13 @@ def of_version(version: int, path: Path) -> None:
     overwrite(path, 60, version.to_bytes(4))
 
 
-OTHER_VERSION = r"another version of gossipbook .*this one supports 4 to 7"
+OTHER_VERSION = r"another version of gossipbook .*this one supports 4 to 8"
 OTHER_FILES: dict[str, tuple[Callable[[Path], object], str]] = {
     "text": (lambda path: path.write_bytes(b"My diary, " * 1_000), "is not a gossipbook store"),
     "a database": (partial(database, "DELETE"), "database of another program"),
     "a database with a log": (partial(database, "WAL"), "database of another program"),
     "version 3": (partial(of_version, 3), OTHER_VERSION),
-    "version 8": (partial(of_version, 8), OTHER_VERSION),
+    "version 9": (partial(of_version, 9), OTHER_VERSION),
     "version 2^32 - 1": (partial(of_version, (1 << 32) - 1), OTHER_VERSION),
     # This may be a truncated store, whose sequence numbers must not be reused.
     "nothing": (partial(os.truncate, length=0), "is empty"),

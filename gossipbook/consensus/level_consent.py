@@ -1,0 +1,92 @@
+"""Decides whether this witness consents to raising the protocol level, and tracks who else does.
+
+A witness consents once its operator has approved the level, or by itself in a new network. It says
+so in its pings, which only prompt a leader to propose the upgrade seal. The votes decide.
+"""
+
+from gossipbook.errors import UsageError
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId, short
+from gossipbook.log.entry import KIND_APPROVAL
+from gossipbook.log.seal import LEVEL
+from gossipbook.replica.listing import CONSENT, Upgrade, encode_upgrade
+from gossipbook.replica.replica import Replica
+
+FOUNDING_SEALS = 2
+"""A new network needs no approval for this many seals. The first may precede the pings."""
+
+
+class LevelConsent:
+    """One peer's view of the witnesses' consent to ``LEVEL``."""
+
+    def __init__(self, *, own_id: PeerId, replica: Replica, peering: Peering) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._peering = peering
+        self.is_given = False
+        """Whether this witness would now vote for a seal that raises the level."""
+        self._is_founding = replica.sealed.number == 0 and replica.genesis.continues is None
+        self._read_length = 0
+
+    def after_step(self) -> None:
+        """Announce any change in our consent."""
+        is_given = self._replica.table.level < LEVEL and self._evaluate()
+        if is_given != self.is_given:
+            self.is_given = is_given
+            self._peering.announce(Capability.WANTS_LEVEL, is_given, at_once=is_given)
+
+    def _evaluate(self) -> bool:
+        sealed, history = self._replica.sealed, self._replica.pruned_history
+        if self._own_id not in sealed.membership.witnesses:
+            return False
+        if (log := self._replica.logs.get(self._own_id)) and log.length != self._read_length:
+            for entry in log.between(self._read_length, log.length):
+                if entry.kind == KIND_APPROVAL and entry.payload == CONSENT:
+                    history.has_consented = True
+            self._read_length = log.length
+        if history.has_consented:
+            # An outdated witness would ban us for the proposal.
+            return set(sealed.membership.witnesses).isdisjoint(self.outdated())
+        if self._is_founding:
+            self._is_founding = sealed.number < FOUNDING_SEALS and not self.outdated()
+        return self._is_founding
+
+    def outdated(self) -> tuple[PeerId, ...]:
+        """Return the linked peers whose release lacks the level."""
+        links = [link for link in self._peering.by_peer.values() if link.flags is not None]
+        return tuple(link.peer_id for link in links if not link.has(Capability.KNOWS_LEVEL))
+
+    def witnesses(self) -> tuple[PeerId, ...]:
+        """Return the witnesses that consent, of this one and the linked ones."""
+        is_raised = self._replica.table.level == LEVEL
+        return () if is_raised else self._peering.witnesses_with(Capability.WANTS_LEVEL)
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a quorum consents that includes this witness."""
+        return self.is_given and len(self.witnesses()) >= self._replica.sealed.membership.quorum
+
+    @property
+    def expected_level(self) -> int:
+        """The level in force; in a new network, the one that the first seal is about to set."""
+        is_first = self._replica.sealed.number == 0 and self.has_quorum
+        return LEVEL if is_first else self._replica.table.level
+
+    def require_level(self, level: int) -> None:
+        """Raise UsageError if an approval that needs this level would be ignored."""
+        if level > self.expected_level:
+            remedy = f"upgrade all peers, and approve `upgrade {level}` (Upgrade(level={level}))"
+            if self.is_given:
+                remedy = "try again once a quorum of witnesses is linked and consents to it"
+            raise UsageError(f"this change needs protocol level {level}; {remedy}")
+
+    def approval_of(self, upgrade: Upgrade, *, force: bool) -> bytes:
+        """Return the payload that records the operator's consent. Raises UsageError."""
+        payload, outdated = encode_upgrade(upgrade), self.outdated()
+        if upgrade.level > self._replica.table.level and outdated and not force:
+            raise UsageError(
+                f"level {upgrade.level} would cut off {', '.join(map(short, outdated))}; upgrade "
+                "their peers first, or add `force`"
+            )
+        return payload
