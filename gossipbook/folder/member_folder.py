@@ -79,6 +79,11 @@ class MemberFolder:
         return self.path / "address"
 
     @property
+    def guest_address(self) -> Path:
+        """The address at which a guest last listened by default."""
+        return self.path / "guest-address"
+
+    @property
     def port(self) -> Path:
         """What release 0.5 wrote in place of ``address``: the port that it had chosen."""
         return self.path / "port"

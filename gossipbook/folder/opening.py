@@ -7,13 +7,14 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from inspect import signature
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import trio
 
 from gossipbook.errors import IdentityForked, Unreachable, UsageError
 from gossipbook.folder.founder import DEFAULT_MARKET, Founder, found
 from gossipbook.folder.guest import IF_MOVED, RETURN_S, catch_up, present_invitation
+from gossipbook.folder.guest_transport import GuestTransport
 from gossipbook.folder.held_store import HeldStore
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.saved_address import choose_address
@@ -94,7 +95,7 @@ async def join_market(
     invitation: str,
     folder: str | os.PathLike[str],
     *,
-    listen: str | None = None,
+    listen: str | Literal[False] | None = None,
     name: str | None = None,
     **peer_options: Any,
 ) -> AsyncIterator[Peer]:
@@ -107,7 +108,8 @@ async def join_market(
       that has ended, and needs a new one only if the inviter's address has changed.
     - ``folder`` holds the key, the network file and the store. The first call creates it, and later
       calls resume it, also after a cancellation or a crash at any point.
-    - ``listen`` is that of ``TlsTransport``.
+    - ``listen`` is that of ``TlsTransport``, or False to only dial. By default the peer listens at
+      the local address that leads to the inviter, on the folder's last port if that is free.
     - ``name`` is a new member's name; by default the folder's name.
     - ``peer_options`` are those of ``open_peer``, except ``store``, ``transport``, ``alone`` and
       ``rejoin``.
@@ -120,9 +122,11 @@ async def join_market(
     the call can then be repeated. Other errors and closing are as for ``open_peer``.
     """
     _check_call("join_market", peer_options, fixed={"store", "transport", "alone", "rejoin"})
-    parsed, transport = Invitation.parse(invitation), TlsTransport(listen)
+    parsed, files = Invitation.parse(invitation), _member_folder(folder, name)
+    transport: TlsTransport = GuestTransport(files, parsed.address)
+    if listen is not None:
+        transport = TlsTransport(None if listen is False else listen)
     others = parse_addresses(transport, peer_options.get("bootstrap", ()))
-    files = _member_folder(folder, name)
     checkpoint = await present_invitation(parsed, files, name, log.warning)
     peer_options.update(
         bootstrap=[str(parsed.address), *map(bytes.decode, others)],

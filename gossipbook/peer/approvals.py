@@ -3,12 +3,14 @@
 import trio
 
 from gossipbook.genesis.member_names import name_key
+from gossipbook.gossip.mesh import mesh_digest
 from gossipbook.identity import PeerId
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.membership import Admit
 from gossipbook.replica.names.statements import Kind
 
 SEALED_WITHIN_S = 3.0  # usually a fraction of a second
+MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping reports it
 POLL_S = 0.02
 
 
@@ -22,6 +24,15 @@ async def wait_until_sealed(peer: PeerView) -> bool:
             if log.sealed_length >= length or log.is_closed:
                 return True
     return False
+
+
+async def wait_until_meshed(peer: PeerView) -> None:
+    """Wait a few seconds for three or more witnesses to report links to each other."""
+    witnesses = peer.membership.witnesses
+    mesh, others = mesh_digest(witnesses), len(witnesses) - 1
+    with trio.move_on_after(MESHED_WITHIN_S):
+        while others > 1 and sum(link.mesh == mesh for link in peer.running.links) < others:
+            await trio.sleep(POLL_S)
 
 
 def name_to_admit(peer: PeerView, key: PeerId) -> str | None:

@@ -14,6 +14,7 @@ from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.folder.guest import IF_MOVED, catch_up, present_invitation
+from gossipbook.folder.guest_transport import GuestTransport
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.peer.invitation import Invitation
 
@@ -23,17 +24,21 @@ CATCH_UP_S = 60.0
 @click.command()
 @click.argument("text", metavar="INVITATION")
 @name_option
+@click.option("--no-listen", is_flag=True, help="Accept no connections: only dial other peers.")
 @peer_options
-def join(text: str, name: str, **others: Any) -> None:
+def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
     """Join a market with an INVITATION from `gossipbook start` or `invite`.
 
     Creates your key, the network file and the store in the folder NAME, and opens the prompt once
     you are admitted and have caught up. Repeat the command to return; the invitation need not be
-    valid any more.
+    valid any more. Without --listen, the peer listens at the address that leads to the inviter.
     """
     options = PeerOptions(**others)
     if options.alone:
         raise click.UsageError("--alone is for the first peer of a network; omit it")
+    if no_listen and options.listen is not None:
+        raise click.UsageError("--no-listen contradicts --listen; give only one of them")
+    is_default = options.listen is None and not no_listen
     with report_start_failure():
         invitation = Invitation.parse(text)
         options.check_addresses()
@@ -53,6 +58,7 @@ def join(text: str, name: str, **others: Any) -> None:
         key=str(folder.key),
         store=str(folder.store),
         greet=partial(greet, folder=folder),
+        transport=GuestTransport(folder, invitation.address) if is_default else None,
     )
 
 

@@ -11,6 +11,7 @@ from gossipbook.cli.prompt.members import (
 from gossipbook.cli.prompt.reachability import describe_address, describe_reached
 from gossipbook.cli.prompt.upgrading import describe_upgrade, upgrade_fields
 from gossipbook.genesis import time_at
+from gossipbook.services.health import warnings
 from gossipbook.services.json_fields import Fields, exact, pick, reachability_fields, stall_fields
 
 
@@ -20,6 +21,7 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
     obstacle, roots = peer.submit_obstacle, (peer.root.hex(), peer.frontier_root.hex())
     history, reach = describe_history(peer)
     ledger, backfill = describe_backfill(peer)
+    notice = warnings(peer).get("links")
     lines = [
         f"can sign       {f'no: {obstacle}' if obstacle else 'yes'}",
         f"caught up      {'yes' if peer.caught_up else 'no: the books may lack orders'}",
@@ -27,6 +29,7 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         f"advertises     {describe_address(peer.reachability)}",
         f"reached        {describe_reached(peer.reachability)}",
         *(f"relays         {text}" for text in describe_relay(counts)),
+        *([f"notice         {notice}"] if notice else []),
         f"entries        {counts.entries:,} of {counts.authors:,} authors",
         f"held back      {counts.held_back_entries:,} entries dated ahead of our clock",
         f"trades         {counts.trades:,}, and {counts.busted_trades:,} busted",
@@ -54,6 +57,7 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         "stall": stall_fields(peer),
         "reachability": reachability_fields(peer),
         **pick(counts, "guests", "tunnels", "relayed_tunnels", "relayed_bytes"),
+        "notice": notice,
         "can_recover": can_all_recover(peer),
         "all_final": peer.finality is not None and peer.finality.complete,
         "checkpoint": peer.checkpoint,

@@ -65,16 +65,17 @@ class Namespace:
 class Internet(ExitStack):
     """The bridge that joins servers and routers."""
 
-    def __init__(self):
+    def __init__(self, subnet="203.0.113"):
         super().__init__()
         self._bridge = Namespace(self)
         self._bridge.run("ip link add bridge0 up type bridge")
         self._count = 0
+        self._subnet = subnet
 
     def server(self):
         self._count += 1
         server, port = Namespace(self), f"port{self._count}"
-        server.public_ip = f"203.0.113.{self._count}"
+        server.public_ip = f"{self._subnet}.{self._count}"
         server.connect("wan", server.public_ip, self._bridge, port)
         self._bridge.run(f"ip link set {port} master bridge0")
         return server

@@ -216,3 +216,61 @@ def test_founder_prints_her_lan_address_and_keeps_the_port_that_was_free(club):
         club.stop_all()
         invitation = club.run("eve", "start", prefix=prefix).read_invitation()
         assert invitation.startswith("192.168.0.2:7001/")
+
+
+def make_four_witnesses(club, founder, machines):
+    """Return the invitation, and the answer to the last `admit`."""
+    invitation = club.run("ann", "start", prefix=founder.prefix).read_invitation()
+    voters = [club.running["ann"]]
+    guests = [club.run(name, "join", invitation, prefix=at.prefix) for name, at in machines.items()]
+    for guest in guests:
+        address = guest.ask("whoami")["address"]
+        assert f"listens  at {address}" in guest.logged()
+    for guest in guests:
+        for voter in voters:
+            answer = voter.ask(f"admit {guest.name} witness")
+        voters.append(guest)
+        club.until(
+            lambda: all(votes_seen_by(voter) == len(voters) for voter in voters), "all of them vote"
+        )
+    return invitation, answer
+
+
+def votes_seen_by(member):
+    return sum(other.get("votes", False) for other in member.ask("members")["members"])
+
+
+def test_lan_of_four_trades_without_its_founder_also_after_a_restart(club):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    with Internet(subnet="192.168.1") as lan:
+        machines = {name: lan.server() for name in ("ben", "cat", "dan")}
+        invitation, answer = make_four_witnesses(club, lan.server(), machines)
+        assert "notice" not in answer
+        club.running.pop("ann").kill()
+        club.trade("ben", "cat", final_count=1)
+        club.stop_all()
+        machines["dan"] = lan.server()  # with another address
+        for name, machine in machines.items():
+            club.run(name, "join", invitation, prefix=machine.prefix)
+        club.trade("cat", "dan", final_count=2)
+
+
+def test_homes_become_witnesses_and_are_told_that_they_depend_on_the_founder(club):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    with Internet() as internet:
+        machines = {name: internet.laptop(kbit_per_s=1_000) for name in ("ben", "cat", "dan")}
+        _, answer = make_four_witnesses(club, internet.server(), machines)
+        assert "depends on ann" in answer["notice"]
+        club.trade("ben", "dan", final_count=1)
+        for member in club.running.values():
+            assert member.ask("status")["notice"] == answer["notice"]
+            assert member.ask("health")["warnings"] == {"links": answer["notice"]}
+
+
+def test_guest_can_decline_to_listen(club):
+    invitation = club.run("ann", "start", "--listen", "127.0.0.1:0").read_invitation()
+    assert club.run("bob", "join", invitation, "--no-listen").ask("whoami")["address"] is None
+    cat = club.run("cat", "join", invitation, "--no-listen", "--listen", "127.0.0.1:0")
+    assert cat.process.wait() == 2 and "give only one of them" in cat.logged()

@@ -251,3 +251,18 @@ async def test_invalid_limits_and_foreign_invitations_are_refused():
                 ann.invite(lifetime=lifetime)
         with pytest.raises(gb.UsageError, match="has not issued"):
             ann.revoke(NOWHERE)
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_guest_listens_unless_told_not_to_and_the_founder_does_not_miss_it():
+    async with start() as ann:
+        invitation = ann.invite()
+        async with gb.join_market(invitation, "bob") as bob:
+            assert bob.address.startswith("127.0.0.1:")
+        async with gb.join_market(invitation, "bob", listen=False) as bob:
+            assert bob.address is None
+        await until(lambda: not ann.peers(), "bob has left")
+        assert ann.caught_up
+    async with start() as ann:
+        assert ann.caught_up
