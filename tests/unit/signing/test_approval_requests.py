@@ -124,3 +124,11 @@ def test_change_beyond_the_rate_is_announced_when_its_retry_is_due(monkeypatch):
         outbox.now_us = now_us
         announcer.after_step()
         assert outbox.emit.call_count == count
+
+
+def test_halt_that_also_restores_a_default_does_not_hide_a_plain_halt():
+    cluster = cluster_of()
+    approve(cluster, [0, 1, 2], gb.ListMarket(gb.Market("TEA", "0.1", self_trade="cancel-both")))
+    approve(cluster, [0], gb.ListMarket(gb.Market("TEA", self_trade="allow", closes=gb.HALTED)))
+    approve(cluster, [1], HALT)
+    assert requests(cluster.peers[3])[-1].approved_by == (cluster.peers[1].peer_id,)
