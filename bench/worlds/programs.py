@@ -4,13 +4,14 @@ schedules.
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from hashlib import sha256
 from importlib.util import find_spec
 from statistics import mean
 from time import process_time
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import trio
 
@@ -28,7 +29,6 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     if find_spec("hypothesis") is None:
         raise MissingFeature("Hypothesis, which gossipbook.testing needs")
     import hypothesis
-    from hypothesis.internal.conjecture import providers
 
     from gossipbook import testing
 
@@ -48,9 +48,11 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         testing.run_programs(schedule, GENESIS, {0: _buyer, 1: _seller}, store=settings["store"])
 
     # Hypothesis also draws constants from the source of local modules, which would give each
-    # commit different examples.
-    constants = providers._local_constants
-    with patch.object(providers, "_get_local_constants", lambda: constants):
+    # commit different examples. It has no setting for that, and its oldest releases do not do it.
+    providers = sys.modules.get("hypothesis.internal.conjecture.providers", Mock())
+    with patch.object(
+        providers, "_get_local_constants", lambda: providers._local_constants, create=True
+    ):
         start_s = process_time()
         example()
         spent_s = process_time() - start_s

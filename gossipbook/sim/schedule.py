@@ -227,10 +227,10 @@ class Schedule:
     """
 
     peers: int
-    link: Link
-    store_delay: tuple[float, float]
-    verify_delay: tuple[float, float]
-    steps: tuple[Step, ...]
+    link: Link = Link()  # noqa: RUF009 (it is frozen)
+    store_delay: tuple[float, float] = (0.0005, 0.002)
+    verify_delay: tuple[float, float] = (0.0, 0.0)
+    steps: tuple[Step, ...] = ()
     witnesses: int = 0
     spare_programs: bool = False
     dialable: tuple[int, ...] | None = None

@@ -70,6 +70,7 @@ from gossipbook.sim.schedule import (
     TradeWithProgram,
     resolve,
 )
+from gossipbook.sim.verdicts import require_pass
 from gossipbook.transport.link_model import Link, link_between
 from gossipbook.util.plain import plain_arguments
 
@@ -461,8 +462,8 @@ class ClusterMachine(RuleBasedStateMachine):
         self._error_before = sys.exc_info()[1]
         self._intents = intents(self.genesis, self.ticks, self.lots)
 
-    def must_hold(self) -> None:
-        """Override this to assert your invariants on ``self.cluster``.
+    def must_hold(self) -> object:
+        """Override this to assert your invariants on ``self.cluster``, or to return a verdict.
 
         Called after each step, also during faults, and at the end, when the peers have converged.
         """
@@ -499,7 +500,7 @@ class ClusterMachine(RuleBasedStateMachine):
     @invariant()
     def check(self) -> None:
         self._report_bot_calls()
-        self.must_hold()
+        require_pass(self.must_hold(), "must_hold")
 
     def calm(self) -> None:
         """End all faults, wait until the peers converge, and run ``check_all``."""
@@ -530,7 +531,7 @@ class ClusterMachine(RuleBasedStateMachine):
         self._report_bot_calls()
         if sys.exc_info()[1] is self._error_before:  # otherwise the run has failed or was aborted
             self.calm()
-            self.must_hold()
+            require_pass(self.must_hold(), "must_hold")
             self._report_statistics()
 
     def _report_statistics(self) -> None:

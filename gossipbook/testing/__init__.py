@@ -13,7 +13,8 @@ Modules, in reading order::
     drawing and running schedules  strategies.py, runner.py, player.py, determinism.py
     peers and their faults         cluster.py, host.py, disk.py
     trading with the programs      counterparties.py, opposing.py
-    the report of a failure        timeline.py, trading_trace.py
+    the report of a failure        timeline.py, trading_trace.py, examples.py
+    programs that test nothing     activity.py, watchdog.py
 """
 
 from gossipbook.sim.faults import (

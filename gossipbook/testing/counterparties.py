@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from functools import partial
+from functools import wraps
 from typing import Any, TypeVar
 
 import trio
@@ -101,8 +101,7 @@ class Counterparties:
         for peer in self._program_peers:
             if peer not in self._watched:
                 self._watched.add(peer)
-                intercepted = partial(self._intercept, peer, peer.submit)
-                peer.submit = intercepted  # type: ignore[method-assign]
+                self._intercept(peer)
 
     async def finish(self) -> None:
         """Drop the pending races, and wait for the submits that are in progress."""
@@ -110,16 +109,16 @@ class Counterparties:
         while self._busy:
             await trio.sleep(POLL_S)
 
-    async def _intercept(
-        self,
-        peer: Peer,
-        submit: Callable[..., Awaitable[Any]],
-        command: Any,
-        **options: Any,
-    ) -> Any:
-        if peer in self._cluster.members:  # the cleanup after a crash must have no effect
-            self._race(command if isinstance(command, list | tuple) else [command])
-        return await submit(command, **options)
+    def _intercept(self, peer: Peer) -> None:
+        submit = peer.submit
+
+        @wraps(submit)
+        async def intercepted(command: Any, **options: Any) -> Any:
+            if peer in self._cluster.members:  # the cleanup after a crash must have no effect
+                self._race(command if isinstance(command, list | tuple) else [command])
+            return await submit(command, **options)
+
+        peer.submit = intercepted  # type: ignore[method-assign]
 
     def _race(self, commands: Sequence[object]) -> None:
         """Note the commands that a program is about to submit, and play a pending race."""

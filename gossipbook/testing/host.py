@@ -18,6 +18,7 @@ from gossipbook.errors import PeerClosed, SubscriberLagged, UsageError
 from gossipbook.gossip.events import DialRefused, PeerDown, PeerUp
 from gossipbook.identity import Keypair
 from gossipbook.peer.peer import Peer
+from gossipbook.testing.activity import current_program
 from gossipbook.testing.disk import Disk
 from gossipbook.testing.timeline import Timeline, current_peer
 from gossipbook.testing.trading_trace import OrderTrace, trace_submits
@@ -100,6 +101,7 @@ class Host:
 
         async def task() -> None:
             current_peer.set(self.index)
+            current_program.set(None)  # a race starts its task from within a program
             await function(*arguments)
 
         self._process.nursery.start_soon(task)
@@ -139,6 +141,7 @@ class Host:
             await process.program_ended.wait()
 
     async def _run_program(self, program: Program, process: _Process, ended: trio.Event) -> None:
+        current_program.set(self.index)
         try:
             with process.program_scope:
                 await trio.lowlevel.checkpoint_if_cancelled()
@@ -148,6 +151,9 @@ class Host:
         except* Exception as errors:
             if not process.is_killed:  # a real crash would not have run its cleanup at all
                 self._log(f"the program raises {errors.exceptions[0]!r}")
+                for error in errors.exceptions:
+                    if isinstance(error, RuntimeError) and "event loop" in str(error):
+                        error.add_note("Programs run on trio; replace this call of asyncio.")
                 if not self._test_failed.is_set():  # two failures would be wrapped in a group
                     self._test_failed.set()
                     raise

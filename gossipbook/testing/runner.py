@@ -17,12 +17,15 @@ from gossipbook.genesis import Genesis
 from gossipbook.peer.peer import Peer
 from gossipbook.sim.faults import Absence
 from gossipbook.sim.schedule import RunFor, Schedule
+from gossipbook.sim.verdicts import require_pass
 from gossipbook.testing.cluster import StoreKind, check_peer_options, open_cluster
 from gossipbook.testing.counterparties import open_counterparties
 from gossipbook.testing.determinism import run_deterministically
+from gossipbook.testing.examples import as_example
 from gossipbook.testing.host import Program
 from gossipbook.testing.player import Player
 from gossipbook.testing.timeline import Timeline
+from gossipbook.testing.watchdog import interrupting_spins
 from gossipbook.util.plain import plain_arguments
 
 ABSENCE_CHECKPOINT_EVERY = 256
@@ -64,7 +67,7 @@ def run_programs(
       The other peers are the counterparties, which place the schedule's orders.
     - ``check``: a function, plain or async, that takes the list of peers. It is called after the
       faults have ended, the programs have been cancelled, and the peers have converged. The test
-      fails if ``check`` raises or returns False.
+      passes only if ``check`` returns None or a true verdict.
     - ``seed``: determines keys, message delays, gossip, the order of trio's tasks and ``random``.
     - ``grace``: the seconds for which programs keep running once the peers have recovered.
     - ``deadline``: the virtual seconds allowed for the peers to recover, and again to converge.
@@ -75,7 +78,8 @@ def run_programs(
     Returns the timeline. Raises the exception of a program or of the check, or NotConverged; the
     exception's notes hold the timeline and the schedule as Python source. Call ``run_programs``
     from a synchronous test. Under ``@given``, it reports each program's fills and rollbacks as
-    Hypothesis events.
+    Hypothesis events. Warns once for a test whose programs never had an order accepted, and
+    interrupts a program that keeps virtual time from passing.
     """
     _check_arguments(schedule, grace, deadline, options)
     if trio.lowlevel.in_trio_task():
@@ -85,6 +89,10 @@ def run_programs(
     timeline = Timeline()
 
     async def main() -> None:
+        with interrupting_spins():
+            await play()
+
+    async def play() -> None:
         async with open_cluster(
             _adapt_genesis(genesis, schedule),
             schedule.peers,
@@ -103,6 +111,7 @@ def run_programs(
                 timeline.add("all faults have ended")
                 await cluster.wait_until_recovered(deadline)
                 await trio.sleep(grace)
+            timeline.activity.note_waits()
             await cluster.stop_programs()
             await cluster.wait_until_converged(deadline)
             timeline.add("the peers have converged")
@@ -111,19 +120,23 @@ def run_programs(
 
     pauses_s = sum(step.milliseconds for step in schedule.steps if isinstance(step, RunFor)) / 1000
     limit_s = pauses_s + grace + 2 * deadline + SPARE_TIME_S
-    try:
-        if not run_deterministically(main, seed=seed, limit_s=limit_s):
-            raise NotConverged(
-                f"still running after {limit_s:.0f} virtual seconds: a peer does not close, a "
-                "program ignores its cancellation, or the check never returns; see the timeline"
+    with as_example(timeline) as is_example:
+        try:
+            if not run_deterministically(main, seed=seed, limit_s=limit_s):
+                raise NotConverged(
+                    f"still running after {limit_s:.0f} virtual seconds: a peer does not close, a "
+                    "program ignores its cancellation, or the check never returns; see the timeline"
+                )
+        except BaseException as error:
+            for obstacle in timeline.activity.obstacles():
+                error.add_note(f"Possible cause: {obstacle}")
+            error.add_note(f"\nTimeline:\n{timeline}")
+            error.add_note(
+                f"\nTo run it again, with seed={seed}:\n\n{IMPORTS}\nschedule = {schedule!r}"
             )
-    except BaseException as error:
-        error.add_note(f"\nTimeline:\n{timeline}")
-        error.add_note(
-            f"\nTo run it again, with seed={seed}:\n\n{IMPORTS}\nschedule = {schedule!r}"
-        )
-        raise
-    _report_statistics(timeline)
+            raise
+    is_excused = bool(schedule.faults) and not is_example  # the faults may be meant to stop orders
+    timeline.activity.end_example(expects_orders=bool(programs) and not is_excused)
     return str(timeline)
 
 
@@ -148,20 +161,7 @@ async def _run_check(check: Callable[[list[Peer]], object], peers: list[Peer]) -
     result = check(peers)
     if inspect.isawaitable(result):
         result = await result
-    if result is False:  # a predicate must not pass silently
-        raise AssertionError("the check returned False")
-
-
-def _report_statistics(timeline: Timeline) -> None:
-    """Record each program's fills and rollbacks as events, if Hypothesis is running the test."""
-    # Imported late, so that a missing Hypothesis gets the message in strategies.py.
-    from hypothesis import currently_in_test_context, event
-
-    if currently_in_test_context():
-        for index, counts in sorted(timeline.counts.items()):
-            for name, count in (("fills", counts.fills), ("rollbacks", counts.rollbacks)):
-                amount = "none" if count == 0 else "1 to 9" if count < 10 else "10 or more"
-                event(f"{name} of the program at peer {index}", amount)
+    require_pass(result, "the check")
 
 
 def _adapt_genesis(genesis: Genesis, schedule: Schedule) -> Genesis:

@@ -10,6 +10,8 @@ Some episodes also have a network condition, such as NAT or slow links. The cond
 episode's first pause to its end. Conditions matter while links are being established, so they
 are combined with the other faults.
 
+Some schedules open with a brief fault at peer 0 or at all peers, to hit programs that end soon.
+
 The pause after each fault gives programs time to react. Counterparties trade at the start of the
 schedule, of each pause, and after each episode.
 
@@ -18,8 +20,9 @@ them when shrinking. It deletes them in the order of the draws, in which a whole
 ``_Builder`` then drops the faults that are impossible or outside the fault model.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 from typing import NamedTuple, TypeAlias, TypeVar
 
 try:
@@ -106,6 +109,10 @@ _RECOVERIES_MS = (2_000, 2_000, 2_000, 2_500, 3_000, 300)
 before its program acts.
 """
 _DOWNTIMES_MS = (0, 0, 100, 500, 2_000)
+_OPENING_FAULTS = (("disk_full", DiskFull), ("disk_full", DiskFull), ("crash", Crash))
+_OPENING_DELAYS_MS = (0, 1, 20, 300)
+"""Before a program's first write, during it, before the order is final, and after that."""
+_OPENING_MS = 600
 _MAX_INNER_FAULTS = 4
 _PERCENTS = (100, 100, 100, 50, 25)
 _RACE_COUNTS = (3, 1, 8)
@@ -186,8 +193,10 @@ def schedules(
     kinds = [kind for kind in faults if network.allows(kind)]
     trades = _trades(genesis, peers)
     extras = _pick([_races(peers), _submits(peers, intents(genesis, ticks, lots))])
-    trading = st.tuples(_maybe(trades, 1, 2), _maybe(extras, 1, 2)) if orders else st.just(())
+    trading = _some_of(trades, extras) if orders else st.just(())
     episode = _episodes(network, kinds, trading)
+    brief = [fault for kind, fault in _OPENING_FAULTS if kind in kinds]
+    openings = list(product((1, peers, peers), brief, _OPENING_DELAYS_MS))
 
     @st.composite
     def schedule(draw: st.DrawFn) -> Schedule:
@@ -196,6 +205,8 @@ def schedules(
         builder = _Builder(network)
         if orders:  # not optional, so that even the simplest schedule trades
             builder.add_trading([draw(trades)])
+        if openings and (opening := draw(_maybe(st.sampled_from(openings), 1, 5))):
+            builder.add_opening(*opening)
         for drawn in filter(None, episodes):
             builder.add_episode(drawn)
         link, store_delay = draw(st.sampled_from(_LINKS)), draw(st.sampled_from(_STORE_DELAYS_S))
@@ -330,30 +341,38 @@ class _Network:
 def _episodes(
     network: _Network, kinds: Collection[str], trading: st.SearchStrategy[_Trading]
 ) -> st.SearchStrategy[_Episode | None]:
-    def pauses(durations_ms: tuple[int, ...]) -> st.SearchStrategy[_Pause]:
-        return st.builds(_Pause, st.sampled_from(durations_ms), trading)
+    # Not st.builds or st.tuples: to explain a failure, Hypothesis redraws each of their arguments
+    # hundreds of times.
+    @st.composite
+    def pauses(draw: st.DrawFn, durations_ms: tuple[int, ...]) -> _Pause:
+        return _Pause(draw(st.sampled_from(durations_ms)), draw(trading))
 
     def faults_of(weighted: tuple[str, ...]) -> st.SearchStrategy[list[_Drawn]]:
         chosen = [network.faults(kind) for kind in weighted if kind in kinds]
         return _pick(chosen) if chosen else st.just([])
 
-    inner = st.builds(
-        _Inner, faults_of(_INNER_KINDS), pauses(_DOWNTIMES_MS), pauses(_RECOVERIES_MS)
-    )
+    inner_faults, outer_faults = faults_of(_INNER_KINDS), _usually(faults_of(_OUTER_KINDS))
     if set(kinds) & set(_EVENTS):
         conditions = _maybe(faults_of(_CONDITIONS), 1, max(2, 1 + len(kinds) // 4))
     else:
         conditions = _usually(faults_of(_CONDITIONS))
-    episode = st.builds(
-        _Episode,
-        st.tuples(*[_maybe(inner, 1, 2)] * _MAX_INNER_FAULTS),
-        conditions,
-        _usually(faults_of(_OUTER_KINDS)),
-        pauses(_LEAD_INS_MS),
-        pauses(_PAUSES_MS),
-        trading,
-    )
-    return _usually(episode)
+
+    @st.composite
+    def inner(draw: st.DrawFn) -> _Inner:
+        return _Inner(draw(inner_faults), draw(pauses(_DOWNTIMES_MS)), draw(pauses(_RECOVERIES_MS)))
+
+    @st.composite
+    def episode(draw: st.DrawFn) -> _Episode:
+        return _Episode(
+            [draw(_maybe(inner(), 1, 2)) for _ in range(_MAX_INNER_FAULTS)],
+            draw(conditions),
+            draw(outer_faults),
+            draw(pauses(_LEAD_INS_MS)),
+            draw(pauses(_PAUSES_MS)),
+            draw(trading),
+        )
+
+    return _usually(episode())
 
 
 def _trades(genesis: Genesis, peers: int) -> st.SearchStrategy[TradeWithProgram]:
@@ -378,6 +397,11 @@ def _maybe(draw: st.DrawFn, part: st.SearchStrategy[_T], chances: int, out_of: i
     draws. That deletes such a part in one move, which it cannot do with a large item of a list.
     """
     return draw(part) if 1 <= draw(st.integers(0, out_of - 1)) <= chances else None
+
+
+@st.composite
+def _some_of(draw: st.DrawFn, *parts: st.SearchStrategy[_T]) -> Sequence[_T | None]:
+    return [draw(_maybe(part, 1, 2)) for part in parts]
 
 
 def _usually(part: st.SearchStrategy[_T]) -> st.SearchStrategy[_T | None]:
@@ -409,6 +433,12 @@ class _Builder:
         self._wiped_witnesses: set[int] = set()
         self._with_orders: set[int] = set()
         self._revisions = {market.symbol: [market] for market in network.genesis.markets}
+
+    def add_opening(self, peers: int, fault: Callable[[int], Fault], delay_ms: int) -> None:
+        self._pause(_Pause(delay_ms, ()))
+        numbers = self._begin(map(fault, range(peers)))
+        self._pause(_Pause(_OPENING_MS, ()))
+        self._end(numbers)
 
     def add_episode(self, episode: _Episode) -> None:
         conditions = self._begin(episode.conditions or [])

@@ -12,6 +12,8 @@ from typing import Any
 
 import trio
 
+from gossipbook.testing.activity import Activity
+
 HEAD_LINES, TAIL_LINES = 100, 200
 """The number of lines shown from the start and from the end of a long timeline."""
 
@@ -41,6 +43,7 @@ class Timeline:
     def __init__(self) -> None:
         self.counts: dict[int, ProgramCounts] = {}
         """The counts of each program, by peer index."""
+        self.activity = Activity()
         self._lines: list[str] = []
         self._notable: list[int] = []  # the numbers of the lines that are not routine
         self._start_s: float | None = None

@@ -14,10 +14,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from decimal import Decimal
+from functools import wraps
 from typing import Any
 
 from gossipbook.book.commands import CancelOrder, CommandId, ReplaceOrder
-from gossipbook.book.events import Cancelled, Event, Fill, Rejected, Trade
+from gossipbook.book.events import Accepted, Cancelled, Event, Fill, Rejected, Trade
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
 from gossipbook.replica.market import Update
@@ -31,6 +32,7 @@ def trace_submits(peer: Peer, timeline: Timeline, index: int, *, runs_program: b
     """Log the commands and outcome of each ``Peer.submit``, which all trading methods call."""
     submit = peer.submit
 
+    @wraps(submit)  # Python names it in the warning about a forgotten await
     async def traced(command: Any, *, client_id: int | None = None, retry: bool = False) -> Any:
         is_list = isinstance(command, list | tuple) and len(command) > 0
         commands = list(command) if is_list else [command]
@@ -104,6 +106,14 @@ class OrderTrace:
         self._log(event, f"ROLLBACK{reason} of the {self._describe(event)}")
 
     def _add_events(self, update: Update) -> None:
+        activity = self._timeline.activity
+        for event in (*update.final, *update.events):
+            match event:
+                case Accepted() if event.command_id.author == self._author:
+                    activity.traders.add(self._index)
+                    activity.open_markets.add(update.market)
+                case Rejected(reason="market-closed") if event.command_id.author == self._author:
+                    activity.closed_markets.add(update.market)
         for event in filter(self._is_news, update.final):
             self._add_final(event)
         for event in filter(self._is_news, update.events):

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 import trio
+from hypothesis import Phase
 from support.programs import run_python
 from support.trio_peers import until
 
@@ -42,10 +43,16 @@ def test_property_test_passes() -> None:
 @pytest.mark.long
 @pytest.mark.soak
 def test_property_test_fails_with_a_new_client_id_at_each_start() -> None:
-    with pytest.raises(AssertionError, match="check"):
+    with pytest.raises(AssertionError, match="have converged"):
         run_property_test(
             PROPERTY_TEST.replace("id=1", "id=int(peer.now().timestamp() * 1000)"), examples=100
         )
+
+
+@pytest.mark.long
+def test_property_test_fails_if_the_buyer_does_nothing() -> None:
+    with pytest.raises(AssertionError, match="have converged"):
+        run_property_test(re.sub("await peer.submit.*", "pass", PROPERTY_TEST), examples=1)
 
 
 def test_documented_make_targets_exist() -> None:
@@ -58,7 +65,7 @@ def test_documented_make_targets_exist() -> None:
 
 def run_property_test(code: str, *, examples: int) -> None:
     """Run the README's test on fixed examples, without shrinking."""
-    faster = f"], derandomize=True, max_examples={examples}"
-    names: dict[str, Any] = {"__name__": "readme"}
-    exec(code.replace(", Phase.shrink]", faster), names)
+    faster = f"phases=[Phase.generate], derandomize=True, max_examples={examples}"
+    names: dict[str, Any] = {"__name__": "readme", "Phase": Phase}
+    exec(code.replace("@settings(", f"@settings({faster}, "), names)
     names["test_buys_once"]()

@@ -164,6 +164,7 @@ def test_partitioned_counterparty_trades_on_its_stale_book():
     assert peers[1].entry_count == 3 and fills(peers[0]) == []
 
 
+@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_race_leaves_an_invalid_command_to_fail_as_usual():
     async def program(peer):
         for invalid in ("text", gb.MarketOrder("NONE", "buy", quantity=1), [limit(), None]):

@@ -1,5 +1,6 @@
 """``run_programs``: program lifecycle, schedule steps, failure reports, and determinism."""
 
+import asyncio
 import random
 
 import pytest
@@ -73,6 +74,7 @@ def test_peers_converge_with_a_program_that_never_stops_trading():
     assert len(peers[0].trades("ONE", final=True)) == peers[2].entry_count > 20
 
 
+@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_scheduled_orders_are_skipped_at_peers_that_run_a_program():
     steps = Submit(0, (limit(), limit())), Submit(1, (limit(),)), Submit(0, (CancelNth(0),))
     peers = converged_peers(schedule_of(*steps), {1: lambda _: trio.sleep(0)})
@@ -207,6 +209,20 @@ async def async_predicate(peers):
 def test_run_programs_fails_if_check_callback_returns_false(check):
     with pytest.raises(AssertionError, match="the check returned False"):
         testing.run_programs(schedule_of(peers=1), GENESIS, {}, check=check, grace=0)
+
+
+def test_forgotten_await_names_the_method():
+    async def program(peer):
+        await peer.submit(limit())
+        peer.submit(limit())
+
+    with pytest.warns(RuntimeWarning, match=r"\.submit' was never awaited"):
+        converged_peers(Schedule(1), {0: program})
+
+
+def test_call_of_asyncio_is_named():
+    with pytest.raises(RuntimeError, match="Programs run on trio"):
+        converged_peers(Schedule(1), {0: lambda _: asyncio.sleep(1)})
 
 
 def test_run_programs_rejects_a_call_from_inside_trio():

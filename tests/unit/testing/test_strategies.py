@@ -146,7 +146,7 @@ def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
 @pytest.mark.long
 def test_counterparties_trade_before_during_and_after_faults():
     moments = Counter()
-    for schedule in drawn(20, faults=["partition"]):
+    for schedule in drawn(60, faults=["partition"]):
         assert isinstance(schedule.steps[0], testing.TradeWithProgram)
         moment = "before"
         for step in schedule.steps:
@@ -154,6 +154,12 @@ def test_counterparties_trade_before_during_and_after_faults():
             moments[type(step), moment] += 1
     for kind in (testing.TradeWithProgram, testing.RaceProgram, testing.SubmitAtCounterparty):
         assert moments[kind, "before"] and moments[kind, "during"] and moments[kind, "after"]
+
+
+@pytest.mark.long
+def test_some_schedules_open_with_a_full_disk_at_all_peers():
+    full = {Begin(testing.DiskFull(index)) for index in range(4)}
+    assert any(full <= set(schedule.steps[:5]) for schedule in drawn(100, orders=False))
 
 
 def test_schedules_without_orders_have_only_faults_and_pauses():
@@ -187,9 +193,23 @@ def test_failure_shrinks_to_the_needed_steps_in_few_runs():
             sizes.append(len(schedule.steps) if is_failure else inf)
         return is_failure and bool(sizes)
 
-    shrinking = settings(SEARCH, phases=[Phase.generate, Phase.shrink])
+    shrinking = settings(SEARCH, max_examples=300, phases=[Phase.generate, Phase.shrink])
     find(testing.schedules(GENESIS, witnesses=4), fails, settings=shrinking)
     assert min(sizes[:40]) <= 20 and min(sizes) <= 6 and len(sizes) <= 150, sizes
+
+
+@pytest.mark.long
+def test_explaining_a_failure_does_not_vary_each_part_of_an_episode():
+    runs = []
+
+    @given(testing.schedules(GENESIS, faults=["loss"], orders=False))
+    def holds(schedule):
+        runs.append(schedule)
+        assert not schedule.faults
+
+    with pytest.raises(AssertionError):
+        holds()
+    assert len(runs) < 100
 
 
 @pytest.mark.parametrize(
@@ -297,3 +317,41 @@ def test_planted_bug_shrinks_to_three_faults(bug):
 @pytest.mark.parametrize("examples", repeated([8, 100], in_ci=1))
 def test_correct_bot_never_exceeds_its_budget(examples):
     assert failing_schedule(None, 0, examples=examples) is None
+
+
+def loses_an_order(draw_seed, *, retry, examples=100):
+    """Return whether some schedule costs a program, which acts for 3 s, one of its orders."""
+
+    async def bidder(peer):
+        order = gb.LimitOrder("TEA", "buy", price=1, quantity=1)
+        for number in range(1, 7):
+            with suppress(gb.ClientIdTooOld, *gb.RETRYABLE_ERRORS):
+                await peer.submit(order, client_id=number, retry=retry)
+            await trio.sleep(0.5)
+
+    def check(peers):
+        if peers[0].position("TEA").quantity + peers[0].exposure("TEA")["buy"] != 6:
+            raise OverflowError
+
+    @seed(draw_seed)
+    @settings(SEARCH, phases=[Phase.generate], max_examples=examples)
+    @given(testing.schedules(TEA, witnesses=4))
+    def holds(schedule):
+        testing.run_programs(schedule, TEA, {0: bidder}, check=check)
+
+    with suppress(OverflowError):
+        holds()
+        return False
+    return True
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_short_program_that_does_not_retry_is_caught_with_nine_of_ten_seeds():
+    assert sum(loses_an_order(draw_seed, retry=False) for draw_seed in range(10)) >= 9
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_short_program_that_retries_passes():
+    assert not loses_an_order(0, retry=True, examples=300)

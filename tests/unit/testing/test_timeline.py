@@ -39,6 +39,7 @@ async def test_long_timeline_omits_only_routine_lines_from_its_middle():
         ("quoted at", (10,), "a message that cannot be formatted (TypeError), from bot"),
     ],
 )
+@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_log_records_of_a_program_are_unchanged(message, arguments, shown):
     records = []
     logger = logging.Logger("bot")  # pytest's handlers raise on a bad format

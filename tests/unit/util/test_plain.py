@@ -282,11 +282,13 @@ def as_numpy(value):
 @pytest.mark.long
 @pytest.mark.parametrize("convert", [as_enum, as_numpy])
 @pytest.mark.parametrize("script", SCRIPTS)
+@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_other_types_give_the_same_results_and_are_not_stored(script, convert):
     assert run(script, convert).results == run(script, None).results
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_scripts_pass_every_public_number_and_string():
     exempt = set(" ".join(EXEMPT.values()).split())
     expected = {

@@ -1,0 +1,34 @@
+"""Interprets the result of a user's check, so that no failure passes unnoticed."""
+
+from collections.abc import Collection, Coroutine, Mapping
+from contextlib import suppress
+
+from gossipbook.errors import UsageError
+from gossipbook.util.plain import plain
+
+
+def require_pass(result: object, name: str) -> None:
+    """Accept None and a true verdict from the check called ``name``. Raises AssertionError for a
+    false verdict, and UsageError for any other result.
+    """
+    if result is None:
+        return
+    with suppress(TypeError, ValueError):  # arrays and data frames have no truth value
+        if not result:
+            raise AssertionError(f"{name} returned {result!r}")
+        if not _hides_failure(result):
+            return
+    if isinstance(result, Coroutine):
+        result.close()
+    raise UsageError(
+        f"{name} returned a {type(result).__name__}, which is not a verdict; use assert, or "
+        "return one bool, such as all(...)"
+    )
+
+
+def _hides_failure(result: object) -> bool:
+    """Return whether a result is true even for a failure, like a message or ``[False]``."""
+    if isinstance(result, Collection) and getattr(result, "ndim", None) != 0:
+        items = result.values() if isinstance(result, Mapping) else result
+        return isinstance(result, str) or any(isinstance(plain(item), bool) for item in items)
+    return not hasattr(result, "__bool__")

@@ -1,0 +1,83 @@
+"""Records what the programs do in all examples of a test, and warns if it has tested nothing."""
+
+import sys
+import time
+import warnings
+from collections.abc import Iterable
+from contextvars import ContextVar
+from types import FrameType
+
+import trio
+
+from gossipbook.testing.determinism import with_descendants
+
+current_program: ContextVar[int | None] = ContextVar("gossipbook.testing program", default=None)
+"""The index of the peer to whose program the current task belongs."""
+
+_LIBRARIES = {"gossipbook", "trio", "outcome", *sys.stdlib_module_names}
+_REAL_CLOCKS = (time, time.time, time.monotonic, time.perf_counter)
+
+
+class Activity:
+    """The accepted orders of a test's programs, and the obstacles to them."""
+
+    def __init__(self, examples: int = 1) -> None:
+        self.traders: set[int] = set()
+        self.open_markets: set[str] = set()
+        self.closed_markets: set[str] = set()
+        self._thread_waits: dict[int, str] = {}
+        self._clock_waits: dict[int, str] = {}
+        self._examples_left = examples
+
+    def note_waits(self) -> None:
+        """Record the programs that seem to be waiting for something outside virtual time."""
+        for task in with_descendants(trio.lowlevel.current_task()):
+            if (index := task.context.get(current_program)) is not None:
+                frames = [frame for frame, _ in task.iter_await_frames()][::-1]
+                if any(frame.f_code is trio.to_thread.run_sync.__code__ for frame in frames):
+                    self._thread_waits[index] = f"a thread {program_line(frames)}"
+                elif readers := list(filter(_names_real_clock, frames)):
+                    self._clock_waits[index] = f"the real clock {program_line(readers)}"
+
+    def obstacles(self) -> list[str]:
+        """Describe the known reasons why programs could not trade."""
+        idle = {i: wait for i, wait in self._clock_waits.items() if i not in self.traders}
+        waits = [
+            f"the program at peer {index} was waiting for {wait}, which virtual time outruns; "
+            "call functions directly, and use trio.sleep and peer.now()"
+            for index, wait in sorted((idle | self._thread_waits).items())
+        ]
+        return waits + [
+            f"the market {market} was never open for a program's order; give its hours in virtual "
+            "time, which begins on 2026-01-01, or at the genesis's start if that is later"
+            for market in sorted(self.closed_markets - self.open_markets)
+        ]
+
+    def end_example(self, *, expects_orders: bool) -> None:
+        """Count an example that has passed, and warn if it is the last."""
+        if self._examples_left == 1:
+            reasons = self.obstacles()
+            if expects_orders and not self.traders:
+                reasons.append(
+                    "no program had an order accepted; see the timeline that run_programs returns"
+                )
+            if reasons:  # if this raises, so must Hypothesis's replay: count only afterwards
+                warnings.warn("this test may test nothing: " + "\n".join(reasons), stacklevel=4)
+        self._examples_left -= 1
+
+
+def program_line(frames: Iterable[FrameType]) -> str:
+    """Describe the first of these frames that runs the user's code."""
+    for frame in frames:
+        if package_of(frame) not in _LIBRARIES:
+            return f"in {frame.f_code.co_name} ({frame.f_code.co_filename}:{frame.f_lineno})"
+    return "in one of its tasks"
+
+
+def package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+def _names_real_clock(frame: FrameType) -> bool:
+    used = {id(frame.f_globals.get(name)) for name in frame.f_code.co_names}
+    return package_of(frame) not in _LIBRARIES and not used.isdisjoint(map(id, _REAL_CLOCKS))

@@ -1,0 +1,75 @@
+"""Adapts a run to being one of the many examples of a Hypothesis test."""
+
+import logging
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import lru_cache
+from io import StringIO
+from traceback import walk_stack
+from types import FrameType
+from typing import Any
+
+from gossipbook.testing.activity import Activity, package_of
+from gossipbook.testing.timeline import Timeline
+
+
+@contextmanager
+def as_example(timeline: Timeline) -> Iterator[bool]:
+    """Wrap a run, and yield whether it is an example. If so, it shares its test's ``Activity``, and
+    reports each program's fills and rollbacks as events.
+    """
+    # Imported late, so that a missing Hypothesis gets the message in strategies.py.
+    from hypothesis import assume, currently_in_test_context, event, settings
+
+    if not currently_in_test_context():
+        yield False
+        return
+    calls = [frame for frame, _ in walk_stack(sys._getframe()) if package_of(frame) == "hypothesis"]
+    # The explain phase would repeat a failure 100 times for each part of its schedule.
+    assume(all(call.f_code.co_name != "explain" for call in calls))
+    timeline.activity = _activity_of(calls[-1], settings().max_examples)
+    with _suspend_tracer(), _own_log():
+        yield True
+    for index, counts in sorted(timeline.counts.items()):
+        for name, count in (("fills", counts.fills), ("rollbacks", counts.rollbacks)):
+            amount = "none" if count == 0 else "1 to 9" if count < 10 else "10 or more"
+            event(f"{name} of the program at peer {index}", amount)
+
+
+@lru_cache(maxsize=1)
+def _activity_of(test: FrameType, examples: int) -> Activity:
+    """Identify a test by its outermost call of Hypothesis, which has no hook for a test's start."""
+    return Activity(examples)
+
+
+def _suspend_tracer() -> ExitStack:
+    """Suspend the line tracer with which Hypothesis explains failures. It slows shrinking several
+    times over, to name lines of the protocol. Debuggers and coverage stay on.
+    """
+    resume = ExitStack()
+    if sys.version_info >= (3, 12):
+        for tool in range(sys.monitoring.OPTIMIZER_ID):
+            if sys.monitoring.get_tool(tool) == "scrutineer":
+                resume.callback(sys.monitoring.set_events, tool, sys.monitoring.get_events(tool))
+                sys.monitoring.set_events(tool, 0)
+    elif str(getattr(sys.gettrace(), "__module__", "")).startswith("hypothesis."):
+        resume.callback(sys.settrace, sys.gettrace())
+        sys.settrace(None)
+    return resume
+
+
+@contextmanager
+def _own_log() -> Iterator[None]:
+    """Divert the log from pytest's report, which joins all examples, to a note on the failure."""
+    handlers: list[Any] = logging.root.handlers
+    captures = [handler for handler in handlers if type(handler).__name__ == "LogCaptureHandler"]
+    with StringIO() as log, ExitStack() as restore:
+        for handler in captures[-1:]:  # the one before it serves caplog
+            restore.callback(handler.setStream, handler.setStream(log))
+        try:
+            yield
+        except BaseException as error:
+            if log.getvalue():
+                error.add_note(f"\nLog of this example:\n{log.getvalue()}")
+            raise
