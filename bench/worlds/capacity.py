@@ -18,16 +18,16 @@ from gossipbook.randomness import SeededRandom
 SETTINGS: dict[str, Any] = {
     "case": "",  # a label for tables
     "peers": 100,
-    "authors": 8,  # the first N peers
+    "authors": 8,  # the first N peers, or all if there are fewer
     "warm_s": 1.0,  # time to form links
 }
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Run one cluster to convergence, and measure what that costs."""
-    peers, authors = settings["peers"], settings["authors"]
-    if not 1 <= authors <= peers:
-        raise gb.UsageError(f"authors={authors}; give 1 to {peers}, the number of peers")
+    peers, authors = settings["peers"], min(settings["authors"], settings["peers"])
+    if authors < 1:
+        raise gb.UsageError(f"authors={authors}; give at least 1")
     genesis = gb.Genesis("bench capacity", [gb.Market(SYMBOL, "0.01", "0.0001")])
     kind, link = gb.sim.Cluster, gb.Link((0.005, 0.05))  # imports, before memory is measured
     empty_bytes, created_s = resident_bytes(), process_time()

@@ -27,6 +27,10 @@ def split(
 ) -> None:
     """Partition the network into ``parts`` equal groups; ``bridge`` peers stay linked to all."""
     rest, size = sorted(set(range(len(cluster.peers))) - set(drawn)), len(drawn) // (parts - 1)
+    if bridge >= len(rest):
+        raise gb.UsageError(
+            f"at: bridge = {bridge} leaves a part empty; give less than {len(rest)}"
+        )
     groups = [set(drawn[at : at + size]) for at in range(0, len(drawn), size)]
     groups += [set(rest)] if parts > 2 or bridge else []  # a two-way partition needs only one group
     cluster.partition(*(group | set(rest[:bridge]) for group in groups), one_way=one_way)
@@ -205,6 +209,8 @@ def _bind(
             if not isinstance(value, get_type_hints(function)[name] | int):
                 kind = signature.parameters[name].annotation.removesuffix(" | None")
                 raise gb.UsageError(f"at: {name} = {value!r}; give a value of type {kind}")
+            if name in ("count", "bridge", "seconds") and value < 0:
+                raise gb.UsageError(f"at: {name} = {value}; give 0 or more")
     randomness: Any = random.child(f"{event}")
     if inspect.unwrap(function) is split:  # draws from the RNG of the orders, before any order does
         parts, peers = options.get("parts", 2), len(cluster.peers)

@@ -425,6 +425,8 @@ class Work(Watcher):
             "checks_per_order": share(checks, peers * len(self.submits)),
             "cpu_ms_per_s": 1_000 * spent_s / peers / second,
         }
+        if any(peer.incarnation for peer in self.cluster.peers):  # a stop loses the peer's counters
+            self._found = dict.fromkeys(self._found)
 
     def measures(self) -> Measures:
         return self._found

@@ -288,6 +288,8 @@ def test_clock_skew_causes_time_priority_inversions() -> None:
     ("changes", "message"),
     [
         ({}, "set follow"),
+        ({"follow": 1, "at": [{"s": 0, "do": "join", "count": -1}]}, "give 0 or more"),
+        ({"follow": 1, "at": [{"s": 0, "do": "split", "bridge": 1}]}, "leaves a part empty"),
         ({"follow": -1}, "follow = -1; give 0 or more"),
         ({"follow": 1, "markets": 0}, "markets = 0; give a positive"),
         ({"follow": 1, "disk_ms": [1]}, "shortest, longest"),
@@ -386,3 +388,8 @@ def test_followed_order_before_the_latest_event_is_not_counted_as_late() -> None
 def test_traffic_is_measured_while_the_first_peer_is_down() -> None:
     load, at = {"lead_s": 0.2, "seconds": 0.5}, [{"s": 0, "do": "crash", "count": 2}]
     assert measured(peers=3, load=load, at=at, watch=["pauses"])["entry_bytes"] > 0
+
+
+def test_work_is_unavailable_once_a_peer_has_lost_its_counters() -> None:
+    found = measured(peers=2, load={"seconds": 0.2}, at=[{"s": 0.1, "do": "crash"}], watch=["work"])
+    assert found["checks_per_order"] is found["cpu_ms_per_s"] is None
