@@ -31,7 +31,8 @@ class Checker:
         self._peers = peers
         self.reference = Reference(tap, peers[0], {sample.seal for sample in history.samples})
 
-    async def check_all(self, listings: list[gb.Market]) -> None:
+    async def check_all(self, listings: list[gb.Market] | None) -> None:
+        """Check all guarantees. ``listings`` are the run's market changes, if they are known."""
         self._check_markets(listings)
         FundsChecker(self._history, self._peers, self.reference).check_all()
         self._check_end_state()
@@ -67,9 +68,10 @@ class Checker:
                         f"{peer!r} shows {shown} in {market}, not {summed}",
                     )
 
-    def _check_markets(self, listings: list[gb.Market]) -> None:
-        proposed = (*self.reference.genesis.markets, *listings)
-        if any(market.has_terms for market in proposed):  # some changes of terms have no effect
+    def _check_markets(self, listings: list[gb.Market] | None) -> None:
+        proposed = (*self.reference.genesis.markets, *(listings or ()))
+        # Some changes of terms have no effect.
+        if listings is None or any(market.has_terms for market in proposed):
             proposed = self.reference.revisions
         for revisions in (
             self.reference.revisions,

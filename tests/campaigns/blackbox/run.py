@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -20,6 +21,7 @@ from unittest.mock import patch
 import trio
 from campaigns.blackbox.checks import Checker
 from campaigns.blackbox.endings import Endings, watch_closes
+from campaigns.blackbox.governance import Governance, GoverningPlayer, check_clocks, governances
 from campaigns.blackbox.history import History
 from campaigns.blackbox.readers import Recorder, ledger_reader, subscribers
 from campaigns.blackbox.reference import Reference
@@ -29,6 +31,7 @@ from campaigns.blackbox.terms import lower_funds, with_changes, with_terms
 from campaigns.blackbox.trader import Trader
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
+from support.levels import starting_at_level_1
 
 import gossipbook as gb
 from gossipbook import testing
@@ -54,6 +57,19 @@ NAT_NETWORKS = (
     (3, 0, [0]),
 )
 """Networks behind NAT, as (peers, witnesses, indices of the dialable peers)."""
+
+GOVERNED_NETWORKS = (
+    (4, 4, None),
+    (5, 4, None),
+    (5, 4, [4]),
+    (3, 1, [0]),
+    (4, 4, None),
+    (4, 2, [0]),
+)
+"""Networks for ``governed_cases``. No witness relays for a quorum, since scenes cut one off."""
+
+GOVERNED_FAULTS = ("lost_store", "membership", "absence", "listing", "clock")
+"""The rare faults that bear on the level and its rules."""
 
 TRADING_AFTER_STEPS_S = 3.0
 
@@ -82,6 +98,7 @@ class Case(NamedTuple):
     """The times at which the witnesses try to lower all funds."""
     grants_s: float | None = None
     """The time at which the witnesses approve several changes of the first market at once."""
+    governance: Governance | None = None
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -126,6 +143,10 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
             dialable=dialable,
         )
     )
+    return _draw_case(draw, schedule)
+
+
+def _draw_case(draw, schedule: testing.Schedule) -> Case:
     return Case(
         schedule,
         seed=draw(st.integers(0, 65_535)),
@@ -166,6 +187,28 @@ def cases_with_funds(draw) -> Case:
     )
 
 
+@st.composite
+def governed_cases(draw) -> Case:
+    """Draw a case in which the witnesses raise the protocol level, use its rules, or both."""
+    peers, witnesses, dialable = draw(st.sampled_from(GOVERNED_NETWORKS))
+    schedule = draw(
+        testing.schedules(
+            _genesis(16_384, MARKETS, is_open=False),
+            peers=peers,
+            witnesses=witnesses,
+            faults=draw(st.sampled_from((testing.DEFAULT_FAULTS, GOVERNED_FAULTS))),
+            spare_programs=False,
+            max_episodes=1,
+            dialable=dialable,
+        )
+    )
+    return _draw_case(draw, schedule)._replace(governance=draw(governances(schedule)))
+
+
+def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    return check_cases(governed_cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
     """Check ``size`` cases. ``check_case(Case(...))`` reproduces one that fails."""
     return check_cases(cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
@@ -180,15 +223,16 @@ def check_cases(
 ) -> Counter[str]:
     """Draw ``draws`` cases, check each distinct schedule once, and return the summed counts."""
     counts: Counter[str] = Counter()
-    passed: set[testing.Schedule] = set()
+    passed: set[tuple[testing.Schedule, Governance | None]] = set()
 
     @seed(draw_seed)
     @settings(SETTINGS, max_examples=draws, phases=[Phase.generate, Phase.shrink][: 1 + shrinks])
     @given(case=strategy)
     def check(case: Case) -> None:
-        if case.schedule not in passed:  # Hypothesis often varies only the seed
+        plan = case.schedule, case.governance
+        if plan not in passed:  # Hypothesis often varies only the seed
             counts.update(check_case(case))
-            passed.add(case.schedule)
+            passed.add(plan)
 
     check()
     return counts
@@ -227,7 +271,9 @@ def check_case(case: Case) -> Counter[str]:
         await wait_for_grants(history, tap, peers)
         endings.check()
         checker = Checker(history, tap, peers)
-        await checker.check_all(listings)
+        if case.governance:
+            check_clocks(case.governance, peers, counts)
+        await checker.check_all(None if case.governance else listings)
         counts.update(_counts(history, checker.reference))
         counts["tunnels"] = sum(peer.statistics().relayed_tunnels for peer in peers)
 
@@ -241,16 +287,29 @@ def check_case(case: Case) -> Counter[str]:
         tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
         history.keys = tap.owners
         config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
-        testing.run_programs(
-            schedule,
-            case.genesis,
-            programs,
-            check=check,
-            seed=case.seed,
-            store=tap.new_store,
-            config=config,
-        )
+        with _governed(case.governance, history, tap, counts):
+            testing.run_programs(
+                schedule,
+                case.genesis,
+                programs,
+                check=check,
+                seed=case.seed,
+                store=tap.new_store,
+                config=config,
+            )
     return counts
+
+
+@contextmanager
+def _governed(plan: Governance | None, history: History, tap: Tap, counts: Counter[str]):
+    """Make ``run_programs`` also play the plan, if there is one."""
+    with ExitStack() as stack:
+        if plan is not None:
+            player = partial(GoverningPlayer, plan, history, tap, counts)
+            stack.enter_context(patch("gossipbook.testing.runner.Player", player))
+            if plan.levels[0] == 1:
+                stack.enter_context(starting_at_level_1())
+        yield
 
 
 def _empty_history(schedule: testing.Schedule) -> History:
@@ -316,7 +375,7 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
             for events in naive.events
             for event in events
             if isinstance(event, gb.Rejected)
-            and event.reason in ("insufficient-funds", "market-closed")
+            and event.reason in ("insufficient-funds", "market-closed", "too-many-orders")
         ),
         "replaced keys": len(reference.predecessors),
         "orders in later revisions": sum(
@@ -337,6 +396,7 @@ def _revision_counts(revisions: tuple[gb.Market, ...]) -> Counter[str]:
         old, latest[new.symbol] = latest.get(new.symbol, new), new
         counts["finer units"] += new.without_terms() != old.without_terms()
         counts["changes of hours"] += (new.opens, new.closes) != (old.opens, old.closes)
+        counts["changes of the cap"] += new.max_open_orders != old.max_open_orders
         if new.funds != old.funds:
             is_lower = any(new.funds[key] < row for key, row in old.funds.items())
             counts["lowered funds" if is_lower else "raised funds"] += 1

@@ -1,0 +1,148 @@
+"""Real peers keep their guarantees across a change of level, and each new rule is checked."""
+
+from dataclasses import replace
+
+import pytest
+from campaigns.blackbox.governance import Governance, Outage
+from campaigns.blackbox.history import Violation
+from campaigns.blackbox.run import case_of, check_case, check_cases, governed_cases
+from campaigns.blackbox.scenes import SCENES
+
+import gossipbook as gb
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.consensus.level_consent import LevelConsent
+from gossipbook.log.clock import NetworkClock
+from gossipbook.replica.levels import withdrawn_by
+from gossipbook.replica.membership import Membership
+from gossipbook.replica.revisions.market_table import MarketTable
+from gossipbook.replica.sealed import SealedHistory
+from gossipbook.signing.approval_requests import ApprovalRequests
+from gossipbook.testing import Begin, End, Partition, RunFor
+
+pytestmark = pytest.mark.long
+
+
+def governed(*steps, witnesses=4, **plan):
+    return case_of(*steps, peers=4, witnesses=witnesses, governance=Governance(**plan))
+
+
+def in_a_star(case):
+    return case._replace(schedule=replace(case.schedule, dialable=(0,)))
+
+
+CAPPED = governed(
+    RunFor(2000), Begin(Partition((1,))), RunFor(3000), End(0), witnesses=1, caps=(1,)
+)
+STEPPED = in_a_star(governed(witnesses=1, clock_step_s=-1))
+UNAPPROVED = governed(RunFor(2500), levels=(1, 1))
+
+
+@pytest.mark.parametrize("outage", [Outage((0,), 1, "lost"), Outage((0, 1, 2, 3), 1.5)], ids=repr)
+def test_level_rises_despite_an_outage_during_its_seal(outage):
+    counts = check_case(governed(levels=(1, 2), outage=outage, demotes=True))
+    assert counts[f"crashes in the upgrade seal, store {outage.store}"] and counts["demotions"]
+
+
+@pytest.mark.parametrize(
+    ("case", "effect"),
+    [
+        (governed(levels=(1, 2), scenes=SCENES, restarts_in_scenes=True), "market-closed"),
+        (CAPPED, "too-many-orders"),
+        (STEPPED, "clock steps in a star"),
+        (UNAPPROVED, "runs from level 1 to 1"),
+    ],
+)
+def test_guarantees_hold_under_governance(case, effect):
+    assert check_case(case)[effect]
+
+
+@pytest.mark.soak
+def test_drawn_cases_reach_every_rule():
+    counts = check_cases(governed_cases(), draws=40, draw_seed=1)
+    effects = [f"scenes of {name}" for name in SCENES]
+    effects += [f"crashes in the upgrade seal, store {store}" for store in ("kept", "lost")]
+    effects += ["too-many-orders", "demotions", "clock steps", "runs from level 1 to 1"]
+    assert all(counts[effect] for effect in effects), counts
+
+
+# ------------------------------------------------------------------ sabotages
+
+
+def count_outdated_approvals(patch):
+    patch(MarketTable, "why_void", lambda self, given: self.obstacle(given.market, given.base))
+
+
+def sign_late_answers(patch):
+    patch(ApprovalRequests, "has_ended", lambda *_: False)
+
+
+def keep_withdrawn_listings(patch):
+    patch("gossipbook.replica.revisions.market_table.withdrawn_by", lambda _: None)
+
+
+def keep_withdrawn_admissions(patch):
+    after = Membership.after
+
+    def sabotaged(self, approvals, **options):
+        return after(self, [pair for pair in approvals if not withdrawn_by(pair[1])], **options)
+
+    patch(Membership, "after", sabotaged)
+
+
+def skip_forced_checkpoints(patch):
+    patch(SealedHistory, "require_checkpoint", lambda _: None)
+
+
+def keep_order_counts_in_rollbacks(patch):
+    count = MatchingEngine._count_open_orders
+
+    def sabotaged(self, end):
+        self._counted = min(self._counted, end)
+        count(self, end)
+
+    patch(MatchingEngine, "_count_open_orders", sabotaged)
+
+
+def remove_the_demoted(patch):
+    changed = Membership.changed
+
+    def sabotaged(self, change):
+        return changed(self, gb.Remove(change.key) if isinstance(change, gb.Demote) else change)
+
+    patch(Membership, "changed", sabotaged)
+
+
+def consent_if_another_does(patch):
+    evaluate = LevelConsent._evaluate
+    patch(LevelConsent, "_evaluate", lambda self: evaluate(self) or bool(self.witnesses()))
+
+
+def trust_the_own_clock(patch):
+    patch(NetworkClock, "update", lambda *_, **__: None)
+
+
+WITHDRAWAL = governed(scenes=("withdrawal",)), "a withdrawn approval does not count"
+SABOTAGES = {
+    count_outdated_approvals: (governed(scenes=("halt",)), "a halt holds"),
+    sign_late_answers: (governed(scenes=("late_answer",)), "a late answer does nothing"),
+    keep_withdrawn_listings: WITHDRAWAL,
+    keep_withdrawn_admissions: WITHDRAWAL,
+    skip_forced_checkpoints: (governed(witnesses=1, scenes=("removal",)), "a checkpoint follows"),
+    keep_order_counts_in_rollbacks: (
+        CAPPED,
+        "a subscription loses no trade|books equal the replay",
+    ),
+    remove_the_demoted: (governed(witnesses=2, demotes=True), "a demoted witness stays a member"),
+    consent_if_another_does: (UNAPPROVED, "only a quorum raises the level"),
+    trust_the_own_clock: (STEPPED, "a wrong clock is corrected"),
+}
+
+
+@pytest.mark.parametrize("sabotage", SABOTAGES)
+def test_checker_detects_violated_rule(monkeypatch, sabotage):
+    case, rule = SABOTAGES[sabotage]
+    sabotage(monkeypatch.setattr)
+
+    with pytest.raises(Violation, match=rule):
+        for seed in range(5):
+            check_case(case._replace(seed=seed))
