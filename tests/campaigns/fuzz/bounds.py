@@ -18,7 +18,9 @@ from gossipbook.gossip.requests import Requests
 from gossipbook.log.author_log import MAX_WAITING, MAX_WAITING_BYTES, AuthorLog
 from gossipbook.log.frontier import Head
 from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.replica.membership import Demote
 from gossipbook.replica.names.roster import MAX_STATEMENTS
+from gossipbook.signing.approval_requests import MAX_ENDED
 from gossipbook.sync.backfill import BLOCKS_AT_ONCE
 from gossipbook.sync.block_exchange import MAX_READS_PER_LINK
 from gossipbook.sync.local_blocks import MAX_UNWRITTEN
@@ -49,6 +51,7 @@ def check_state(protocol: GossipProtocol, *, bootstrap: int) -> None:
     check_own(protocol)
     check_ledger(protocol)
     check_roster(protocol)
+    check_level(protocol)
 
 
 def check_links(protocol: GossipProtocol) -> None:
@@ -242,6 +245,17 @@ def check_roster(protocol: GossipProtocol) -> None:
     for by_kind in waiting.values():
         for statements in by_kind.values():
             at_most("waiting statements of one kind", len(statements), MAX_STATEMENTS)
+
+
+def check_level(protocol: GossipProtocol) -> None:
+    """Check that ended requests are bounded, and that level 1 holds no state of level 2."""
+    at_most("ended requests", len(protocol.approval_requests._ended_at), MAX_ENDED)
+    table, proposals = protocol.replica.table, protocol.replica.sealed.membership.proposals
+    if table.level < 2:
+        assert not any(isinstance(change, Demote) for change, *_ in proposals), "an early demotion"
+        assert not any(approval.is_outdated for approval in table.approvals), "an early mark"
+        markets = [*table.genesis.markets, *(approval.market for approval in table.approvals)]
+        assert not any(market.max_open_orders for market in markets), "an early cap"
 
 
 def check_ledger(protocol: GossipProtocol) -> None:

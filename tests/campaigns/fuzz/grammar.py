@@ -16,7 +16,7 @@ from campaigns.fuzz.pool import NOW_MS, Pool
 from reference.authors import fresh
 
 from gossipbook.consensus.witness_status import CannotVote
-from gossipbook.gossip.capabilities import Capability, ping_token
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
@@ -45,6 +45,10 @@ ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")
 
 T = TypeVar("T")
 
+LEVEL_BIT = int(Capability.KNOWS_LEVEL) << CAPABILITY_SHIFT
+REQUIRED_BITS = LEDGER_BIT | LEVEL_BIT
+"""A peer at level 2 closes a link whose ping lacks one of these."""
+
 
 class Grammar:
     """Draws messages from one attacker to one honest peer."""
@@ -60,7 +64,7 @@ class Grammar:
             messages.KeyInUse,
             self.seeking,
             lambda: TunnelCall(self._author()),
-            lambda: messages.Ping(ping_token(Capability(self.random.below(128) | 1), 0), number()),
+            lambda: messages.Ping(self._flags_token(), number()),
         )
         self._kinds: tuple[Callable[[], Message], ...] = (
             lambda: messages.News(
@@ -76,7 +80,7 @@ class Grammar:
             lambda: messages.Ids(
                 self._author(), some(lambda: (number(), self._bytes(32)), most=16)
             ),
-            lambda: messages.Ping(number() | LEDGER_BIT, number()),
+            lambda: messages.Ping(number() | REQUIRED_BITS, number()),
             lambda: messages.Pong(number(), number()),
             lambda: messages.Peers(some(lambda: (self._author(), self._address()))),
             lambda: messages.YourHead(
@@ -84,7 +88,9 @@ class Grammar:
             ),
             lambda: messages.ForkProofs(self.proofs()),
             lambda: (
-                messages.Goodbye() if self.random.below(20) == 1 else messages.Ping(LEDGER_BIT, 0)
+                messages.Goodbye()
+                if self.random.below(20) == 1
+                else messages.Ping(REQUIRED_BITS, 0)
             ),
             lambda: messages.Votes(some(self.vote, least=1), (self.seal().encode(),)),
             lambda: messages.Seals(some(self._final, least=1, most=2)),
@@ -101,7 +107,7 @@ class Grammar:
                 self._bytes(32), self._small(), 1 << 40, self._bytes(self.random.below(60))
             ),
             lambda: self.random.choice(about_links)(),
-            lambda: messages.Ping(self.random.below(8) << CAPABILITY_SHIFT, number()),
+            lambda: messages.Ping(self.random.below(8) << CAPABILITY_SHIFT | LEVEL_BIT, number()),
             lambda: GetBlock(self.block().id),
             self.block,
         )
@@ -194,8 +200,20 @@ class Grammar:
         network_id = replica.genesis.network_id
         seal = Seal.make(network_id, number, replica.sealed.id, time_ms, logs, proofs)
         if time_ms == 0:  # consumes no input, so recorded scripts keep their meaning
-            return UpgradeSeal.of(seal, network_id, len(logs), bytes(32))
+            return UpgradeSeal.of(
+                seal, network_id, len(logs), bytes(32), 1 + bool(proofs or not logs)
+            )
         return seal
+
+    def _flags_token(self) -> int:
+        """Draw a ping's token. The flags of level and clock repeat the low ones: a further draw
+        would change the meaning of recorded scripts.
+        """
+        low = self.random.below(128)
+        is_outdated = low == 126
+        return (low | low % 8 << 11) << CAPABILITY_SHIFT | (
+            LEDGER_BIT if is_outdated else REQUIRED_BITS
+        )
 
     def block(self) -> Block:
         """Draw a ledger block, stored or invented, with correct, empty or wrong data."""

@@ -356,6 +356,12 @@ DECODERS: dict[str, tuple[str, bytes, Mutation, str]] = {
         replaced(tree, "pairwise", lambda _: ()),
         "skip or repeat trades",
     ),
+    "withdrawals at level 1": (
+        "approval",
+        encoding.encode([8, b"AAA"]),
+        replaced(targets, "level_of", lambda _: 1),
+        "at the wrong level",
+    ),
     "blocks of any length": (
         "rows",
         _too_many_rows(),

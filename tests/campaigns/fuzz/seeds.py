@@ -7,6 +7,7 @@ that reach the protocol's longer code paths.
 from __future__ import annotations
 
 import io
+from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import cache
@@ -48,7 +49,9 @@ from gossipbook.log.seal import Seal, SealId, pack_votes
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.extension import MarketLedger
+from gossipbook.replica.history.pruned import CONSENT
 from gossipbook.replica.listing import encode_listing
+from gossipbook.replica.revisions.market_table import Approval
 from gossipbook.storage.tape import write_tape
 from gossipbook.transport import join_frames
 from gossipbook.transport.framing import framed
@@ -62,6 +65,8 @@ ORDERS = (
     Replacement(1, 0, 1, 0, 0, 0, 1 << 41),
 )
 """One command of each form that does not occur in the presigned logs."""
+
+CAPPED = replace(FUNDED, max_open_orders=1)
 
 ADDRESSES = (
     b"203.0.113.5:7000",
@@ -104,6 +109,7 @@ REVISIONS = (
     b"a comment\nrevision BBB 1e2 1 cancel-resting\nrevision CCC 1 1 allow",
     b"revision BBB 0.5 1 allow\nhours 1767225600000 1767229200000\nfunds * 5 500.5",
     b"revision AAA 1 1 allow\nfunds %b 5 0\nhours 0 1" % OWNER.hex().encode(),
+    b"revision AAA 1 1 allow\nmax-open-orders 10000",
 )
 
 
@@ -156,6 +162,7 @@ def _geneses() -> Iterator[bytes]:
     end = gb.Continued((bytes(32), bytes(32)), 8, 7, bytes(32), bytes(32), 3, bytes(32))
     yield genesis.changed(continues=end).encode()
     yield gb.Genesis("terms", [FUNDED, gb.Market("X", closes=gb.HALTED)], [OWNER]).encode()
+    yield gb.Genesis("caps", [CAPPED, gb.Market("X", max_open_orders=2**32 - 1)], [OWNER]).encode()
 
 
 def _statements() -> Iterator[bytes]:
@@ -173,6 +180,14 @@ def _listings() -> Iterator[bytes]:
             yield from (encode_listing(market, GENESIS), encode([3, market.fields()]))
     for changes in ({}, {"tick_size": "0.5"}, {"funds": None}, {"opens": None, "closes": None}):
         yield encode_listing(replace(FUNDED, **changes), GENESIS)
+    yield encode_listing(CAPPED, GENESIS)
+
+
+def _approvals() -> Iterator[bytes]:
+    other = WITNESSES[1].author
+    level_1 = [0, other, 1], [1, other], [2, OWNER, other], [4, FUNDED.fields(), 1], [5, 2]
+    level_2 = [7, other], [8, b"BBB"], [9, OWNER], [4, CAPPED.fields(), 1]
+    return map(encode, [*level_1, *level_2])
 
 
 def _holdings() -> Iterator[bytes]:
@@ -201,6 +216,7 @@ def _payloads() -> Iterator[bytes]:
 def _seals() -> Iterator[bytes]:
     yield SEAL.encode()
     yield UPGRADE_SEAL.encode()
+    yield replace(UPGRADE_SEAL, level=2, totals_since=0, totals_digest=bytes(32)).encode()
     yield pack_votes(CERTIFICATE)
     yield pack_votes([PROPOSAL])
     yield pack_votes(STATE_VOTES)
@@ -248,6 +264,11 @@ def _extensions() -> Iterator[bytes]:
     assert extension is not None
     totals = [MarketLedger(total.trades, total.commands) for total in EXTENDED.totals]
     variants = extension, extension._replace(approvals=()), extension._replace(ledgers=(*totals,))
+    outdated = Approval(OWNER, CAPPED, FUNDED, is_outdated=True)
+    variants += (
+        extension._replace(level=1, revisions=(FUNDED, replace(FUNDED, closes=None))),
+        extension._replace(level=2, revisions=(FUNDED, CAPPED), approvals=(outdated,)),
+    )
     return (variant.encode()[1:] for variant in variants)
 
 
@@ -273,6 +294,7 @@ def _local_metadata() -> Iterator[bytes]:
     anchors = [[b"AAA", pack_references(EXTENDED.extension.ledgers[0].roots[:1])]]
     for missed in _missed():
         yield encode([1, b"", closed, [3, 0, b"late"], encode([[missed], anchors])])
+    yield encode([1, b"", encode([[], [[b64encode(CONSENT), b""]]])])
 
 
 def _salvaged() -> Iterator[bytes]:
@@ -326,6 +348,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "proof": _proofs,
     "genesis": _geneses,
     "listing": _listings,
+    "approval": _approvals,
     "statements": _statements,
     "word": _last_words,
     "payload": _payloads,

@@ -54,7 +54,9 @@ from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
 from gossipbook.peer.invitation import Invitation
 from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.replica.levels import level_of, withdrawn_by
 from gossipbook.replica.listing import decode_listing
+from gossipbook.replica.membership import Demote, decode_change, encode_change
 from gossipbook.replica.names.directory import find_member
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.names.statements import decode_statements, encode_statements
@@ -209,6 +211,18 @@ def listing(data: bytes) -> None:
     assert min(engine.available(ledger_targets.OWNER) or [0]) >= 0, "a listing overdraws a member"
 
 
+def approval(data: bytes) -> None:
+    """Check that whatever release 0.5 cannot decode needs level 2, and that nothing else does."""
+    meanings = [2] if withdrawn_by(data) is not None else []
+    with suppress(EncodingError):
+        change = decode_change(data)
+        assert encode_change(change, GENESIS) == data, "accepted a non-canonical encoding"
+        meanings.append(2 if isinstance(change, Demote) else 1)
+    with suppress(EncodingError):
+        meanings.append(2 if decode_listing(data).market.max_open_orders else 1)
+    assert meanings in ([], [level_of(data)]), "an approval counts at the wrong level"
+
+
 def last_word(data: bytes) -> None:
     """Check that a last word round-trips as text, and that a forged one fails verification."""
     try:
@@ -272,8 +286,9 @@ def tape(data: bytes) -> None:
     seals = [FinalSeal(*item[:2]) for item in items if isinstance(item, TapeSeal)]
     copy, root, begin = io.BytesIO(), reader.end.book_root, reader.checkpoint
     write_tape(copy, reader.genesis, entries, seals=seals, checkpoint=begin, book_root=root)
-    is_upgraded = begin.extension or any(isinstance(seal, UpgradeSeal) for seal, _ in seals)
-    first_line = b"gossipbook tape 3\n" if is_upgraded else b"gossipbook tape 2\n"
+    levels = [begin.level, *(seal.level for seal, _ in seals if isinstance(seal, UpgradeSeal))]
+    levels += [2 for market in reader.genesis.markets if market.max_open_orders]
+    first_line = b"gossipbook tape %d\n" % (2 + max(levels))
     assert copy.getvalue().startswith(first_line), "a tape names the wrong format"
     again = TapeReader(io.BytesIO(copy.getvalue()))
     assert again.checkpoint == begin
@@ -479,12 +494,13 @@ class Target(NamedTuple):
 
 TARGETS: dict[str, Target] = {
     "encoding": Target(encoding, 2_100, 70),
-    "message": Target(message, 2_100, 180),
+    "message": Target(message, 2_100, 170),
     "run": Target(run, 1_024, 60),
     "seal": Target(seal, 1_024, 20),
     "proof": Target(proof, 640, 60),
     "genesis": Target(genesis, 512, 60),
     "listing": Target(listing, 256, 20),
+    "approval": Target(approval, 256, 10),
     "statements": Target(statements, 512, 10),
     "word": Target(last_word, 320, 20),
     "payload": Target(payload, 512, 70),

@@ -172,6 +172,7 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
             st.sampled_from(("allow", "cancel-both", "never")),
         )
         | st.builds("hours {} {}".format, TERM_WORDS, TERM_WORDS)
+        | st.builds("max-open-orders {}".format, TERM_WORDS)
         | st.builds("funds {} {} {}".format, st.sampled_from(("*", "00")), TERM_WORDS, TERM_WORDS),
         max_size=4,
     ).map(lambda lines: "\n".join(lines).encode()),
