@@ -15,14 +15,20 @@ from campaigns.byzantine.forms import Entry, Signer
 import gossipbook as gb
 from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import BUY, MAX_PAYLOAD_BYTES, Placement, encode_payload
+from gossipbook.consensus.activation import NO_TOTALS
+from gossipbook.consensus.level_consent import CONSENT
 from gossipbook.encoding import MAX_INTEGER, encode
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
+from gossipbook.log.seal import UpgradeSeal
 from gossipbook.merkle import hash_bytes
 from gossipbook.protocol.messages import encode_message
+from gossipbook.replica.levels import Withdrawal
+from gossipbook.replica.membership import encode_change
 from gossipbook.replica.names.roster import MAX_STATEMENTS
 from gossipbook.replica.names.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
 
@@ -258,8 +264,62 @@ class Misstate(Brief):
         return [[2, number.to_bytes(32), 1, b"eve"] for number in range(MAX_STATEMENTS + 1)]
 
 
+@dataclass(frozen=True, repr=False)
+class Usurp(Brief):
+    """The liar claims consent to level 2, and proposes an upgrade seal whenever it leads."""
+
+    at: str = "trade"
+    level: int = 2
+
+    def begin(self, cluster):
+        def upgraded(seal, _view):
+            cluster.tally["usurping proposals"] += 1
+            return UpgradeSeal.of(seal, cluster.genesis.network_id, *NO_TOTALS, self.level)
+
+        for liar in cluster.liars:
+            liar.running.activation.upgraded = upgraded
+            liar.running.activation.accepts = lambda *_: True
+            liar.running._peering.announce(Capability.WANTS_LEVEL, True, at_once=True)
+        return 0
+
+
+@dataclass(frozen=True, repr=False)
+class Misgovern(Brief):
+    """The liar signs each kind of approval of level 2, whatever the level and its own role are."""
+
+    at: str = "change"
+
+    def begin(self, cluster):
+        keys = [peer.peer_id for peer in cluster.peers[: NEWCOMER + 1]]
+        capped = gb.Market(MARKET, max_open_orders=1).fields()
+        payloads = [
+            CONSENT,
+            *[encode_change(gb.Demote(key), cluster.genesis) for key in keys],
+            *[encode([4, capped, base]) for base in range(3)],
+            *[Withdrawal(subject).encode() for subject in (*keys[2:], MARKET, "COFFEE")],
+            encode([4, capped, 1]),
+        ]
+        if cluster.peers[cluster.liar_index].alive:
+            for payload in payloads:
+                cluster._submit(cluster.liar_index, (), payload)
+        return 0.3
+
+
+@dataclass(frozen=True, repr=False)
+class StepClock(Brief):
+    """The liar's clock makes a step, which its pings and pongs report."""
+
+    at: str = "trade"
+    by_s: float = 1.5
+
+    def begin(self, cluster):
+        cluster.step_clock(cluster.liar_index, self.by_s)
+        return 0
+
+
 LIES = get_args(Misstate.__annotations__["lie"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
+ACTS += (Usurp, Misgovern, StepClock)
 
 
 def _publish(cluster, entries, runs_of):

@@ -5,6 +5,7 @@ from collections import Counter
 from campaigns.byzantine.acts import ACTS
 from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import draw_case
+from campaigns.byzantine.mutations import FLAGS
 from campaigns.byzantine.reduction import reduce
 from campaigns.byzantine.scenario import play
 
@@ -18,7 +19,9 @@ def play_case(seed, *, replay=None, shrink=1):
     elif outcome.violation and shrink:
         outcome = reduce(outcome)
     outcome.check()
-    return Counter(["complete" if outcome.is_complete else "ended without an honest quorum"])
+    flags = [rule.mutation for rule in outcome.changed if rule.mutation in FLAGS.get(rule.path, ())]
+    ending = "complete" if outcome.is_complete else "ended without an honest quorum"
+    return outcome.tally + Counter([ending, *[f"lies about {flag}" for flag in flags]])
 
 
 def parse_case(text):

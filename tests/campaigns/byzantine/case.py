@@ -60,6 +60,18 @@ class World(Brief):
     """How long the network idles while the liar is active."""
     lifts_bans: bool = True
     """Whether the ban for a rewritten frame ends at once, so that it hides no other rule."""
+    level: Literal[1, 2] = 2
+    """The protocol level of the new network. A late activation begins at level 1 in any case."""
+    upgraders: int = 0
+    """How many of the honest witnesses 0 to 2 approve level 2 in the step "change". One is too few
+    even with the liar, and three suffice without it.
+    """
+    outage: Literal["kept", "lost"] | None = None
+    """The store of an honest witness that crashes just after its first vote for that level."""
+    motions: tuple[Literal["halt", "withdraw", "cap", "demote"], ...] = ()
+    """The rules of level 2 that the witnesses then use, if the network has that level."""
+    clock_step_s: float = 0
+    """A step of the trader's clock, in the step "trade"."""
 
 
 @dataclass(frozen=True, repr=False)

@@ -1,5 +1,6 @@
 """A simulated cluster in which one peer's frames and entries pass through the ``Liar``."""
 
+from collections import Counter
 from functools import partial
 
 from campaigns.byzantine.case import (
@@ -81,6 +82,8 @@ class ByzantineCluster(gb.sim.Cluster):
             seed=case.seed,
         )
         self.honest_messages = self.honest_bytes = 0
+        self.tally = Counter()
+        """How often the rarer events of a run have happened."""
         self.ban_lifted_s = 0
         """When a ban of the liar was last lifted."""
         self.may_activate = not world.activates_late
@@ -105,6 +108,11 @@ class ByzantineCluster(gb.sim.Cluster):
     def start(self, index, *, alone=None):
         """Start a peer for the first time."""
         self._start(self.peers[index], self._contacts(index), alone=alone)
+
+    def step_clock(self, index, by_s):
+        """Move a wall clock. Unlike with ``set_clock_offset``, the peer has to notice that."""
+        self.peers[index].clock_offset_us += round(by_s * 1e6)
+        self.tally["clock steps"] += 1
 
     def broadcast(self, frame):
         """Send a frame on each of the liar's links. The rules apply to it, unless it is large."""

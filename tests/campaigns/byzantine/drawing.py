@@ -9,16 +9,20 @@ from campaigns.byzantine.acts import (
     Crowd,
     Equivocate,
     Lag,
+    Misgovern,
     Misstate,
     Relink,
     Restart,
+    StepClock,
     Twin,
+    Usurp,
     Vanish,
 )
 from campaigns.byzantine.case import NEWCOMER, STEPS, TRADER, Case, Rule, World
 from campaigns.byzantine.fields import EXEMPT, FIELDS
 from campaigns.byzantine.limits import COUNTS, SIZES_BYTES
-from campaigns.byzantine.mutations import mutations_of
+from campaigns.byzantine.motions import MOTIONS
+from campaigns.byzantine.mutations import FLAGS, mutations_of
 from campaigns.byzantine.sweep import FAR_FUTURE_S, STAGES, stage_of
 
 HONEST = (0, 1, 2, TRADER)
@@ -37,7 +41,33 @@ def draw_case(seed):
     acts = [_draw_act(random, world) for _ in range(random.choice([0, 1, 1, 2, 3]))]
     if random.random() < 0.2:
         acts.append(Misstate(random.choice(STEPS), random.choice(LIES)))
-    return Case(seed, world, (*stage.rules, *rules), (*stage.acts, *acts))
+    if random.random() < 0.4:
+        path, flag = random.choice([(path, flag) for path in FLAGS for flag in FLAGS[path]])
+        rules.append(replace(_draw_rule(random, path), mutation=flag))
+    acts += _draw_acts_on_level_and_clock(random)
+    return Case(seed, _with_level(random, world), (*stage.rules, *rules), (*stage.acts, *acts))
+
+
+def _with_level(random, world):
+    level, upgraders = random.choice([(2, 0), (2, 0), (1, 1), (1, 2), *[(1, 3)] * 4])
+    stores = [None, "kept"] if world.late_witness else [None, "kept", "lost"]
+    return replace(
+        world,
+        level=level,
+        upgraders=upgraders,
+        outage=random.choice(stores) if upgraders == 3 else None,
+        motions=tuple(name for name in MOTIONS if random.random() < 0.25),
+        clock_step_s=random.choice([0, 0, 0, -1, 0.3, 1.5]),
+    )
+
+
+def _draw_acts_on_level_and_clock(random):
+    acts = [
+        Usurp(random.choice(STEPS[:3]), level=random.choice([1, 2, 2])),
+        Misgovern(random.choice(STEPS)),
+        StepClock(random.choice(STEPS), random.choice([-40, -1.5, 0.3, 1.5, 40])),
+    ]
+    return [act for act in acts if random.random() < 0.2]
 
 
 def _draw_world(random, stage):

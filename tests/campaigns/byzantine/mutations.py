@@ -4,6 +4,8 @@ from collections import defaultdict
 
 from campaigns.byzantine.fields import FIELDS
 
+from gossipbook.gossip.capabilities import Capability, ping_token
+
 MUTATIONS = {
     "message": ("withhold", "delay", "trickle", "replay", "volunteer"),
     "number": ("+1", "-1", "+1000", "zero", "max", "old"),
@@ -14,12 +16,18 @@ MUTATIONS = {
 }
 """The mutations for each shape of field. ``liar.py`` applies those of a whole message."""
 
+FLAGS = {
+    "Ping.token": ("KNOWS_LEVEL", "WANTS_LEVEL", "ONE_LINK", "CORRECTED_CLOCK"),
+    "Pong.token": ("ONE_LINK", "CORRECTED_CLOCK"),
+}
+"""Further mutations of the fields with capabilities. Each inverts the flag of its name."""
+
 
 def mutations_of(path):
     """Return the mutations for a field."""
     if path.endswith(".signature"):
         return ("random",)  # all invalid signatures are alike
-    return MUTATIONS[FIELDS[path].shape]
+    return MUTATIONS[FIELDS[path].shape] + FLAGS.get(path, ())
 
 
 class Mutator:
@@ -34,6 +42,8 @@ class Mutator:
         """Return the mutated value. ``extent`` is the value of "max", or the length of a list."""
         if mutation == "old":
             return self._old(value, path)
+        if mutation in FLAGS.get(path, ()):
+            return value ^ ping_token(Capability[mutation], 0, mesh=0)
         if isinstance(value, bytes):
             return value[:-1] if mutation == "shorten" else self._random.randbytes(len(value) or 1)
         if isinstance(value, tuple):

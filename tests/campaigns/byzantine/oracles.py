@@ -33,6 +33,8 @@ RECOVERY_S = 30
 """The time to sign, catch up or vote again, and for finality while links are being replaced. The
 threat model lets a false claim delay a signature by about 20 s.
 """
+LEVEL_S = 90
+"""The time to raise the level. A leader whose proposal has failed pauses for up to a minute."""
 
 IDLE_MESSAGES_PER_S = 100
 IDLE_BYTES_PER_S = 50_000
@@ -75,6 +77,9 @@ class Safety:
             self._seals_agree(cluster)
         with _reported_as("certificate"):
             check_checkpoint_certificates(cluster, self._verified)
+        if cluster.world.level == 1 and cluster.world.upgraders < 2:
+            is_kept = all(peer.protocol_level < 2 for peer in cluster.correct_peers)
+            require(is_kept, "level", "it has risen without the approval of a quorum")
 
 
 def check_volatile_state(cluster):
@@ -84,6 +89,8 @@ def check_volatile_state(cluster):
     for peer in cluster.correct_peers:
         peer.root  # noqa: B018  (applies the seals, which completes the checkpoints)
         require(not peer.running.own.guard.is_forked, "fork", f"peer {peer.index} is disabled")
+        with _reported_as("history"):
+            bounds.check_level(peer.running)
     with _reported_as("certificate"):
         check_certificates(cluster)
     with _reported_as("history"):

@@ -30,8 +30,9 @@ def _simpler(case):
                 yield replace(case, **{name: kept})
     for world in _with_one_default(case.world):
         yield replace(case, world=world)
-    for changes in _without_one(case.world.changes):
-        yield replace(case, world=replace(case.world, changes=changes))
+    for name in ("changes", "motions"):
+        for kept in _without_one(getattr(case.world, name)):
+            yield replace(case, world=replace(case.world, **{name: kept}))
     for name in ("rules", "acts"):
         items = getattr(case, name)
         for at, item in enumerate(items):

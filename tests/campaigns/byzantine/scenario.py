@@ -2,7 +2,7 @@
 
     start    the first order
     trade    orders up to a checkpoint; a late witness starts
-    change   the witnesses approve changes of members and markets
+    change   the witnesses raise the level, use its rules, and change members and markets
     restart  an honest peer crashes, perhaps loses its store, and signs again; a late activation
     join     a newcomer catches up, reads the whole ledger, and trades
     idle     traffic and memory are measured
@@ -16,7 +16,7 @@ it ends there, and only safety is checked.
 
 import traceback
 from collections import Counter
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from unittest.mock import patch
@@ -32,8 +32,10 @@ from campaigns.byzantine.case import (
     Case,
 )
 from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET, ByzantineCluster
-from campaigns.byzantine.oracles import FINAL_S, RECOVERY_S, Violation
+from campaigns.byzantine.motions import Motions
+from campaigns.byzantine.oracles import FINAL_S, LEVEL_S, RECOVERY_S, Violation
 from campaigns.byzantine.watchdog import watchdog
+from support.levels import starting_at_level_1
 
 import gossipbook as gb
 from gossipbook.book.payload import MAX_COMMANDS
@@ -69,6 +71,7 @@ class Outcome:
     """How many frames or entries each rule has changed."""
     is_complete: bool
     """Whether the run reached its end."""
+    tally: Counter
 
     def check(self):
         """Raise the violation, if there is one, with the command that replays it."""
@@ -83,6 +86,12 @@ class BeyondFaultModel(Exception):
 
 def play(case):
     """Play a case, and return its outcome."""
+    is_old = case.world.level == 1 or case.world.activates_late
+    with starting_at_level_1() if is_old else nullcontext():
+        return _play(case)
+
+
+def _play(case):
     scenario, violation, is_complete = Scenario(case), None, False
     with patch.object(own_log, "sign_entry", scenario.cluster.liar.sign_entry):
         try:
@@ -94,7 +103,9 @@ def play(case):
             frame = traceback.extract_tb(error.__traceback__)[-1]
             violation = Violation("exception", f"{error!r:.300} in {frame.name}:{frame.lineno}")
             violation.__cause__ = error
-    return Outcome(case, violation, scenario.cluster.liar.changed, is_complete)
+    cluster = scenario.cluster
+    cluster.tally[f"runs that end at level {scenario.level}"] += 1
+    return Outcome(case, violation, cluster.liar.changed, is_complete, cluster.tally)
 
 
 class Scenario:
@@ -124,6 +135,11 @@ class Scenario:
             return False
         return True
 
+    @property
+    def level(self):
+        """The highest protocol level of an honest peer."""
+        return max(peer.protocol_level for peer in self.cluster.correct_peers)
+
     def _begin_lies(self):
         for rule in self.case.rules:
             if rule.since == self._step:
@@ -137,17 +153,24 @@ class Scenario:
     def start(self):
         self._disturb()
         self._pass(0.2)
-        self._place(TRADER, TRADES[:2])
+        self.place(TRADER, TRADES[:2])
 
     def trade(self):
+        if self.world.clock_step_s:
+            self.cluster.step_clock(TRADER, self.world.clock_step_s)
         self._place_many(RESTING, self.world.resting_orders)
-        self._place(0, TRADES)
-        self._place(TRADER, TRADES)
+        self.place(0, TRADES)
+        self.place(TRADER, TRADES)
         if self.world.late_witness:
             self.cluster.start(LATE_WITNESS)
             self._disturb()
 
     def change(self):
+        if self.world.upgraders:
+            self._upgrade()
+        for name in self.world.motions if self.level == 2 else ():
+            getattr(Motions(self), name)()
+            self.cluster.tally[f"motions to {name}"] += 1
         changes = {
             "admit": gb.Admit(self.peers[NEWCOMER].peer_id, witness=False),
             "promote": gb.Admit(self.peers[TRADER].peer_id, witness=True),
@@ -155,13 +178,13 @@ class Scenario:
             "expel": gb.Remove(self.cluster.liar.signer.peer_id),
         }
         for name in self.world.changes:
-            self._approve(changes[name])
-        self._place(TRADER, TRADES)
+            self.approve(changes[name])
+        self.place(TRADER, TRADES)
 
     def restart(self):
         index = self.world.restarted
         self._restart(index, self.world.store)
-        self._place(TRADER, TRADES)
+        self.place(TRADER, TRADES)
         self._await_signing(index)
         # A checkpoint interval is as long as the book is deep. After two, the first is pruned.
         self._place_many(UNFILLED, 2 * self.world.resting_orders)
@@ -177,7 +200,7 @@ class Scenario:
             lambda: newcomer.running.caught_up and newcomer.replica.sealed.number >= seal,
         )
         oracles.check_whole_ledger(self.cluster, newcomer, MARKET, expected=self._final_trades)
-        self._place(index, TRADES[:2])
+        self.place(index, TRADES[:2])
 
     def idle(self, duration_s=None):
         duration_s = duration_s or self.world.idle_s
@@ -205,13 +228,16 @@ class Scenario:
         for liar in self.cluster.liars:
             self.cluster.crash(liar.index)
         self._restart(TRADER, "kept")
-        self._place(TRADER, TRADES[:2])
+        self.place(TRADER, TRADES[:2])
+        world = self.world
+        if world.upgraders == 3 and world.store == "kept" and "promote" not in world.changes:
+            self._await("level", LEVEL_S, lambda: self.level == 2)
         self.join(LATECOMER)
         self.idle(0.5)
 
     # ---------------------------------------------------------------- actions
 
-    def _place(self, index, orders):
+    def place(self, index, orders):
         """Place orders at an honest peer, and wait until they are final. The liar trades just
         before or just after it, in turn, so that each comes to depend on the other's entries.
         """
@@ -230,7 +256,7 @@ class Scenario:
 
     def _place_many(self, order, count):
         for _ in range(0, count, MAX_COMMANDS):
-            self._place(TRADER, [order] * MAX_COMMANDS)
+            self.place(TRADER, [order] * MAX_COMMANDS)
 
     def _trade_as_liar(self):
         """Submit one command of each type, with each optional field."""
@@ -245,10 +271,15 @@ class Scenario:
             ]
             self.cluster.submit_nowait(liar.index, commands, client_id=self._round)
 
-    def _approve(self, change):
-        """Approve a change at each witness, and wait until the honest approvals are final."""
+    def approve(self, change, indices=(*WITNESSES, TRADER)):
+        """Approve a change at these witnesses, and wait until the honest approvals are final."""
+        self._await_final(self._sign_approvals(change, indices))
+        self._disturb()
+
+    def _sign_approvals(self, change, indices):
+        """Return the length of each honest log with its approval."""
         lengths = {}
-        for peer in [self.peers[index] for index in (*WITNESSES, TRADER)]:
+        for peer in [self.peers[index] for index in indices]:
             if not peer.correct:
                 with suppress(gb.GossipbookError):
                     self.cluster._submit(peer.index, (), peer._approval(change, force=True))
@@ -257,13 +288,60 @@ class Scenario:
                 with suppress(gb.UsageError):  # the others' approvals have already sufficed
                     self.cluster.approve(peer.index, change, force=True)
                     lengths[peer.peer_id] = peer.replica.head(peer.peer_id).length
+        return lengths
+
+    def _await_final(self, lengths):
+        """Wait until the trader has sealed the logs up to these lengths."""
         logs = self.peers[TRADER].replica.logs
         self._await(
             "final",
             RECOVERY_S,
             lambda: all(key in logs and logs[key].sealed_length >= n for key, n in lengths.items()),
         )
-        self._disturb()
+
+    def await_common_seal(self):
+        """Wait until each honest peer has the seals that any of them has now."""
+        honest = self.cluster.correct_peers
+        seal = max(peer.replica.sealed.number for peer in honest)
+        self._await(
+            "caught up",
+            RECOVERY_S,
+            lambda: all(peer.replica.sealed.number >= seal for peer in honest),
+        )
+        for peer in honest:
+            peer.root  # noqa: B018  (applies the seals, which completes their revisions)
+
+    def _upgrade(self):
+        """Approve level 2, and wait for it if the honest witnesses can raise it by themselves."""
+        upgraders, change = WITNESSES[: self.world.upgraders], gb.Upgrade(level=2)
+        if len(upgraders) < 3 or self.world.activates_late:
+            self.approve(change, upgraders)
+            return
+        self._sign_approvals(change, WITNESSES)
+        if self.world.outage:
+            self._crash_in_upgrade_seal()
+        self._await("level", LEVEL_S, self._is_upgrade_decided)
+        self.cluster.tally["changes of level" if self.level == 2 else "delayed upgrades"] += 1
+
+    def _is_upgrade_decided(self):
+        """A witness that poses as outdated delays the upgrade for as long as it is linked."""
+        outdated = [key for index in WITNESSES[:3] for key in self.peers[index].upgrade.outdated]
+        return self.level == 2 or self.peers[WITNESSES[3]].peer_id in outdated
+
+    def _crash_in_upgrade_seal(self):
+        # No second witness may lose its votes.
+        peer = self.peers[0 if self.world.restarted == TRADER else self.world.restarted]
+
+        def has_voted():
+            return any(getattr(seal, "level", 0) == 2 for seal in peer.store.seals)
+
+        self._await("level", LEVEL_S, lambda: has_voted() or self._is_upgrade_decided(), ARRIVAL_S)
+        store = self.world.outage
+        if has_voted() and peer.protocol_level < 2:
+            self.cluster.tally[f"crashes in the upgrade seal, store {store}"] += 1
+        self._restart(peer.index, store)
+        if store == "lost":  # and with it, perhaps, the approval
+            self._sign_approvals(gb.Upgrade(level=2), [peer.index])
 
     def _restart(self, index, store):
         self.cluster.crash(index)
@@ -319,10 +397,10 @@ class Scenario:
             voting = peer.running.consensus
             self._await("vote", RECOVERY_S, lambda: voting.voting.votes_from != NEVER)
             while not self._can_vote(peer):
-                self._place(TRADER, TRADES[:2])
+                self.place(TRADER, TRADES[:2])
         self._without_votes.remove(index)
 
-    def _await(self, oracle, bound_s, is_done):
+    def _await(self, oracle, bound_s, is_done, poll_s=POLL_S):
         """Run until ``is_done()``. A lifted ban stands for a minute, so the bound starts again."""
         cluster, began_s = self.cluster, self.cluster.now
         while not is_done():
@@ -333,7 +411,7 @@ class Scenario:
             elif waited_s > bound_s:
                 detail = f"not within {bound_s} s, in step {self._step!r} at {cluster.now:.1f} s"
                 raise Violation(oracle, detail)
-            self._pass(POLL_S)
+            self._pass(poll_s)
 
     def _pass(self, duration_s):
         with watchdog():

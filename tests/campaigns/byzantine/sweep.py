@@ -16,15 +16,18 @@ from campaigns.byzantine.acts import (
     Crowd,
     Equivocate,
     Lag,
+    Misgovern,
     Misstate,
     Relink,
     Restart,
     Twin,
+    Usurp,
     Vanish,
 )
 from campaigns.byzantine.case import STEPS, TRADER, Case, Rule, World
 from campaigns.byzantine.fields import EXEMPT, FIELDS, root_of
 from campaigns.byzantine.limits import COUNTS, SIZES_BYTES
+from campaigns.byzantine.motions import MOTIONS
 from campaigns.byzantine.mutations import mutations_of
 from campaigns.byzantine.scenario import play
 
@@ -224,6 +227,16 @@ def _late_activations():
         yield Case(0, World(restarted=restarted, store="lost", activates_late=True), (rule,))
 
 
+def _levels():
+    upgrading = World(level=1, upgraders=3)
+    yield Case(0, World(level=1, upgraders=1), acts=(Usurp(), Misgovern()))
+    yield Case(0, World(motions=MOTIONS), acts=(Usurp(level=1), Misgovern()))
+    yield Case(0, replace(upgrading, outage="kept"), (Rule("Votes", "withhold"),))
+    yield Case(0, replace(upgrading, outage="lost", motions=("halt",)))
+    for flag in ("KNOWS_LEVEL", "WANTS_LEVEL"):
+        yield Case(0, upgrading, (Rule("Ping.token", flag),))
+
+
 def _long_runs():
     for rule in (Rule("Peers.peers.*.0", "random"), Rule("Votes", "volunteer"), *CLAIMS[:2]):
         yield Case(0, World(idle_s=70, lifts_bans=False), (rule,))
@@ -243,6 +256,7 @@ def act_shards():
         "lost stores": _lost_stores(),
         "honest faults": _honest_faults(),
         "late activations": _late_activations(),
+        "levels": _levels(),
         "long runs": _long_runs(),
     }
     shards = {}

@@ -1,5 +1,7 @@
 """Generated cases that once violated a guarantee. Add each case that a run prints."""
 
+from dataclasses import replace
+
 import pytest
 from campaigns.byzantine.acts import (
     Burst,
@@ -17,7 +19,7 @@ from campaigns.byzantine.scenario import play
 
 pytestmark = pytest.mark.long
 
-CASES = {
+FOUND_AT_LEVEL_1 = {
     "overstated head": Case(1, World("member"), (Rule("YourHead.head.length", "+1"),)),
     "overstated head on each new link": Case(
         9, World("member"), (Rule("YourHead.head.length", "+1000", once=True),), (Relink(),)
@@ -73,6 +75,11 @@ CASES = {
     "trickled old checkpoint": Case(
         1, World("member", resting_orders=1_500), (Rule("Chunk", "trickle"),), (Lag(),)
     ),
+}
+
+CASES = {
+    name: replace(case, world=replace(case.world, level=1))
+    for name, case in FOUND_AT_LEVEL_1.items()
 }
 
 

@@ -4,10 +4,13 @@ import pytest
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import act_shards, play_fields
 
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.consensus.activation import Activation
 from gossipbook.gossip.claims import ClaimTimer
 from gossipbook.log.seal import is_certificate
 from gossipbook.log.void_entries import VoidEntries
 from gossipbook.replica.delivery import DeliveryQueue
+from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.signing.guard import SigningGuard
 from gossipbook.signing.length_claims import LengthClaims
 
@@ -64,3 +67,23 @@ def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
 def test_sweep_finds_statement_that_holds_on_the_word_of_one_witness(monkeypatch):
     monkeypatch.setattr("gossipbook.replica.names.roster.statements_needed", lambda _: 1)
     assert first_violated_oracle(play_shard("misstatements, witness")) == "roster"
+
+
+def counts_despite_revisions(table, approval):
+    return table.obstacle(approval.market, approval.base)
+
+
+LEVEL_SABOTAGES = {
+    "level": (Activation, "accepts", lambda *_: True),
+    "history": ("gossipbook.replica.levels.level_of", lambda _: 1),
+    "halt": (MarketTable, "why_void", counts_despite_revisions),
+    "withdrawal": ("gossipbook.replica.revisions.market_table.withdrawn_by", lambda _: None),
+    "cap": (MatchingEngine, "_count_open_orders", lambda *_: None),
+}
+"""By the oracle that must notice it."""
+
+
+@pytest.mark.parametrize("oracle", LEVEL_SABOTAGES)
+def test_sweep_finds_broken_rule_of_level_2(monkeypatch, oracle):
+    monkeypatch.setattr(*LEVEL_SABOTAGES[oracle])
+    assert first_violated_oracle(play_shard("levels, witness")) == oracle

@@ -14,6 +14,7 @@ ACTS_IN_CI = (
     "forked large bursts, member",
     "held back, member",
     "late activations, witness",
+    "levels, witness",
     "long runs, member",
     "lost stores, witness",
     "misstatements, witness",
