@@ -514,7 +514,7 @@ class NaiveMarket:
 REJECTIONS = [
     "fok-unfillable", "post-only-would-trade", "target-not-earlier",
     "already-filled", "already-cancelled", "unknown-order", "expired",
-    "out-of-range", "market-closed", "insufficient-funds", "too-many-orders",
+    "out-of-range", "market-closed", "insufficient-funds", "too-many-orders", "too-many-orders",
 ]  # fmt: skip
 
 

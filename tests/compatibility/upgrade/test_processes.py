@@ -16,6 +16,7 @@ from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.gossip.capabilities import TOO_OLD
+from gossipbook.storage.offline_peer import read_store
 
 pytestmark = pytest.mark.long
 
@@ -30,7 +31,9 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
 async def test_rolling_upgrade_from_0_5_keeps_trading_and_the_whole_ledger(
     previous: Path, tmp_path: Path
 ) -> None:
-    """Trades are final and pruned before, and each upgraded witness is needed for a quorum."""
+    """Trades are final and pruned before, and each upgraded witness is needed for a quorum. The
+    witnesses then raise the level, and use one of its rules.
+    """
     async with open_club(tmp_path, previous, orders_per_s=4.0, checkpoint_every=32) as club:
         first = club.machines[0]
         assert (await first.command("--version")).endswith(" 0.5.0")
@@ -45,10 +48,14 @@ async def test_rolling_upgrade_from_0_5_keeps_trading_and_the_whole_ledger(
                 await following.stop()
             await until_more_trades(club, machine)
         assert (await first.command("--version")).endswith(f" {gb.__version__}")
+        await raise_level(club)
+        await approve(club, "demote alice", about=first)
+        await until_more_trades(club, first)
         for machine, symbol in product(club.machines, club.symbols):
             assert (await machine.ask(f"ledger 1 in {symbol}"))["first"] == 0
         await club.finish()
     check_no_bans(tmp_path)
+    check_stores_at_level_2(club)
 
 
 def test_each_version_admits_a_guest_of_the_other_and_resumes_its_folders(
@@ -107,6 +114,37 @@ async def test_upgrade_from_0_3_begins_with_a_quorum_and_ends_with_equal_ledgers
         await units_refined(club, Random(0))
         await until_traded(club, "JAM")
         await club.finish()
+
+
+async def raise_level(club: Club) -> None:
+    """Approve level 2 at four of the five witnesses. Three are too few."""
+
+    async def levels() -> set[int]:
+        return {(await machine.ask("status"))["upgrade"]["level"] for machine in club.machines}
+
+    async with trio.open_nursery() as nursery:
+        for machine in club.machines[:3]:
+            nursery.start_soon(machine.ask, "upgrade 2")
+    await until_more_trades(club, club.machines[0])
+    assert await levels() == {1}
+    await club.machines[3].ask("upgrade 2")
+    with trio.fail_after(90):
+        while await levels() != {2}:
+            await trio.sleep(0.25)
+
+
+def check_stores_at_level_2(club: Club) -> None:
+    """Check that each store has the level, the demotion, and the same positions."""
+    peers = [read_store(machine.store) for machine in club.machines]
+    keys = [peer.peer_id for peer in peers]
+    for peer in peers:
+        assert peer.protocol_level == 2
+        assert set(peer.membership.witnesses) == set(keys[1:])
+    for symbol in club.symbols:
+        first, *others = [[peer.position(symbol, key) for key in keys] for peer in peers]
+        assert all(positions == first for positions in others)
+        assert sum(position.bought for position in first) > 0
+        assert sum(position.quantity for position in first) == 0
 
 
 def check_no_bans(folder: Path) -> None:
