@@ -6,26 +6,26 @@ so in its pings, which only prompt a leader to propose the upgrade seal. The vot
 
 from gossipbook.errors import UsageError
 from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.log.seal import LEVEL
 from gossipbook.replica.listing import CONSENT, Upgrade, encode_upgrade
-from gossipbook.replica.replica import Replica
 
 FOUNDING_SEALS = 2
 """A new network needs no approval for this many seals. The first may precede the pings."""
 
 
-class LevelConsent:
+class LevelConsent(Component):
     """One peer's view of the witnesses' consent to ``LEVEL``."""
 
-    def __init__(self, *, own_id: PeerId, replica: Replica, peering: Peering) -> None:
-        self._own_id = own_id
-        self._replica = replica
+    def __init__(self, context: Context, *, peering: Peering) -> None:
+        super().__init__(context)
         self._peering = peering
         self.is_given = False
         """Whether this witness would now vote for a seal that raises the level."""
+        replica = context.replica
         self._is_founding = replica.sealed.number == 0 and replica.genesis.continues is None
         self._read_length = 0
 

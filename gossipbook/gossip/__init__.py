@@ -11,5 +11,5 @@ Modules, in reading order::
     detecting faults      forks.py, divergence.py, claims.py, duplicate_key.py, exclusion.py
     the overlay           peering.py, dialling.py, link.py, capabilities.py, clock_sync.py
     addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py
-    shared by components  config.py, decoding.py, write_queue.py, apply_scheduler.py
+    shared by components  component.py, config.py, decoding.py, write_queue.py, apply_scheduler.py
 """

@@ -14,43 +14,39 @@ refuse to confirm, so the driver limits the wait.
 """
 
 from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.fetching import Fetching, News
 from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.push import PushGossip
 from gossipbook.identity import PeerId
-from gossipbook.replica.replica import Replica
 
 RETRY_US = 50_000
 """The pause between two requests for confirmation, in addition to a round trip."""
 
 
-class Departure:
+class Departure(Component):
     """Tracks which of this peer's entries its links still lack, and sends them."""
 
     def __init__(
         self,
+        context: Context,
         *,
-        own_id: PeerId,
-        replica: Replica,
-        outbox: Outbox,
         peering: Peering,
         fetching: Fetching,
         push: PushGossip,
         anti_entropy: AntiEntropy,
     ) -> None:
-        self._own_id = own_id
-        self._replica = replica
-        self._outbox = outbox
+        super().__init__(context)
         self._peering = peering
         self._fetching = fetching
         self._push = push
         self._anti_entropy = anti_entropy
         self._lengths: dict[PeerId, int] = {}  # of all logs, when the departure began
-        self._confirmed_length = replica.head(own_id).length  # earlier runs have reported theirs
-        outbox.add_timer("depart", self._hand_over)
+        # Earlier runs have reported their own entries.
+        self._confirmed_length = self._replica.head(self._own_id).length
+        self._outbox.add_timer("depart", self._hand_over)
         peering.link_lost_callbacks.append(self._keep_confirmation)
 
     def begin(self) -> None:

@@ -5,12 +5,10 @@ refused dials as evidence. A refusal is not authenticated, and its sender may la
 refusals count only while the peer has no link, and a working link erases them.
 """
 
+from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.interface import Address, NotAdmitted
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
-from gossipbook.identity import PeerId
-from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
 
 MAX_ADDRESSES = 1_024
@@ -21,15 +19,11 @@ up, and a slow dial to another peer can succeed.
 """
 
 
-class Exclusion:
+class Exclusion(Component):
     """Collects the refusals since our last link, and decides whether they indicate a removal."""
 
-    def __init__(
-        self, *, own_id: PeerId, replica: Replica, outbox: Outbox, peering: Peering
-    ) -> None:
-        self._own_id = own_id
-        self._replica = replica
-        self._outbox = outbox
+    def __init__(self, context: Context, *, peering: Peering) -> None:
+        super().__init__(context)
         self._peering = peering
         self._first_refused_us: dict[Address, int] = {}
         self._refusing: set[Address] = set()  # for at least ``REFUSED_FOR_US``

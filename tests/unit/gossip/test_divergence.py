@@ -3,6 +3,7 @@ itself by replaying its history.
 """
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
@@ -50,7 +51,7 @@ class Harness:
     def __init__(self, entries: list[Entry] = ENTRIES) -> None:
         self.replica = Replica(GENESIS)
         self.outbox = Outbox(encode_message)
-        self.detector = Divergences(replica=self.replica, config=CONFIG, outbox=self.outbox)
+        self.detector = Divergences(Mock(replica=self.replica, config=CONFIG, outbox=self.outbox))
         self.links = {peer: SimpleNamespace(peer_id=peer, states={}) for peer in (ALICE, BOB)}
         self.elapsed_s = 0
         self.trader = TestAuthor(3)

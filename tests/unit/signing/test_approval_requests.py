@@ -114,9 +114,7 @@ def test_change_beyond_the_rate_is_announced_when_its_retry_is_due(monkeypatch):
     monkeypatch.setattr(approval_requests, "INTERVAL_S", 1)
     witness, outbox = cluster.peers[1], Mock()
     announcer = approval_requests.ApprovalRequests(
-        own_id=witness.peer_id,
-        replica=witness.replica,
-        outbox=outbox,
+        Mock(own_id=witness.peer_id, replica=witness.replica, outbox=outbox),
         own=Mock(unsealed_approvals=[]),
         renewals=Mock(),
     )

@@ -22,7 +22,6 @@ def test_statement_is_repeated_only_if_it_precedes_the_checkpoint(begins, repeti
     )
     replica.sealed.membership.witnesses = [WITNESS]
     own, outbox = Mock(waiting_approvals=[], unsealed_approvals=[]), Mock(next_token=lambda: 1)
-    RosterRepeater(
-        own_id=WITNESS, replica=replica, outbox=outbox, own=own, head_check=Mock()
-    ).after_step()
+    context = Mock(own_id=WITNESS, replica=replica, outbox=outbox)
+    RosterRepeater(context, own=own, head_check=Mock()).after_step()
     assert own.submit.call_count == repetitions
