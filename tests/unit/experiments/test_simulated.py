@@ -279,7 +279,7 @@ def test_clock_skew_causes_time_priority_inversions() -> None:
             watch=["priority"],
             at=[{"s": 0, "do": "clock", "share": 0.5, "ms": ms}],
         )["priority_lost"]
-        for ms in (0, 100)
+        for ms in (0, 1_100)  # half of the clocks cannot correct more than a second
     )
     assert right < 0.1 < wrong
 

@@ -212,6 +212,7 @@ def test_late_approval_does_not_undo_a_later_change():
 def test_revision_blocked_by_a_resting_order_forces_no_checkpoint():
     cluster = cluster_of(2, witnesses=1)
     huge = cluster.submit(1, limit("sell", HUGE))
+    cluster.run_for(0.009)  # the order is older than the approval, but still in flight
     approve(cluster, FINER)
     witness = cluster.peers[0]
     (listing,) = witness.listings
@@ -228,6 +229,7 @@ def test_revision_blocked_by_a_resting_order_forces_no_checkpoint():
 def test_blocked_revision_is_retried_at_the_next_checkpoint():
     cluster = cluster_of(2, witnesses=1, every=20)
     huge = cluster.submit(1, limit("sell", HUGE))
+    cluster.run_for(0.009)  # the order is older than the approval, but still in flight
     approve(cluster, FINER)
     cluster.submit(1, [gb.CancelOrder(huge.order_id)] * 20)
     cluster.run_for(1)
