@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from gossipbook.errors import UsageError
+from gossipbook.util.plain import plain
 
 
 def takes_function(setting: str) -> bool:
@@ -25,13 +26,13 @@ class Converter:
 
     def to_toml(self, key: str, value: Any) -> Any:
         """Return a copy of the setting ``key`` that has only tables, lists, numbers and text."""
-        if hasattr(value, "tolist"):  # NumPy
-            value = value.tolist()
+        value = plain(value)
         if isinstance(value, str | int | float):
             return value
         if isinstance(value, Mapping):
             prefix = "" if key in ("", "sweep", "cases", "panels", "small") else f"{key}."
-            return {str(name): self.to_toml(f"{prefix}{name}", value[name]) for name in value}
+            items = plain(list(value.items()))
+            return {str(name): self.to_toml(f"{prefix}{name}", item) for name, item in items}
         if isinstance(value, list | tuple | range):
             return [self.to_toml(key, item) for item in value]
         if isinstance(value, os.PathLike):

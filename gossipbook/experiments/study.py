@@ -24,6 +24,7 @@ from gossipbook.experiments.show import (
     view_of,
 )
 from gossipbook.experiments.summary import Summary, median_or_none, summarize
+from gossipbook.util.plain import plain_arguments
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 COLUMN_WIDTH_IN = 3.5
 
 
+@plain_arguments
 def run(
     scenario: str | os.PathLike[str] | Mapping[str, Any],
     *,
@@ -71,6 +73,7 @@ class Results:
             for row in self._rows
         ]
 
+    @plain_arguments
     def summary(self, measure: str) -> list[dict[str, Any]]:
         """Return a dict for each combination of the varied settings, with a measure's statistics.
 
@@ -88,6 +91,7 @@ class Results:
             for key, group in grouped(self._rows, varied)
         ]
 
+    @plain_arguments
     def figure(self, path: str | os.PathLike[str] | None = None, **show: Any) -> Figure:
         """Return a matplotlib figure, and save it as PNG, SVG or PDF if a path is given.
 

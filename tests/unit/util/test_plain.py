@@ -20,7 +20,7 @@ from compatibility.released.surface import MODULES, PRIVATE_CONSTRUCTORS
 from hypothesis import Phase, find, settings
 
 import gossipbook as gb
-from gossipbook import market_data, testing
+from gossipbook import experiments, market_data, testing
 from gossipbook.services import metrics, web
 from gossipbook.sim import adversaries, strategies
 from gossipbook.sim.order_flow import OrderFlow
@@ -47,7 +47,8 @@ EXEMPT = {
 
 
 def networks(call):
-    market = call(gb.Market, "TEA", 100, "0.25", "cancel-both")
+    market = call(gb.Market, "TEA", 100, "0.25", "cancel-both", max_open_orders=9)
+    call(gb.Upgrade, level=2)
     call(market.amending, TEA, clear=["funds"])
     call(market.price_to_ticks, "200")
     call(market.round_price, 250, "sell")
@@ -137,6 +138,7 @@ def simulator(call):
     call(cluster.peers[1].place, SELL, client_id=1, deadline=9)
     call(cluster.peers[1].ledger, "TEA", 0, limit=1, since=0)
     call(cluster.approve, 0, gb.ListMarket(gb.Market("RUM")))
+    call(cluster.withdraw_approvals, 0, "TEA")
     call(cluster.run_until_converged, 9)
     call(cluster.report, since_us=1)
     call(cluster.settle, 1)
@@ -208,6 +210,7 @@ async def peers(call):
         async with call(peer.events, buffer=9) as events:
             call.note(events)
         await call(peer.cancel_orders, "TEA")
+        await call(peer.withdraw_approvals, "TEA")
         await peer.approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
         await call(peer.wait_until_closed, "TEA")
         call(peer.join, "elsewhere")
@@ -253,7 +256,15 @@ async def folders(call):
         call(ann.revoke, invitation)
 
 
+def studies(call):
+    scenario = {"peers": 2, "follow": 1, "seeds": 1}
+    found = call(experiments.run, scenario, results="results", jobs=1, dask=None)
+    call(found.summary, "all_s")
+    call(found.figure, "all.svg", y="all_s")
+
+
 SCRIPTS = (
+    studies,
     folders,
     networks,
     values,
