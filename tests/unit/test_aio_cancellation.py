@@ -28,7 +28,7 @@ GENESIS = replace(CO_OP, members=(OWN.peer_id,), witnesses=(OWN.peer_id,))
 METHODS = {name: method for name, method in vars(aio.Peer).items() if not name.startswith("_")}
 CALLS = {name for name, method in METHODS.items() if inspect.iscoroutinefunction(method)}
 CALLS -= {"wait_until_closed"}  # this market never closes; see peer/test_states.py
-WRITES = {"submit", "place", "cancel_orders", "approve"}
+WRITES = {"submit", "place", "cancel_orders", "approve", "withdraw_approvals"}
 
 WAYS_IN_CI = ["twice", "scope"]
 OTHER_WAYS = [way for way in Cancelling.WAYS if way not in WAYS_IN_CI]
@@ -237,6 +237,17 @@ def test_cancelled_approval_can_be_repeated(run):
                 await bench.finish(call())
             number += 1
             assert await symbols() == ["TEA", "JAM", *[f"M{n}" for n in range(number)]]
+
+
+@pytest.mark.long
+@every_way
+def test_cancelled_withdrawal_can_be_repeated(run):
+    @run
+    async def _(bench, peer):
+        call = partial(peer.withdraw_approvals, "TEA")
+        async for task in bench.each_step(call):
+            assert task.cancelled() or task.exception() is None
+            await bench.finish(call())
 
 
 # ---------------------------------------------------------------- subscriptions

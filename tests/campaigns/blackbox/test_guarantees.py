@@ -25,6 +25,7 @@ def test_guarantees_hold_in_a_few_schedules():
 @pytest.mark.soak
 def test_guarantees_hold_under_all_default_faults():
     counts = check_cases(cases(), draws=150, draw_seed=2)
+    counts += check_cases(cases(("absence",)), draws=8, draw_seed=2)  # few defaults have a gap
     effects = "trades", "retries", "refusals", "unknown outcomes", "cancel_orders"
     effects += "new symbols", "finer units", "trades in gaps"
     assert all(counts[effect] >= 20 for effect in effects), counts
