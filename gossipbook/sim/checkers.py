@@ -223,7 +223,7 @@ def check_proofs(cluster: Cluster) -> None:
 def check_books(cluster: Cluster) -> None:
     """Check that every order book is internally consistent (levels, queues, sums, open orders)."""
     for peer in cluster.correct_peers:
-        for market in cluster.genesis.markets:
+        for market in peer.genesis.markets:
             try:
                 peer.replica.market(market.symbol).engine.check()
             except AssertionError as error:
@@ -241,7 +241,7 @@ def check_replay(cluster: Cluster) -> None:
         if key not in replayed:
             replayed[key] = replay(peer)
         engines = replayed[key]
-        for market in cluster.genesis.markets:
+        for market in peer.genesis.markets:
             engine = engines[market.symbol]
             where, symbol = f"peer {peer.index}, {market.symbol}: ", market.symbol
             commands, trades = engine.commands(engine.first_position), engine.trades()
@@ -256,9 +256,7 @@ def check_replay(cluster: Cluster) -> None:
             for author in peer.replica.logs if market.funds else ():
                 funds = live.available(author), engine.available(author)
                 _assert_same(where + f"the funds of {short(author)}", *funds)
-        expected = book_root(
-            [engines[market.symbol].digest() for market in cluster.genesis.markets]
-        )
+        expected = book_root([engines[market.symbol].digest() for market in peer.genesis.markets])
         _assert_same(f"peer {peer.index}: root", root, expected)
 
 

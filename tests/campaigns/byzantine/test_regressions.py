@@ -15,6 +15,7 @@ from campaigns.byzantine.acts import (
     Vanish,
 )
 from campaigns.byzantine.case import Case, Rule, World
+from campaigns.byzantine.drawing import draw_case
 from campaigns.byzantine.scenario import play
 
 pytestmark = pytest.mark.long
@@ -88,3 +89,7 @@ def test_guarantees_hold(name):
     outcome = play(CASES[name])
     outcome.check()
     assert outcome.is_complete
+
+
+def test_safety_is_judged_while_a_peer_lacks_a_listing():
+    play(draw_case(191_650_870_358)).check()

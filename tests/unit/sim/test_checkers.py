@@ -212,3 +212,14 @@ def test_check_ledger_does_not_fetch_missing_blocks(sealed: gb.sim.Cluster) -> N
     trace = sealed.trace_hash
     check_ledger(sealed)
     assert sealed.trace_hash == trace
+
+
+def test_books_and_replay_are_checked_at_a_peer_that_lacks_a_listing() -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=2, witnesses=1)
+    cluster.run_for(1)
+    cluster.partition([1])
+    cluster.approve(0, gb.ListMarket(gb.Market("NEW")))
+    cluster.run_for(1)
+    assert [peer.genesis.lists("NEW") for peer in cluster.peers] == [True, False]
+    check_books(cluster)
+    check_replay(cluster)
