@@ -15,6 +15,8 @@ from gossipbook.replica.listing import CONSENT, Upgrade, encode_upgrade
 
 FOUNDING_SEALS = 2
 """A new network needs no approval for this many seals. The first may precede the pings."""
+FOUNDING_US = 60_000_000
+"""A witness that voted in them consents this much longer, since tunnels may open only later."""
 
 
 class LevelConsent(Component):
@@ -27,7 +29,13 @@ class LevelConsent(Component):
         """Whether this witness would now vote for a seal that raises the level."""
         replica = context.replica
         self._is_founding = replica.sealed.number == 0 and replica.genesis.continues is None
+        self._founding_ends_us = 0
         self._read_length = 0
+
+    def note_vote(self) -> None:
+        """Record our vote for an upgrade seal, such as a network's first seal."""
+        if self._replica.sealed.number < FOUNDING_SEALS:
+            self._founding_ends_us = self._outbox.now_us + FOUNDING_US
 
     def after_step(self) -> None:
         """Announce any change in our consent."""
@@ -49,7 +57,8 @@ class LevelConsent(Component):
             # An outdated witness would ban us for the proposal.
             return set(sealed.membership.witnesses).isdisjoint(self.outdated())
         if self._is_founding:
-            self._is_founding = sealed.number < FOUNDING_SEALS and not self.outdated()
+            is_new = sealed.number < FOUNDING_SEALS or self._outbox.now_us < self._founding_ends_us
+            self._is_founding = is_new and not self.outdated()
         return self._is_founding
 
     def outdated(self) -> tuple[PeerId, ...]:

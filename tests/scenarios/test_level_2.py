@@ -74,6 +74,18 @@ def requested(peer):
 # ---------------------------------------------------------------- raising the level
 
 
+def test_new_network_reaches_level_2_although_its_witnesses_link_after_its_first_seals():
+    cluster = Cluster(gb.Genesis("club", [ONE]), peers=5, witnesses=4, seed=1, dialable=[4])
+    with patch.object(level_consent.LevelConsent, "has_quorum", False):  # no tunnel is open yet
+        cluster.run_for(2)
+        for _ in range(3):
+            fill(cluster, 1)
+    assert levels(cluster) == {1}
+    fill(cluster, 1)
+    cluster.run_for(3)
+    assert levels(cluster) == {2}
+
+
 def test_restarted_network_with_one_seal_is_not_taken_for_a_new_one():
     cluster = network(peers=2, witnesses=1, level=1)
     restart(cluster, 0)
