@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from campaigns.blackbox.governance import Governance, Outage
 from campaigns.blackbox.history import Violation
-from campaigns.blackbox.run import case_of, check_case, check_cases, governed_cases
+from campaigns.blackbox.run import Case, case_of, check_case, check_cases, governed_cases
 from campaigns.blackbox.scenes import SCENES
 
 import gossipbook as gb
@@ -17,7 +17,7 @@ from gossipbook.replica.membership import Membership
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.signing.approval_requests import ApprovalRequests
-from gossipbook.testing import Begin, End, Partition, RunFor
+from gossipbook.testing import Begin, End, MarketListing, Partition, RunFor, Schedule
 
 pytestmark = pytest.mark.long
 
@@ -146,3 +146,12 @@ def test_checker_detects_violated_rule(monkeypatch, sabotage):
     with pytest.raises(Violation, match=rule):
         for seed in range(5):
             check_case(case._replace(seed=seed))
+
+
+def test_new_network_behind_nat_reaches_level_2():
+    units = ("1", "1"), ("0.1", "1"), ("0.05", "0.2")
+    listings = [Begin(MarketListing(gb.Market("LISTED-1", *sizes))) for sizes in units]
+    steps = RunFor(300), *listings, RunFor(1000)
+    schedule = Schedule(5, gb.Link((0.005, 0.05)), steps=steps, witnesses=4, dialable=(4,))
+    found = {"seed": 904, "checkpoint_every": 12, "is_open": True, "store": "sqlite"}
+    assert check_case(Case(schedule, governance=Governance(), **found))["runs from level 2 to 2"]

@@ -14,6 +14,7 @@ from gossipbook.gossip.interface import Submit
 from gossipbook.replica.approvals.own_listings import OwnListings
 from gossipbook.replica.checkpointer import MAX_HISTORY_INTERVALS
 from gossipbook.replica.membership import approvals_in
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.revisions.market_table import MAX_PENDING
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal, check_replay
@@ -313,3 +314,16 @@ def test_pending_approval_is_behind_only_until_new_revisions_are_followed():
     assert listings.is_behind
     listings.follow_revisions()
     assert not listings.is_behind
+
+
+def test_new_symbol_is_listed_as_soon_as_its_seal_is_applied(monkeypatch):
+    cluster, listed = cluster_of(1, witnesses=1), []
+    apply_seal = Replica.seal
+
+    def seal(replica, *arguments):
+        apply_seal(replica, *arguments)
+        listed.append(replica.genesis.lists("SOL"))
+
+    monkeypatch.setattr(Replica, "seal", seal)
+    approve(cluster, SOL)
+    assert listed == [True]
