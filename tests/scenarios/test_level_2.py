@@ -2,11 +2,13 @@
 
 import copy
 import pickle
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from unittest.mock import patch
 
 import pytest
 from oracles.judge import judge
+from support.levels import starting_at_level_1
 from support.scenario import limit
 from support.trio_peers import keypair
 
@@ -31,7 +33,7 @@ CAP = gb.ListMarket(CAPPED)
 
 def network(market=ONE, *, peers=4, witnesses=4, level=2, every=1_000):
     """Return a cluster with one seal."""
-    with patch.object(level_consent, "FOUNDING_SEALS", 2 if level == 2 else 0):
+    with nullcontext() if level == 2 else starting_at_level_1():
         genesis = gb.Genesis("club", [market], checkpoint_every=every)
         cluster = Cluster(genesis, peers=peers, witnesses=witnesses, seed=1)
         cluster.run_for(2)

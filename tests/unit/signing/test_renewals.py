@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
+from support.levels import starting_at_level_1
 from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import keypair
@@ -163,8 +164,8 @@ def test_pending_halt_is_renewed_once_after_a_change_of_the_opening_time():
         ("JAM", [funding(index, symbol="JAM") for index in range(3)]),
     ],
 )
-def test_witnesses_are_told_if_their_outdated_approval_undoes_a_halt(symbol, changes, monkeypatch):
-    monkeypatch.setattr("gossipbook.consensus.level_consent.FOUNDING_SEALS", 0)  # stay at level 1
+@starting_at_level_1()
+def test_witnesses_are_told_if_their_outdated_approval_undoes_a_halt(symbol, changes):
     cluster = cluster_of(4)
     cluster.partition([2], [0, 1, 3, 4])
     if symbol == "JAM":

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from support.levels import starting_at_level_1
 from support.trio_peers import keypair, until
 from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, CAROL, FAST_LINK, GENESIS, MARKETS, MEMBERS, desk, linked
@@ -297,8 +298,8 @@ async def test_command_in_a_notice_answers_only_its_request(command: str, subjec
 
 
 @pytest.mark.long
-async def test_founder_raises_the_level_sets_a_cap_and_hands_over(monkeypatch) -> None:
-    monkeypatch.setattr("gossipbook.consensus.level_consent.FOUNDING_SEALS", 0)
+@starting_at_level_1()
+async def test_founder_raises_the_level_sets_a_cap_and_hands_over() -> None:
     genesis = gb.Genesis("club", [gb.Market("TEA")], MEMBERS, witnesses=[ALICE.peer_id])
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
         await alice.do("upgrade")
