@@ -5,12 +5,13 @@ therefore repeats a round only on the same corpus, and a failure is replayed fro
 """
 
 import importlib.util
+import json
 import re
-import subprocess
 import sys
 from collections import Counter
 from math import ceil
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 from campaigns.fuzz.seeds import write_seeds
 from campaigns.fuzz.targets import TARGETS
@@ -30,31 +31,34 @@ def fuzz(seed, *, count=ROUND_INPUTS, minutes=0, only="all", replay=None, folder
     if importlib.util.find_spec("atheris") is None:
         raise SystemExit("atheris is not installed: run pip install -e '.[fuzz]'")
     names, counts = list(TARGETS) if only == "all" else [only], Counter()
-    share = sum(TARGETS[name].per_mille for name in names)
-    for name in names:
-        flags = [
-            f"-runs={ceil(min(count, ROUND_INPUTS) * TARGETS[name].per_mille / share)}",
-            f"-max_total_time={ceil(60 * minutes / len(names))}",
-            f"-seed={1 + seed % 2**30}",  # 0 would select a random one
-        ]
-        counts[name] = _fuzz_target(name, folder.resolve(), flags)
-        print(f"{name}: {counts[name]:,} inputs", flush=True)
+    total = sum(TARGETS[name].share for name in names)
+    command = [sys.executable, "-m", "campaigns.fuzz.libfuzzer"]
+    with Popen(command, cwd=TESTS, stdin=PIPE, stdout=PIPE, text=True) as server:
+        for name in names:
+            flags = [
+                f"-runs={ceil(min(count, ROUND_INPUTS) * TARGETS[name].share / total)}",
+                f"-max_total_time={ceil(60 * minutes / len(names))}",
+                f"-seed={1 + seed % 2**30}",  # 0 would select a random one
+            ]
+            counts[name] = _fuzz_target(server, name, folder.resolve(), flags)
+            print(f"{name}: {counts[name]:,} inputs", flush=True)
     return counts + Counter(inputs=counts.total())
 
 
-def _fuzz_target(name: str, corpus: Path, flags: list[str]) -> int:
+def _fuzz_target(server: Popen, name: str, corpus: Path, flags: list[str]) -> int:
     """Run libFuzzer on a target, and return the number of inputs."""
-    found, crashes = corpus / name, corpus / "crashes"
+    found, crashes, log = corpus / name, corpus / "crashes", corpus / f"{name}.log"
     if not found.exists():
         write_seeds(name, found)
     crashes.mkdir(exist_ok=True)
-    command = [sys.executable, "-m", "campaigns.fuzz.libfuzzer", name, *LIBFUZZER, *flags]
-    command += [f"-max_len={TARGETS[name].max_bytes}", f"-artifact_prefix={crashes}/{name}-", found]
-    ended = subprocess.run(command, cwd=TESTS, stderr=subprocess.PIPE, text=True, check=False)
+    own = f"-max_len={TARGETS[name].max_bytes}", f"-artifact_prefix={crashes}/{name}-", str(found)
+    print(json.dumps([name, str(log), *LIBFUZZER, *flags, *own]), file=server.stdin, flush=True)
+    exit_code = int(server.stdout.readline())
+    output = log.read_text(errors="replace")
     advice = "".join(
         f"\nreproduce: python -m tests.campaigns fuzz --only {name} --replay {crash}"
         f"\nthen copy that file to tests/campaigns/fuzz/regressions/{name}/"
-        for crash in re.findall(r"Test unit written to (.+)", ended.stderr)
+        for crash in re.findall(r"Test unit written to (.+)", output)
     )
-    assert ended.returncode == 0, f"{ended.stderr}\n{name}: exit code {ended.returncode}{advice}"
-    return int(re.search(r"number_of_executed_units: *(\d+)", ended.stderr)[1])
+    assert exit_code == 0, f"{output}\n{name}: exit code {exit_code}{advice}"
+    return int(re.search(r"number_of_executed_units: *(\d+)", output)[1])

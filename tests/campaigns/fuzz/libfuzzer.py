@@ -1,14 +1,16 @@
-"""Runs one target under libFuzzer: ``python -m tests.campaigns.fuzz.libfuzzer NAME [FLAGS]``.
+"""A fork server that runs targets under libFuzzer, for ``python -m tests.campaigns fuzz``.
+
+Each input line is a JSON list of a target, a log file and libFuzzer's arguments. The answer is the
+exit code, which is 0 unless an input fails. Instrumenting takes several seconds, and libFuzzer ends
+its process, so each target gets a fork.
 
 Only ``gossipbook`` is instrumented, so coverage of the targets and harnesses does not guide the
-fuzzer. libFuzzer exits with code 0 after the requested runs, and with another code if an input
-fails. ``python -m tests.campaigns fuzz`` is the front end that starts this program.
+fuzzer.
 """
 
+import json
+import os
 import sys
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).parents[2]))
 
 import atheris
 
@@ -17,9 +19,14 @@ with atheris.instrument_imports(include=["gossipbook"]):
 
 
 def main() -> None:
-    target = TARGETS[sys.argv.pop(1)]
-    atheris.Setup(sys.argv, target.run)
-    atheris.Fuzz()
+    for name, log_path, *arguments in map(json.loads, sys.stdin):
+        if not os.fork():
+            with open(log_path, "w") as log:
+                for stream in (sys.stdout, sys.stderr):
+                    os.dup2(log.fileno(), stream.fileno())
+            atheris.Setup([name, *arguments], TARGETS[name].run)
+            atheris.Fuzz()  # never returns
+        print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)
 
 
 if __name__ == "__main__":

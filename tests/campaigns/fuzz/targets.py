@@ -489,7 +489,7 @@ class Target(NamedTuple):
 
     run: Callable[[bytes], None]
     max_bytes: int
-    per_mille: int
+    share: int
 
 
 TARGETS: dict[str, Target] = {
@@ -525,7 +525,7 @@ TARGETS: dict[str, Target] = {
     "salvage": Target(ledger_targets.salvage, 512, 10),
     "protocol": Target(protocol, 512, 50),
 }
-"""The fuzz targets by name. Their shares of the inputs, in thousandths, add up to 1,000."""
+"""The fuzz targets by name."""
 
 
 # -------------------------------------------------------------------- helpers
