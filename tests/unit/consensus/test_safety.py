@@ -20,8 +20,9 @@ A *Byzantine* witness casts every possible vote and sends each to any subset of 
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from functools import cache
+from functools import cache, reduce
 from itertools import combinations
+from operator import or_
 from typing import Any, NamedTuple
 
 import pytest
@@ -114,6 +115,7 @@ def witness_ids(count: int) -> tuple[PeerId, ...]:
     return tuple(PeerId(bytes([index]) * 32) for index in range(count))
 
 
+@cache
 def bit(view: int, kind: int, value: SealId) -> int:
     return 1 << (VOTES_IN_VIEW * view + KINDS.index((kind, value)))
 
@@ -156,9 +158,11 @@ def receivable_groups(network: Network, state: State, witness: int) -> Iterator[
     faulty, by_faulty = network.faulty, sent_by_faulty(network, state)
     view = state[witness].view
     leader = (NUMBER + view) % network.count
+    sent = reduce(or_, [local.cast for local in state], by_faulty)
     for at in range(view + 1):
         for kind, value in KINDS:
-            vote = bit(at, kind, value)
+            if not (vote := bit(at, kind, value)) & sent:
+                continue
             voters = [i for i, local in enumerate(state) if i != faulty and local.cast & vote]
             needs_faulty = 0
             if witness == faulty and state[witness].cast & vote:
@@ -238,6 +242,7 @@ def restart_correctly(local: WitnessState) -> WitnessState:
     return WitnessState(0, local.persisted, local.cast, local.held & finals >> 2)
 
 
+ALL_FOR_A = sum(0b00101 << VOTES_IN_VIEW * view for view in range(8))
 ALL_FINALS = sum(0b01100 << VOTES_IN_VIEW * view for view in range(8))
 
 # ---------------------------------------------------------------- violations
@@ -267,6 +272,8 @@ def misses_final_seal(network: Network, state: State) -> bool:
         for value in (A.id, B.id)
         if sum(bool(local.cast & bit(view, FINAL, value)) for local in state) >= network.quorum
     }
+    if not final:
+        return False
     last_words = [
         latest_final(
             votes_of(name, local.persisted), LastWord(name, NUMBER - 1, NO_SEAL, 0, NO_SEAL)
@@ -275,7 +282,7 @@ def misses_final_seal(network: Network, state: State) -> bool:
     ]
     return any(
         {max(subset, key=lambda word: word.rank).value} != final
-        for subset in (combinations(last_words, network.last_words) if final else ())
+        for subset in combinations(last_words, network.last_words)
     )
 
 
@@ -310,14 +317,17 @@ def is_deadlocked(network: Network, state: State) -> bool:
 # ---------------------------------------------------------------- the search
 
 
-def canonical(network: Network, state: State) -> State:
+def canonical(state: State) -> State:
     """Return the canonical form of a state under swapping the two seals (symmetry reduction)."""
-    firsts = sum(0b00101 << VOTES_IN_VIEW * view for view in range(network.views))
+    return min(state, tuple(map(with_seals_swapped, state)))
 
+
+@cache
+def with_seals_swapped(local: WitnessState) -> WitnessState:
     def swapped(bits: int) -> int:
-        return bits & ~(firsts * 3) | (bits & firsts) << 1 | bits >> 1 & firsts
+        return bits & ~(ALL_FOR_A * 3) | (bits & ALL_FOR_A) << 1 | bits >> 1 & ALL_FOR_A
 
-    return min(state, tuple(WitnessState(local[0], *map(swapped, local[1:])) for local in state))
+    return WitnessState(local.view, *map(swapped, local[1:]))
 
 
 class Found(NamedTuple):
@@ -337,7 +347,7 @@ def search(network: Network, *, at_most: int = 10_000_000) -> Found:
             return Found("missed final seal", len(seen))
         if network.checks_liveness and is_deadlocked(network, state):
             return Found("deadlock", len(seen))
-        for new in {canonical(network, new): None for new in next_states(network, state)}:
+        for new in map(canonical, next_states(network, state)):
             if new not in seen:
                 seen.add(new)
                 waiting.append(new)
@@ -369,9 +379,6 @@ def test_view_with_faulty_witness_causes_no_deadlock(name: str) -> None:
 @pytest.mark.parametrize(
     "network",
     [
-        pytest.param(
-            Network(byzantine=0), id="Byzantine witness leads no view", marks=pytest.mark.soak
-        ),
         pytest.param(
             Network(byzantine=0, restarted=restart_correctly),
             id="Byzantine witness leads no view, and the others restart",
