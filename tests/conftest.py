@@ -3,12 +3,14 @@
 import gc
 import signal
 import sys
+from functools import lru_cache
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 import trio
 from hypothesis import HealthCheck, settings
+from nacl import bindings
 
 import gossipbook.peer.opening
 
@@ -33,6 +35,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
+
+# All peers of a test validate the same few keys, each time with a scalar multiplication.
+bindings.crypto_core_ed25519_is_valid_point = lru_cache(bindings.crypto_core_ed25519_is_valid_point)
 
 # Most objects of a run are its collected tests, which the garbage collector would keep traversing.
 gc.set_threshold(50_000, 20, 100)

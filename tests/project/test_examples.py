@@ -210,6 +210,7 @@ def test_property_test_catches_bot_that_ignores_open_orders() -> None:
 # ---------------------------------------------------------------- the notebook
 
 
+@pytest.mark.long
 def test_notebook_cells_run_in_order_and_display_the_market() -> None:
     """The cells run as in ipykernel: in the main thread, inside an asyncio event loop."""
     cells = json.loads(NOTEBOOK.read_text())["cells"]

@@ -260,6 +260,7 @@ def test_member_replacing_another_gets_the_funds_of_both():
 # ---------------------------------------------------------------- checkpoints and continuation
 
 
+@pytest.mark.long
 def test_holdings_survive_checkpoints_restarts_and_state_sync():
     cluster, _ = traded(checkpoint_every=4)
     for _ in range(12):

@@ -104,6 +104,7 @@ def test_peers_converge_after_a_one_way_partition() -> None:
     judge(cluster)
 
 
+@pytest.mark.long
 def test_both_sides_of_a_partition_keep_trading_and_converge_afterwards() -> None:
     cluster = cluster_of(5, watched=True)
     trade(cluster, 20, at=[0, 1, 2, 3, 4])

@@ -162,6 +162,7 @@ async def test_key_never_forks_while_processes_sharing_it_start_and_stop(
     assert sorted(signed) == list(range(len(signed))), "each seq is signed exactly once"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(24), in_ci=8))
 async def test_key_never_forks_however_many_processes_start_together(
     tmp_path: Path, seed: int
@@ -192,6 +193,7 @@ async def test_key_never_forks_however_many_processes_start_together(
     assert len(set(signed)) == len(signed), "no seq is signed twice"
 
 
+@pytest.mark.long
 async def test_second_of_three_processes_takes_over_and_then_the_third(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         second = await start_second_process(peers)

@@ -48,6 +48,7 @@ def member(number: int, network: gb.MemoryNetwork) -> AbstractAsyncContextManage
     )
 
 
+@pytest.mark.long
 async def test_founding_peer_resumes_its_log_after_a_disk_replacement(store: Path) -> None:
     """It is also the only witness, and votes again once it has recovered its history."""
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.005, 0.02)))

@@ -69,6 +69,7 @@ def test_name_holds_once_two_of_four_witnesses_approve():
     assert names_of(cluster, GUEST) == {"Abby"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("checkpoint_every", repeated([24, 1, 2, 8, 9]))
 def test_newcomer_to_an_idle_network_gets_the_roster(checkpoint_every):
     cluster = network(checkpoint_every=checkpoint_every)
@@ -91,6 +92,7 @@ def test_network_without_a_roster_signs_nothing_unasked():
     assert list(peer.replica.logs) == [cluster.peers[0].peer_id]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("checkpoint_every", repeated([24, 1]))
 def test_roster_survives_pruning_and_a_restart_of_every_peer(checkpoint_every):
     cluster = network(checkpoint_every=checkpoint_every)
@@ -135,6 +137,7 @@ def test_witness_with_another_proposal_still_backs_the_present_name():
     assert sorted(change.name for change, _, _ in proposals) == ["idea0", "idea1"]
 
 
+@pytest.mark.long
 def test_statements_of_a_witness_cannot_push_the_roster_behind_a_checkpoint():
     cluster = network()
     approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
@@ -220,6 +223,7 @@ def test_approval_that_contradicts_the_roster_is_refused():
             cluster.approve(0, change)
 
 
+@pytest.mark.long
 def test_continuation_with_new_witnesses_keeps_the_roster():
     """Of the new witnesses only one has a store, and one witness alone may lie."""
     cluster = network()

@@ -117,6 +117,7 @@ def test_false_log_head_claim_cannot_keep_a_restarted_peer_from_signing() -> Non
     judge(cluster)
 
 
+@pytest.mark.long
 def test_fork_is_detected_if_an_empty_peer_confirms_a_wrong_log_head() -> None:
     cluster = cluster_of(4)
     trade(cluster, 16, at=[0, 1, 2, 3])

@@ -136,6 +136,7 @@ def test_cancelled_read_leaves_nothing_and_can_be_repeated(run):
             await bench.check_nothing_is_left()
 
 
+@pytest.mark.long
 @every_way
 def test_cancelled_wait_until_equal_leaves_nothing(run):
     @run

@@ -16,6 +16,7 @@ from gossipbook.services import lan, metrics, web
 FAST = gb.Link(latency=(0.0001, 0.0002))
 
 
+@pytest.mark.long
 @asyncio_test
 async def test_peers_are_linked_and_reach_equal_books():
     async with aio.open_peers(GENESIS, 3, witnesses=1, link=FAST) as peers:
@@ -128,6 +129,7 @@ def test_entry_point_that_needs_trio_raises_with_a_remedy(name, tmp_path, monkey
         asyncio.run(main())
 
 
+@pytest.mark.long
 @asyncio_test
 async def test_service_runs_in_trios_thread():
     async def serve(trio_peer):

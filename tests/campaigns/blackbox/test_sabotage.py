@@ -454,6 +454,7 @@ SABOTAGES_OF_TERMS = [
 ]
 
 
+@pytest.mark.long
 def test_guarantees_hold_across_a_partition_a_lost_key_and_a_halt():
     counts = check_case(TERMS)
     assert counts["replaced keys"] and counts["insufficient-funds"] and counts["market-closed"]

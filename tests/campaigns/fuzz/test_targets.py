@@ -53,6 +53,7 @@ def test_protocol_invariants_hold_for_repetitive_seed_scripts() -> None:
         TARGETS["protocol"].run(data)
 
 
+@pytest.mark.long
 def test_scenarios_reach_their_intended_code_paths() -> None:
     """Scripts are raw bytes, so adding a field to a message can silently change their meaning."""
     sent, divergences = Counter[str](), Counter[str]()

@@ -207,6 +207,7 @@ def test_votes_for_false_checkpoint_roots_do_not_evict_the_valid_vote() -> None:
     assert first.running.checkpoints.unsigned_count == 0
 
 
+@pytest.mark.long
 def test_obsolete_checkpoint_download_does_not_block_fetching_entries() -> None:
     # Regression: no entries were requested for over a minute, while the peer kept asking for a
     # checkpoint that nobody had any more.

@@ -52,6 +52,7 @@ def test_seals_agree_and_entries_finalize_after_any_faults() -> None:
     assert tally["seals"] > 12 and tally["forks proven"] and tally["crashes"], tally
 
 
+@pytest.mark.long
 def test_wiped_witness_votes_again_if_the_quorum_needs_all_witnesses() -> None:
     # Regression: it waited for a quorum of replies, but a fork had left too few other witnesses.
     cluster = cluster_of(5, seed=1, witnesses=4)

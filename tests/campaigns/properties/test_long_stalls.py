@@ -63,6 +63,7 @@ def seconds_until_final(seed: int, kind: str, *, minutes: int) -> float:
     return cluster.now - back_s
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "kind"), [(54, "cut off together"), (18, "cut off together"), (73, "cut off alone")]
 )

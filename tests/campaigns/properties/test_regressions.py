@@ -74,6 +74,7 @@ def test_memory_corruption_is_detected_after_the_clock_steps_back() -> None:
     assert statuses == ["claimed", "healed"]
 
 
+@pytest.mark.long
 def test_only_correct_peer_among_equivocators_repairs_its_corrupt_book() -> None:
     # With no second correct peer, the final checks ran before any roots were compared.
     steps = (

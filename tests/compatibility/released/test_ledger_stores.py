@@ -74,6 +74,7 @@ async def rejection(peer: gb.Peer, symbol: str, *, quantity: int) -> str | None:
     return placed.order.reason
 
 
+@pytest.mark.long
 @virtual_time
 @each_release
 async def test_stored_ledger_grows_and_reaches_a_newcomer(release: Path, tmp_path: Path) -> None:

@@ -47,6 +47,7 @@ def test_http_responses_keep_their_status_and_error_name(path: Path) -> None:
             assert current_http_api()[name].get(part) == released.get(part), name
 
 
+@pytest.mark.long
 @releases("http_api.json")
 def test_http_responses_and_stream_messages_keep_their_keys(path: Path) -> None:
     released, current = (
@@ -57,6 +58,7 @@ def test_http_responses_and_stream_messages_keep_their_keys(path: Path) -> None:
     assert not lines, "\n".join(lines)
 
 
+@pytest.mark.long
 @releases("metrics.json")
 def test_metrics_keep_their_names_types_and_labels(path: Path) -> None:
     for name, released in json.loads(path.read_text()).items():
@@ -68,12 +70,14 @@ def test_metrics_keep_their_names_types_and_labels(path: Path) -> None:
             assert not missing, f"{name} no longer has {label} = {missing}"
 
 
+@pytest.mark.long
 def test_json_snapshot_covers_every_prompt_command() -> None:
     """The JSON of a command that ``printed.py`` omits would be unprotected in the next release."""
     commands = {name for name in current_surface() if name.startswith("> ")}
     assert commands - current_printed().keys() == {"> quit"}
 
 
+@pytest.mark.long
 def test_http_snapshot_covers_every_route() -> None:
     """The responses of a route that ``http_api.py`` omits would be unprotected."""
     names = current_http_api()

@@ -69,6 +69,7 @@ async def test_witness_of_a_continued_network_upgrades_its_archive(
     assert json.loads(command("audit", released.store, "--json"))["sound"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("alice_store", ["ends-at-listing/alice.db.gz", "listed.db.gz"])
 @pytest.mark.parametrize("folder", ENDINGS, ids=named)
 async def test_witnesses_upgrade_after_a_listing_by_the_old_version(

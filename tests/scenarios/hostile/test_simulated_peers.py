@@ -150,6 +150,7 @@ def test_protocol_violation_disconnects_only_its_sender(offence: str) -> None:
     harness.check_honest_peers_unaffected()
 
 
+@pytest.mark.long
 def test_vote_of_former_witness_does_not_count_towards_quorum() -> None:
     harness = Harness()
     harness.cluster.equivocate(BYZANTINE)

@@ -203,6 +203,7 @@ def test_first_seal_is_plain_if_a_needed_witness_is_not_ready() -> None:
     assert not cluster.peers[0].upgrade.is_active
 
 
+@pytest.mark.long
 def test_activation_needs_a_quorum_of_ready_witnesses() -> None:
     cluster = LateCluster()
     cluster.make_ready([0, 1])
@@ -291,6 +292,7 @@ def test_false_claim_of_upgrade_readiness_delays_only_a_few_seals() -> None:
     cluster.run_until_active(30)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("adversary", repeated(range(4)))
 def test_upgrade_completes_despite_a_proposal_with_a_false_digest(
     adversary: int,

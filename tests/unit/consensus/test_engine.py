@@ -35,6 +35,7 @@ def test_restarted_witness_votes_although_head_check_replies_were_lost() -> None
     assert [peer.replica.oldest_unsealed_ms() for peer in cluster.correct_peers] == [None] * 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [2, 20])
 def test_witnesses_form_full_mesh_even_if_it_exceeds_target_link_count(seed: int) -> None:
     # Seed 2: a witness receives the last address when it already has enough links. Seed 20: nobody

@@ -41,6 +41,7 @@ def order_states(cluster: Cluster, nth: int = 0) -> set[tuple[str, bool]]:
     return {(status.state, status.final) for status in statuses if status}
 
 
+@pytest.mark.long
 def test_order_expiry_is_tentative_until_one_empty_seal_finalizes_it() -> None:
     cluster = quoting(1)
     cluster.run_for(0.9)

@@ -56,6 +56,7 @@ def test_orders_finalize_within_milliseconds_at_zero_latency(count):
     assert sum(place(cluster) for _ in range(50)) < 0.7
 
 
+@pytest.mark.long
 def test_sequential_orders_finalize_quickly_while_one_witness_is_offline():
     cluster = members(link=INSTANT, store_delay=(0, 0))
     cluster.crash(3)
@@ -70,6 +71,7 @@ def test_single_order_finalizes_in_four_message_delays():
         assert place(cluster) < 4 * 0.055 + 0.01
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("authors", repeated([[0], [0, 1, 2], [0, 1, 2, 3]]), ids=str)
 def test_authors_that_wait_for_each_seal_wait_for_no_timer(authors):
     cluster = members(link=LAN, store_delay=(0, 0), config=gb.GossipConfig(requests_per_s=30))

@@ -136,6 +136,7 @@ def test_recent_seal_does_not_make_a_crashed_witness_look_online():
         cluster.peers[0].place(limit(), deadline=8)
 
 
+@pytest.mark.long
 def test_stall_is_reported_again_when_new_cause_persists():
     cluster = cluster_of(3, witnesses=3, settled_s=3)
     cluster.crash(2)

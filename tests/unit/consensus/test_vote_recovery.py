@@ -22,6 +22,7 @@ def claims_later_seals(compare, recipient):
     return compare._replace(seal_number=compare.seal_number + 1_000)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("witnesses", "quorum"), QUORUMS)
 def test_witness_that_rejoins_does_not_take_the_network_for_new(witnesses, quorum):
     club = Club(witnesses, witnesses=witnesses, quorum=quorum)
@@ -46,6 +47,7 @@ def test_new_network_starts_with_a_quorum_and_without_any_option():
     club.peers[A].place(ORDER, deadline=4)
 
 
+@pytest.mark.long
 def test_member_with_a_seal_keeps_empty_witnesses_from_taking_the_network_for_new():
     club = Club(
         5, witnesses=4, link=lambda *ends: gb.Link(latency=(0.1, 0.1) if 4 in ends else (0, 0))
@@ -120,6 +122,7 @@ def test_votes_of_a_witness_refute_its_false_seal_number():
     club.peers[A].place(ORDER, deadline=5)
 
 
+@pytest.mark.long
 def test_stall_names_the_remedy_for_a_witness_that_first_starts_late():
     club = Club(4, witnesses=4)
     club.crash(Z)

@@ -94,6 +94,7 @@ def test_partition_yields_two_books_that_converge_after_healing() -> None:
     assert 0 < found["caught_up_s"] < 5 and 0 < found["equal_s"] < 1
 
 
+@pytest.mark.long
 def test_traffic_measures_are_consistent_with_each_other() -> None:
     found = measured(peers=3, load={"lead_s": 1.0, "seconds": 3.0})
     assert 0.97 < found["first_bytes"] / found["entry_bytes"] < 1.1  # some are in flight
@@ -374,6 +375,7 @@ def test_slow_adds_to_measured_delays() -> None:
     assert measured(peers=2, follow=1, at=at, **delays)["all_s"] == [0.051]
 
 
+@pytest.mark.long
 def test_end_of_a_run_is_sampled_whatever_the_resolution() -> None:
     load = {"seconds": 0.5, "orders_per_s": 0.0}
     found = measured(peers=2, load=load, watch=["roots"], sample_s=0.4)
@@ -385,11 +387,13 @@ def test_followed_order_before_the_latest_event_is_not_counted_as_late() -> None
     assert found["worst_s"] > 2 and found["late_share"] == 0
 
 
+@pytest.mark.long
 def test_traffic_is_measured_while_the_first_peer_is_down() -> None:
     load, at = {"lead_s": 0.2, "seconds": 0.5}, [{"s": 0, "do": "crash", "count": 2}]
     assert measured(peers=3, load=load, at=at, watch=["pauses"])["entry_bytes"] > 0
 
 
+@pytest.mark.long
 def test_work_is_unavailable_once_a_peer_has_lost_its_counters() -> None:
     found = measured(peers=2, load={"seconds": 0.2}, at=[{"s": 0.1, "do": "crash"}], watch=["work"])
     assert found["checks_per_order"] is found["cpu_ms_per_s"] is None

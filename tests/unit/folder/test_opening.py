@@ -152,6 +152,7 @@ async def test_invalid_call_creates_nothing(call, error):
     assert not os.listdir() and NOWHERE[-12:] not in str(raised.value)
 
 
+@pytest.mark.long
 @pytest.mark.trio
 async def test_failed_starts_leave_the_folder_usable():
     with pytest.raises(KeyError):
@@ -168,6 +169,7 @@ async def test_failed_starts_leave_the_folder_usable():
     assert await key_of(start()) == ann.peer_id != await key_of(start("eve"))
 
 
+@pytest.mark.long
 @pytest.mark.trio
 async def test_founder_signs_nothing_from_a_copy_or_a_lost_store(caplog):
     await key_of(start())

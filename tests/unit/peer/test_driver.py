@@ -171,6 +171,7 @@ async def test_signature_verification_blocks_neither_submitting_nor_closing() ->
     assert alice.entry_count == 1, "the late result is discarded"
 
 
+@pytest.mark.long
 @real_time
 async def test_forged_entry_in_a_batch_disconnects_only_its_sender() -> None:
     """The forged log arrives first. An honest peer sends the real log later."""

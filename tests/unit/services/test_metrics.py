@@ -157,6 +157,7 @@ async def test_unavailable_address_raises_usage_error(
                 pass
 
 
+@pytest.mark.long
 @real_time
 async def test_port_is_closed_when_the_with_block_ends() -> None:
     async with linked_peers(1) as (alice,):
@@ -166,6 +167,7 @@ async def test_port_is_closed_when_the_with_block_ends() -> None:
             await scrape(address)
 
 
+@pytest.mark.long
 @real_time
 async def test_busy_peer_is_reported_as_down_without_blocking_the_scrape(
     monkeypatch: pytest.MonkeyPatch,
@@ -297,6 +299,7 @@ async def test_health_endpoint_returns_a_status_code_and_the_problems() -> None:
         assert await ask("HEAD") == (503, None)
 
 
+@pytest.mark.long
 @real_time
 async def test_peer_with_a_warning_stays_healthy() -> None:
     async with (

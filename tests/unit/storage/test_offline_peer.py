@@ -79,6 +79,7 @@ def test_seal_without_quorum_is_not_final(votes: int) -> None:
     assert [entry.id for entry in peer.replica.merged_entries()] == ids[:2]
 
 
+@pytest.mark.long
 def test_stored_peer_matches_running_peer() -> None:
     cluster = cluster_of(5, seed=2, witnesses=4)
     trade(cluster, 40, at=[0, 1, 2, 3, 4])

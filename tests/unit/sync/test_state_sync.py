@@ -273,6 +273,7 @@ def tamper(
     peer.outgoing = may_send
 
 
+@pytest.mark.long
 def test_forged_chunk_is_rejected_and_fetched_from_another_peer() -> None:
     cluster = pruned_cluster()
     for adversary in (1, 2):

@@ -98,6 +98,7 @@ def test_spare_programs_option_prevents_loss_of_store_and_key(
     assert entry_counts == [0, entries_at_restart]
 
 
+@pytest.mark.long
 def test_peer_catches_up_by_state_sync_after_long_absence():
     steps = Begin(Absence(2)), Submit(0, (limit("sell"), limit("buy")))
     peers = converged_peers(schedule_of(*steps))
@@ -106,6 +107,7 @@ def test_peer_catches_up_by_state_sync_after_long_absence():
     assert peers[0].genesis.checkpoint_every == 256
 
 
+@pytest.mark.long
 def test_program_gets_its_result_and_position_after_state_sync():
     seen = []
 
@@ -120,6 +122,7 @@ def test_program_gets_its_result_and_position_after_state_sync():
     assert seen == ["filled", 1, []]
 
 
+@pytest.mark.long
 def test_check_callback_receives_joined_peers_but_not_removed_ones():
     steps = Begin(Join()), Begin(Admission(4, witness=True)), RunFor(2000), Submit(4, (limit(),))
     peers = converged_peers(schedule_of(*steps, RunFor(1000)))

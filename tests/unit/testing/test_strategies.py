@@ -90,6 +90,7 @@ def test_default_schedules_end_every_fault_and_protect_program_peers():
         assert not state.open_faults and schedule.spare_programs
 
 
+@pytest.mark.long
 def test_drawn_listings_add_a_market_or_make_its_tick_and_lot_size_finer():
     revision_counts = Counter()
     for schedule in drawn(25, witnesses=4, faults=["listing"], max_episodes=4, orders=False):
@@ -138,6 +139,7 @@ def test_schedules_contain_overlapping_faults(kinds, inner, outer):
     assert overlaps(find(strategy, overlaps, settings=settings(SEARCH, phases=[Phase.generate])))
 
 
+@pytest.mark.long
 def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
     schedules = drawn(10, faults=["absence", "membership", "listing"])
     assert not any(schedule.faults for schedule in schedules)
@@ -162,6 +164,7 @@ def test_some_schedules_open_with_a_full_disk_at_all_peers():
     assert any(full <= set(schedule.steps[:5]) for schedule in drawn(100, orders=False))
 
 
+@pytest.mark.long
 def test_schedules_without_orders_have_only_faults_and_pauses():
     kinds = {type(step) for schedule in drawn(15, orders=False) for step in schedule.steps}
     assert kinds == {Begin, End, RunFor}

@@ -96,6 +96,7 @@ async def test_fills_before_and_during_a_crash_are_shown_once(store):
     assert cluster.timeline.counts[1].fills == 2
 
 
+@pytest.mark.long
 def test_timeline_reports_the_trades_that_state_sync_skips():
     trade = Submit(0, (order("sell", 7),)), Submit(1, (order("buy", 7),))
     timeline = testing.run_programs(schedule_of(Begin(Absence(2)), *trade), GENESIS, {2: idle})
@@ -104,6 +105,7 @@ def test_timeline_reports_the_trades_that_state_sync_skips():
     ]
 
 
+@pytest.mark.long
 def test_tracing_does_not_change_the_run(monkeypatch):
     def observations():
         seen = []

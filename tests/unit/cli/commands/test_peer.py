@@ -126,6 +126,7 @@ def opening(**options: Any) -> Any:
     return gb.open_peer(GENESIS, keypair(1), transport=gb.MemoryNetwork().transport(), **options)
 
 
+@pytest.mark.long
 @real_time
 async def test_sighup_stops_peer_unless_handled() -> None:
     async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
@@ -206,6 +207,7 @@ async def test_garbage_collector_is_frozen_after_startup() -> None:
 # ------------------------------------------------------------------ services
 
 
+@pytest.mark.long
 @real_time
 async def test_web_token_is_shown_only_on_request(tmp_path: Path) -> None:
     store = str(tmp_path / "alice.db")

@@ -17,6 +17,7 @@ from gossipbook.cli.common.capacity import config_for, reserve_descriptors
 from gossipbook.services.health import problems
 
 
+@pytest.mark.long
 @virtual_time
 async def test_refusal_at_the_link_limit_is_logged_once_by_each_peer(caplog):
     caplog.set_level(logging.WARNING, "gossipbook.links")

@@ -146,6 +146,7 @@ def test_store_keeps_its_format_unless_every_service_starts(
         assert connection.execute("PRAGMA user_version").fetchone() == (6 if fails else 7,)
 
 
+@pytest.mark.long
 def test_all_listeners_are_ready_before_systemd_is_notified(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -228,6 +229,7 @@ def test_web_options_reach_the_server(start: Start, monkeypatch: pytest.MonkeyPa
     assert given == {"allowed_hosts": (), "allowed_origins": (), "private": False}
 
 
+@pytest.mark.long
 def test_demo_with_port_in_use_gives_one_line_error(taken_port: int) -> None:
     call = ["demo", "--web", "--peers", "5", "--loss", "0", "--latency", "0", "0"]
     result = CliRunner().invoke(gossipbook, [*call, "--web-port", str(taken_port)])

@@ -122,6 +122,7 @@ def test_recorded_rollbacks_match_the_scenarios_count(played):
     assert outcome["trades_taken_back"] > 0
 
 
+@pytest.mark.long
 def test_equal_books_are_labelled_with_the_same_letter(played):
     scenario, recorder, _, _ = played
     cut, healed = scenario.fault_events[0], scenario.fault_events[1]
@@ -133,6 +134,7 @@ def test_equal_books_are_labelled_with_the_same_letter(played):
     assert len({peer.root for peer in recorder.cluster.correct_peers}) == 1
 
 
+@pytest.mark.long
 def test_last_frame_shows_each_peers_best_prices_and_final_trades(played):
     _, recorder, outcome, _ = played
     views, sides = list(recorder.view_table), list(recorder.side_table)
@@ -146,6 +148,7 @@ def test_last_frame_shows_each_peers_best_prices_and_final_trades(played):
     assert recorder.counts[0].values[-1] == (outcome["trades"], outcome["trades"])
 
 
+@pytest.mark.long
 def test_recorded_gossip_path_reaches_every_peer_from_the_author(played):
     _, recorder, _, _ = played
     at_ms, author, *hops = recorder.paths()[0]
@@ -182,6 +185,7 @@ def test_recording_lasts_32_seconds_unless_there_are_too_many_orders(orders, las
 # ---------------------------------------------------------------- the page
 
 
+@pytest.mark.long
 def test_names_and_symbols_are_escaped(played):
     scenario, recorder, outcome, _ = played
     names = [f"{MARKUP}{index}" for index in range(6)]
@@ -196,6 +200,7 @@ def test_names_and_symbols_are_escaped(played):
     assert any(names[4] in chapter["title"] for chapter in page.recording["chapters"])
 
 
+@pytest.mark.long
 def test_content_security_policy_allows_only_inline_script_and_style(played):
     scenario, recorder, outcome, _ = played
     text = make_page(scenario, recorder, outcome, names="abcdef", command="")
@@ -216,6 +221,7 @@ def test_docs_page_has_the_current_script_and_style():
         assert shown.text_of(tag) == template.text_of(tag)
 
 
+@pytest.mark.long
 def test_captions_describe_the_faults_with_numbers_from_the_run(played):
     scenario, recorder, outcome, _ = played
     names = ["Ann", "Ben", "Cleo", "Dan", "Eve", "Fay"]
@@ -236,6 +242,7 @@ def test_captions_describe_the_faults_with_numbers_from_the_run(played):
     assert [chapter["peer"] for chapter in chapters] == [4, 4, 4, 5, 1, 1, 2, 4]
 
 
+@pytest.mark.long
 def test_last_caption_reports_a_failure(played):
     scenario, recorder, outcome, _ = played
     failed = outcome | {"failure": "peer 3 holds no fork proof"}

@@ -68,6 +68,7 @@ async def test_connection_is_closed_if_its_second_request_stays_incomplete(
     assert data.split()[1] == status and data.endswith(b"}")
 
 
+@pytest.mark.long
 @real_time
 async def test_streams_outlast_the_request_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     follow = PeerSubject._follow

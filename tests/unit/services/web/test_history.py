@@ -42,6 +42,7 @@ def signed(page: Any) -> list[str]:
     return [{"buy": "+", "sell": "-"}[fill["side"]] + fill["quantity"] for fill in page["fills"]]
 
 
+@pytest.mark.long
 async def test_routes_for_fills_position_and_ledger_agree_on_the_trades() -> None:
     async with gb.open_peers(CO_OP, 2, witnesses=1) as (alice, bob), api_of(alice) as api:
         alice.names |= {alice.peer_id: "alice", bob.peer_id: "bob"}
