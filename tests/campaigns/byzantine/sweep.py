@@ -2,7 +2,7 @@
 
 A rule has an effect only if the liar sends its message. So each field belongs to a *stage*, a case
 that provokes the message. A run applies several rules, each to another message. The cases are
-divided into *shards* of a few seconds, one for each test.
+divided into *shards*, one for each test.
 """
 
 from dataclasses import replace
@@ -35,10 +35,10 @@ from gossipbook.log.seal import MAX_LOGS, MAX_PROOFS
 
 ROLES = ("witness", "member")
 RULES_PER_RUN = 8
-FIELDS_PER_SHARD = 20
-RETRIES = 36
-"""How many other seeds are tried for a field that its first runs have left unchanged. The liar
-sends some fields only if it leads a certain seal, which it does in one of eight tries.
+FIELDS_PER_SHARD = 50
+ATTEMPTS = 100
+"""How many runs may leave a field unchanged. The liar sends some fields only if it leads a certain
+seal, which it does in one of eight runs.
 """
 
 CLAIM_OTHER_HEADS = Rule("News.heads.*.head_id", "random")
@@ -96,23 +96,22 @@ def field_shards():
 
 def play_fields(paths):
     """Play each mutation of these fields of one stage, in both roles, and yield the outcomes."""
-    unchanged = dict.fromkeys(paths)
-
-    def record(outcome):
-        for rule in outcome.changed:
-            unchanged.pop(rule.path, None)
-        return outcome
-
     for role in ROLES:
-        possible = [path for path in paths if role == "witness" or not FIELDS[path].needs_witness]
-        for rules in _packed(possible):
-            yield record(play(staged(rules, role)))
-    for path, attempt in product(paths, range(1, RETRIES + 1)):
-        if path in unchanged:
-            mutations = mutations_of(path)
-            rule = Rule(path, mutations[attempt // 2 % len(mutations)])
-            role = "witness" if FIELDS[path].needs_witness else ROLES[attempt % 2]
-            yield record(play(staged([rule], role, attempt)))
+        rules = [Rule(path, mutation) for path in paths for mutation in mutations_of(path)]
+        for group in _packed(rules, role):
+            yield play(staged(group, role))
+
+
+def play_until_changed(paths):
+    """Play one mutation of each of these fields of one stage, and yield the outcomes. A field that
+    stays unchanged is tried again, with the other role and the next mutations.
+    """
+    for attempt, role in zip(range(ATTEMPTS), cycle(ROLES)):
+        rules = [_nth_rule(path, crc32(path.encode()) + attempt // 2) for path in paths]
+        for group in _packed(rules, role):
+            yield (outcome := play(staged(group, role, attempt)))
+            changed = {rule.path for rule in outcome.changed}
+            paths = [path for path in paths if path not in changed]
 
 
 def staged(rules, role, attempt=0):
@@ -122,10 +121,17 @@ def staged(rules, role, attempt=0):
     return Case(seed, replace(case.world, liar=role), (*case.rules, *rules), case.acts)
 
 
-def _packed(paths):
-    """Return all rules for these fields, in groups that change each message in one way at most."""
+def _nth_rule(path, number):
+    mutations = mutations_of(path)
+    return Rule(path, mutations[number % len(mutations)])
+
+
+def _packed(rules, role):
+    """Return the rules that a role can apply, in groups that change each message in one way."""
     groups = []
-    for rule in [Rule(path, mutation) for path in paths for mutation in mutations_of(path)]:
+    for rule in rules:
+        if FIELDS[rule.path].needs_witness and role != "witness":
+            continue
         for group in groups:
             roots = [root_of(other.path) for other in group]
             if len(group) < RULES_PER_RUN and root_of(rule.path) not in roots:

@@ -2,7 +2,7 @@
 
 import pytest
 from campaigns.byzantine.scenario import play
-from campaigns.byzantine.sweep import act_shards, field_shards, play_fields
+from campaigns.byzantine.sweep import act_shards, field_shards, play_fields, play_until_changed
 from support.repetition import soak_except
 
 pytestmark = pytest.mark.long
@@ -17,8 +17,6 @@ ACTS_IN_CI = (
     "levels, witness",
     "long runs, member",
     "lost stores, witness",
-    "misstatements, witness",
-    "twins, witness",
 )
 
 
@@ -26,7 +24,7 @@ ACTS_IN_CI = (
 def test_each_field_is_mutated_and_the_guarantees_hold(shard):
     paths = FIELD_SHARDS[shard]
     changed = set()
-    for outcome in play_fields(paths):
+    for outcome in play_until_changed(paths):
         outcome.check()
         changed.update(rule.path for rule in outcome.changed)
     unchanged = [path for path in paths if path not in changed]
@@ -34,6 +32,13 @@ def test_each_field_is_mutated_and_the_guarantees_hold(shard):
         f"no run changed {unchanged}: give these fields a stage in sweep.py in which the liar "
         "sends them, or list them in EXEMPT in fields.py with a reason"
     )
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("shard", FIELD_SHARDS)
+def test_guarantees_hold_under_every_mutation_in_both_roles(shard):
+    for outcome in play_fields(FIELD_SHARDS[shard]):
+        outcome.check()
 
 
 @pytest.mark.parametrize("shard", soak_except(ACT_SHARDS, *ACTS_IN_CI))
