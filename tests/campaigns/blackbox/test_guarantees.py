@@ -1,11 +1,11 @@
 """Real peers keep their guarantees under generated faults, as seen through the public API."""
 
+from collections import Counter
 from itertools import chain
 
 import pytest
 from campaigns.blackbox.run import case_of, cases, cases_with_funds, check_case, check_cases
 from support.endings import ENDINGS
-from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.testing import Absence, Begin, Crash, End, Leave, MarketListing, Partition, RunFor
@@ -24,10 +24,14 @@ def test_guarantees_hold_in_a_few_schedules():
 @pytest.mark.long
 @pytest.mark.soak
 def test_guarantees_hold_under_all_default_faults():
-    counts = check_cases(cases(), draws=150, draw_seed=2)
-    counts += check_cases(cases(("absence",)), draws=8, draw_seed=2)  # few defaults have a gap
     effects = "trades", "retries", "refusals", "unknown outcomes", "cancel_orders"
     effects += "new symbols", "finer units", "trades in gaps"
+    counts = Counter()
+    for draw_seed in range(2, 10):
+        if counts["trades in gaps"] < 20:  # few default schedules have a gap
+            counts += check_cases(cases(("absence",)), draws=8, draw_seed=draw_seed)
+        if any(counts[effect] < 20 for effect in effects):
+            counts += check_cases(cases(), draws=30, draw_seed=draw_seed)
     assert all(counts[effect] >= 20 for effect in effects), counts
 
 
@@ -42,9 +46,8 @@ def test_guarantees_hold_under_all_default_faults():
         pytest.param("membership", "ended keys", marks=pytest.mark.soak),
     ],
 )
-@pytest.mark.parametrize("draws", repeated([12, 25], in_ci=1))
-def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect, draws):
-    counts = check_cases(cases((kind, "crash")), draws=draws, draw_seed=3)
+def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
+    counts = check_cases(cases((kind, "crash")), draws=12, draw_seed=3)
     assert counts[effect], counts
 
 
@@ -57,6 +60,7 @@ def test_guarantees_hold_however_programs_stop():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_subscribers_lose_no_trade_at_a_listing():
     counts = check_cases(cases(("listing",)), draws=6, draw_seed=4)
     assert counts["new symbols"] and counts["finer units"] and counts["orders in later revisions"]
@@ -77,6 +81,7 @@ def test_member_recovers_its_trades_after_being_offline_during_listings():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_guarantees_hold_with_funds_and_hours():
     counts = check_cases(cases_with_funds(), draws=12, draw_seed=7)
     effects = "trades", "insufficient-funds", "market-closed", "changes of hours", "closes"

@@ -28,7 +28,7 @@ from support.repetition import repeated
         ("checkpointing", 83),
         pytest.param("repairing", 79, marks=pytest.mark.soak),
         pytest.param("pruning", 131, marks=pytest.mark.soak),
-        ("returning", 29),
+        ("returning", 101),
         pytest.param("joining", 41, marks=pytest.mark.soak),
     ],
 )

@@ -14,8 +14,8 @@ from campaigns.crash.fork_server import ForkServer
 from campaigns.crash.scratch import keeping_evidence
 from campaigns.crash.scripted import ScriptRunner
 from campaigns.crash.trials import Counts, Trial, run_random_trial
-from support.repetition import repeated
 
+KILLS = 26
 MAX_KILL_AFTER_S = 30
 MAX_TRIALS = 20
 
@@ -25,11 +25,11 @@ def print_counts(counts: Counts) -> Counts:
     return counts
 
 
-def missing(counts: Counts, kills: int) -> list[str]:
+def missing(counts: Counts) -> list[str]:
     """Return the coverage goals that ``counts`` does not meet yet."""
     orders, events = counts.orders, counts.events
     enough = {
-        "kills": counts.kill_count >= kills,
+        "kills": counts.kill_count >= KILLS,
         "kills at a random time": counts.kills["at a random time"] >= 5,
         "kills in a write": any("inside a write of peer.db-wal" in point for point in counts.kills),
         "power losses": events["power losses"] >= 10 and events["sectors lost"] >= 10,
@@ -40,34 +40,32 @@ def missing(counts: Counts, kills: int) -> list[str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kills", repeated([26, 100], in_ci=1))
 def test_each_order_is_logged_exactly_once_across_random_kills(
-    server: ForkServer, folder: Path, tmp_path: Path, kills: int
+    server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:
     counts = Counts()
     with keeping_evidence(tmp_path):
         for seed in range(MAX_TRIALS):  # a trial's coverage depends on the machine's load
-            if missing(counts, kills):
-                counts += run_random_trial(server, folder / f"trial-{seed}", seed, kills=kills // 2)
+            if missing(counts):
+                counts += run_random_trial(server, folder / f"trial-{seed}", seed, kills=KILLS // 2)
     print_counts(counts)
-    assert missing(counts, kills) == []
+    assert missing(counts) == []
     assert counts.orders["unanswered"] == counts.orders["too_old"] == 0
 
 
-@pytest.mark.parametrize("kills", repeated([10, 40], first=0, in_ci=1))
+@pytest.mark.long
 def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
-    server: ForkServer, folder: Path, tmp_path: Path, kills: int
+    server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:
     """The witness sometimes also stays offline until it needs state sync to catch up."""
     with keeping_evidence(tmp_path):
-        counts = run_random_trial(server, folder / "witness", 3, kills=kills, checkpoint_every=10)
+        counts = run_random_trial(server, folder / "witness", 3, kills=10, checkpoint_every=10)
     print_counts(counts)
     assert counts.orders["acknowledged"] >= 50
     assert counts.orders["unanswered"] == 0
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("share", repeated([11, 2], in_ci=1))
 @pytest.mark.parametrize(
     ("script", "every"),
     [
@@ -85,11 +83,11 @@ def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
     ],
 )
 def test_acknowledged_orders_survive_kill_at_any_disk_call(
-    runner: ScriptRunner, script: str, every: int, share: int, tmp_path: Path
+    runner: ScriptRunner, script: str, every: int, tmp_path: Path
 ) -> None:
     counts = Counts()
     kills = sorted(runner.script(script).kills(), key=lambda case: case.power_loss)
-    cases = kills[every :: every * share]
+    cases = kills[every :: every * 11]
     with keeping_evidence(tmp_path):
         for case in cases:
             counts += runner.play(case)

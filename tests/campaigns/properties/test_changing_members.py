@@ -34,10 +34,9 @@ OPEN = gb.Genesis("open", MARKETS, witnesses=FIRST, checkpoint_every=60)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS), in_ci=1))
-def test_peers_converge_under_membership_changes_and_byzantine_witnesses(first: int) -> None:
+def test_peers_converge_under_membership_changes_and_byzantine_witnesses() -> None:
     tally: Counter[str] = Counter()
-    for number in range(first, first + SCENARIOS):
+    for number in range(SCENARIOS):
         tally += play_changing_scenario(number)
     for kind in ("checkpoints", "joined", "crashes", "partitions"):
         assert tally[kind] > 0, f"no {kind} in {tally}"

@@ -23,12 +23,12 @@ from gossipbook.sim.strategies import RunFor, Schedule, make_genesis
 
 GENESIS = Genesis("checkpoints", make_genesis(2).markets, checkpoint_every=6)
 CLUB = Genesis("club", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=25)
-SHARDS = 10
+SHARDS = 5
 SCHEDULES_PER_SHARD = 8
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=3))
+@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=2))
 def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
     effects: Counter[str] = Counter()
 

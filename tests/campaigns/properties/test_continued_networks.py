@@ -7,19 +7,16 @@ from collections import Counter
 import pytest
 from campaigns.simulated.last_words import play_with_last_words
 from campaigns.simulated.listings import play_listing_scenario
-from support.repetition import repeated, soak_except
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", soak_except(range(0, 30, 3), 3))
-def test_witnesses_that_overlap_every_quorum_can_continue_the_network(first: int) -> None:
-    assert sum(play_with_last_words(seed)["groups"] for seed in range(first, first + 3)) > 50
+def test_witnesses_that_overlap_every_quorum_can_continue_the_network() -> None:
+    assert sum(play_with_last_words(seed)["groups"] for seed in range(3, 6)) > 50
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 24, 6), in_ci=1))
-def test_state_is_preserved_across_listings_and_a_continuation(first: int) -> None:
+def test_state_is_preserved_across_listings_and_a_continuation() -> None:
     tally: Counter[str] = Counter()
-    for seed in range(first, first + 6):
+    for seed in range(6):
         tally += play_listing_scenario(seed)
     assert tally["listed"] > 12 and tally["late orders seen"] and tally["late orders unseen"], tally

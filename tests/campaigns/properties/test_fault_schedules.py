@@ -2,7 +2,7 @@
 they also agree on all seals, and everything soon becomes final.
 
 The correct state is that of the reference model, which replays the merged log once, and it includes
-every receipt. Each shard also asserts that its faults took effect, so it cannot pass vacuously.
+every receipt. The test also asserts that its faults took effect, so it cannot pass vacuously.
 """
 
 from collections import Counter
@@ -15,25 +15,18 @@ from campaigns.simulated.schedules import (
     play_and_check,
     play_drawn,
 )
-from support.repetition import repeated
+from support.repetition import soak_except
 
 from gossipbook.sim.strategies import Schedule, make_genesis
 
-SHARDS = 6
-SCHEDULES_PER_SHARD = 100
+SCHEDULES = 100
 
 GENESIS = make_genesis(2)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("witnesses", "shard"),
-    repeated(
-        [(count, shard) for shard in range(SHARDS) for count in ((4,) if shard % 10 else (0, 4))],
-        in_ci=2,
-    ),
-)
-def test_fault_schedules_converge_to_the_reference_books(witnesses: int, shard: int) -> None:
+@pytest.mark.parametrize("witnesses", soak_except([0, 4], 0))
+def test_fault_schedules_converge_to_the_reference_books(witnesses: int) -> None:
     effects: Counter[str] = Counter()
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
@@ -41,7 +34,8 @@ def test_fault_schedules_converge_to_the_reference_books(witnesses: int, shard: 
         run = play_and_check(schedule, GENESIS, cluster_seed, witnesses=witnesses)
         effects.update(count_fault_effects(run))
 
-    play_drawn(play, draws=shard, count=SCHEDULES_PER_SHARD)
-    assert effects["schedules"] >= SCHEDULES_PER_SHARD
+    play_drawn(play, draws=0, count=SCHEDULES)
+    assert effects["schedules"] >= SCHEDULES
     assert (effects["seals"] > 0) == (witnesses > 0)
     assert missing_effects(effects) == [], f"some faults had no effect: {effects}"
+    assert effects["runs with failed writes"] >= 3 and effects["runs with lost entries"] >= 5

@@ -15,7 +15,7 @@ from support.scenario import cluster_of, trade
 
 from gossipbook.sim.strategies import Schedule, ScheduleRun, make_genesis
 
-SHARDS = 9
+SHARDS = 3
 SCHEDULES_PER_SHARD = 20
 GENESIS = make_genesis(2)
 

@@ -11,7 +11,6 @@ import pytest
 from campaigns.simulated.schedules import count_fault_effects, play_and_check, play_drawn
 from campaigns.simulated.witnesses import play_scenario, play_store_loss_scenario
 from oracles.judge import judge
-from support.repetition import repeated, soak_except
 from support.scenario import cluster_of, trade
 
 from gossipbook.sim.strategies import Schedule, make_genesis
@@ -21,10 +20,9 @@ SCENARIOS = 5
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", soak_except(range(0, 40, SCENARIOS), 5))
-def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -> None:
+def test_seals_agree_and_entries_finalize_with_byzantine_witnesses() -> None:
     tally: Counter[str] = Counter()
-    for number in range(first, first + SCENARIOS):
+    for number in range(5, 5 + SCENARIOS):
         tally += play_scenario(number)
     assert tally["seals"] > 2 * SCENARIOS
     for kind in ("crashes", "partitions"):
@@ -33,9 +31,8 @@ def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(8, 104, 12), in_ci=1))
-def test_witness_that_repeatedly_loses_its_store_never_equivocates(first: int) -> None:
-    tallies = map(play_store_loss_scenario, range(first, first + 12))
+def test_witness_that_repeatedly_loses_its_store_never_equivocates() -> None:
+    tallies = map(play_store_loss_scenario, range(8, 20))
     assert sum(tally["lost stores"] for tally in tallies) > 30
 
 

@@ -29,7 +29,7 @@ from gossipbook.sync.checkpoints import Checkpoints
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [1, 2, pytest.param(1039, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seed", [1, 2, 1039])
 def test_ledger_and_positions_agree_with_a_replay_of_the_logs(seed: int) -> None:
     assert play_ledger_scenario(seed)["trades"] > 0
 
@@ -38,13 +38,14 @@ def test_ledger_and_positions_agree_with_a_replay_of_the_logs(seed: int) -> None
 @pytest.mark.soak
 def test_ledger_and_positions_agree_with_a_log_replay_under_all_faults() -> None:
     tally: Counter[str] = Counter()
-    for seed in range(24):
-        tally += play_ledger_scenario(seed)
     expected = (
         "new symbols", "revisions", "commands in older units", "late activations", "state syncs",
         "blocks served", "Remove", "Replace", "lost stores", "memory corruptions",
         "acts of FalseUpgrades", "acts of FalseBlocks", "acts of RevisionGuesser",
     )  # fmt: skip
+    for seed in range(24):
+        if not all(tally[kind] for kind in expected):
+            tally += play_ledger_scenario(seed)
     assert [kind for kind in expected if not tally[kind]] == []
 
 

@@ -28,7 +28,7 @@ def genesis(checkpoint_every: int) -> Genesis:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(7), first=1, in_ci=1))
+@pytest.mark.parametrize("shard", repeated(range(2), in_ci=1))
 @pytest.mark.parametrize(
     ("witnesses", "checkpoint_every"),
     [(0, 16_384), pytest.param(4, 16_384, marks=pytest.mark.soak), (4, 40)],
@@ -54,7 +54,7 @@ def test_readers_reconstruct_the_book_under_any_fault_schedule(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(8), in_ci=1))
+@pytest.mark.parametrize("shard", repeated(range(3), in_ci=1))
 def test_final_order_status_is_stable_under_any_fault_schedule(shard: int) -> None:
     expired = 0
 

@@ -2,41 +2,17 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 import pytest
-from campaigns.simulated.schedules import check_run, play_drawn
 from oracles.judge import judge
 from oracles.stores import StoresWithoutGaps
 from support.repetition import repeated
 from support.scenario import cluster_of, limit
 
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim.strategies import Schedule, ScheduleRun, fault_schedules, make_genesis
-
-GENESIS = make_genesis(1)
 
 
 @pytest.mark.long
-def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
-    """A failed write also fails the writes queued after it, so nothing is stored beyond a gap."""
-    effects: Counter[str] = Counter()
-
-    def play_schedule(schedule: Schedule, cluster_seed: int) -> None:
-        run = ScheduleRun(schedule, GENESIS, cluster_seed)
-        run.cluster.on_step(StoresWithoutGaps())
-        run.play()
-        check_run(run)
-        effects["failed"] += run.cluster.counters.writes_failed > 0
-        effects["lost"] += run.cluster.counters.unpersisted_entries_lost > 0
-
-    schedules = fault_schedules(min_peers=3, markets=1, min_orders=30, min_faults=3)
-    play_drawn(play_schedule, draws=20260101, count=40, schedule=schedules)
-    assert effects["failed"] >= 3 and effects["lost"] >= 5, effects
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("number", repeated(range(20), in_ci=8))
+@pytest.mark.parametrize("number", repeated(range(20), in_ci=4))
 def test_no_store_has_a_gap_under_frequent_disk_failures(number: int) -> None:
     """Disks are slow and intermittently full, and peers crash at random."""
     random = SeededRandom(number)

@@ -13,6 +13,7 @@ from oracles.exemptions import (
 )
 from oracles.judge import judge, watch
 from oracles.receipts import missing_receipts
+from oracles.stores import StoresWithoutGaps
 
 from gossipbook.genesis import Genesis
 from gossipbook.peer_view import PeerView, Receipt
@@ -89,6 +90,8 @@ def play_and_check(
     """Run a schedule, and raise if an invariant fails during or after it."""
     run = ScheduleRun(schedule, genesis, cluster_seed, witnesses=min(witnesses, schedule.peers))
     watch(run.cluster)
+    if not witnesses:  # with them, stores are pruned
+        run.cluster.on_step(StoresWithoutGaps())
     run.play()
     check_run(run)
     if witnesses:
@@ -192,6 +195,8 @@ def count_fault_effects(run: ScheduleRun) -> Counter[str]:
             "messages cut": counters.messages_cut,
             "unpersisted entries lost": counters.unpersisted_entries_lost,
             "writes failed": counters.writes_failed,
+            "runs with failed writes": counters.writes_failed > 0,
+            "runs with lost entries": counters.unpersisted_entries_lost > 0,
             "crashes": counters.crashes,
             "commands undone": run.tally["undone"],
             "entries held back": run.tally["held back"],
