@@ -8,6 +8,10 @@ DEMO   := $(VENV)/.demo-installed
 STAMP  := $(VENV)/.installed
 PIP    := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
+# Some tests wait, so three workers keep two cores busy. With 0, pytest runs in one process.
+WORKERS  ?= 3
+PARALLEL := -n $(WORKERS) --dist worksteal
+
 # pip installs the versions that are known to work, and builds with them.
 CONSTRAINTS ?= constraints.txt
 export PIP_CONSTRAINT = $(CONSTRAINTS)
@@ -16,7 +20,7 @@ export PIP_BUILD_CONSTRAINT = $(CONSTRAINTS)
 # Tests start hundreds of interpreters. Without cached bytecode, each would compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-long latest lowest constraints check check-js bench docs release-check mutants soak soak-tests soak-crash soak-network soak-year fuzz setup clean
+.PHONY: help demo test test-long latest lowest constraints check check-js bench docs release-check mutants soak soak-tests power soak-crash soak-network soak-year fuzz setup clean
 .DEFAULT_GOAL := help
 
 help:  ## list the targets
@@ -45,10 +49,10 @@ demo: $(DEMO)  ## watch peers trade through a partition, a crash and a Byzantine
 	@$(BIN)/gossipbook demo
 
 test: $(STAMP)  ## the tests (under two minutes on two cores)
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m "not long"
+	$(BIN)/python -m pytest -q $(PARALLEL) -m "not long"
 
 test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processes, benchmarks, docs, the page in a browser
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m "long and not soak"
+	$(BIN)/python -m pytest -q $(PARALLEL) -m "long and not soak"
 
 $(VENV)/.long-installed: $(STAMP)
 	@$(PIP) --editable '.[browser,dataframes,dask,openapi]'
@@ -74,7 +78,7 @@ lowest:  ## the tests with the lowest versions that pyproject.toml allows, in .v
 	.venv-lowest/bin/uv pip uninstall --quiet --python .venv-lowest anyio trio
 	$(LOWEST) --editable .
 	.venv-lowest/bin/python tests/support/floors.py cli lan metrics testing
-	.venv-lowest/bin/python -m pytest -q -n 3 --dist worksteal -m "not long" \
+	.venv-lowest/bin/python -m pytest -q $(PARALLEL) -m "not long" \
 	  tests/unit/folder tests/unit/peer tests/unit/transport tests/unit/storage tests/unit/testing tests/unit/services/test_lan.py \
 	  tests/unit/cli/prompt/test_control_socket.py tests/unit/cli/prompt/test_pipe.py tests/unit/cli/prompt/test_line_editor.py
 
@@ -103,17 +107,20 @@ $(VENV)/.docs-installed: $(STAMP)
 	@$(PIP) --editable '.[docs]'
 	@touch $@
 
-release-check: $(VENV)/.long-installed  ## all that CI omits: other versions, mutants, fuzzing, short soaks; resumable
+release-check: $(VENV)/.long-installed $(VENV)/.docs-installed $(VENV)/.fuzz-installed  ## all that CI omits: other versions, mutants, fuzzing, short soaks; resumable
 	VENV=$(VENV) .ci/release-check
 
 mutants: $(VENV)/.long-installed  ## check that the tests of CI kill the sampled mutants of the core; resumable
 	$(BIN)/python -m tests.mutants
 
-soak: $(STAMP)  ## every campaign that runs in one process, by the hour; resumable (SOAK_HOURS=1 SOAK_ONLY=)
-	$(BIN)/python -m tests.campaigns $(or $(SOAK_ONLY),in-process) --minutes $$($(BIN)/python -c 'print(60 * $(or $(SOAK_HOURS),1))')
+soak: $(STAMP)  ## every campaign that runs in one process, by the hour; resumable (SOAK_HOURS=1 SOAK_ONLY= SOAK_SIZE=)
+	$(BIN)/python -m tests.campaigns $(or $(SOAK_ONLY),in-process) $(SOAK_SIZE:%=--size %) --minutes $$($(BIN)/python -c 'print(60 * $(or $(SOAK_HOURS),1))')
 
-soak-tests: $(VENV)/.long-installed  ## the further seeds and statistical tests for which CI has no time (SOAK_TESTS=)
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m soak $(SOAK_TESTS)
+soak-tests: $(VENV)/.long-installed  ## the further seeds and cases for which CI has no time (SOAK_TESTS=)
+	$(BIN)/python -m pytest -q $(PARALLEL) -m "soak and not power" $(SOAK_TESTS)
+
+power: $(STAMP)  ## how often the test kit finds planted bugs, with ten seeds each
+	$(BIN)/python -m pytest -q $(PARALLEL) -m power tests/unit/testing
 
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
 	$(BIN)/python -m tests.campaigns crash --count $(or $(CRASH_KILLS),1000)
@@ -125,8 +132,8 @@ soak-network: $(STAMP)  ## five peer processes trade while links fail and proces
 soak-year: $(STAMP)  ## peers trade while disks, keys and clocks fail, and are repaired as their errors advise (YEAR_MINUTES=60)
 	$(BIN)/python -m tests.campaigns year --minutes $(or $(YEAR_MINUTES),60)
 
-fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000)
-	$(BIN)/python -m tests.campaigns fuzz --only $(or $(FUZZ_TARGET),all) --count $(or $(FUZZ_INPUTS),1000000)
+fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000 FUZZ_MINUTES=)
+	$(BIN)/python -m tests.campaigns fuzz --only $(or $(FUZZ_TARGET),all) --count $(or $(FUZZ_INPUTS),1000000) $(FUZZ_MINUTES:%=--minutes %)
 
 $(VENV)/.fuzz-installed: $(STAMP)
 	@$(PIP) --editable '.[fuzz]'

@@ -43,6 +43,10 @@ bindings.crypto_core_ed25519_is_valid_point = lru_cache(bindings.crypto_core_ed2
 gc.set_threshold(50_000, 20, 100)
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "power: a soak test that rates the test kit (make power)")
+
+
 def pytest_collection_finish() -> None:
     gc.freeze()
 

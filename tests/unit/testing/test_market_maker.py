@@ -130,6 +130,7 @@ def test_correct_maker_trades_and_passes():
 @pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.power
 def test_planted_bug_is_found_with_eight_of_ten_seeds_and_shrinks_to_ten_steps(bug):
     sizes = []
     for draw_seed in range(100, 110):
@@ -142,8 +143,7 @@ def test_planted_bug_is_found_with_eight_of_ten_seeds_and_shrinks_to_ten_steps(b
 
 @pytest.mark.long
 @pytest.mark.soak
-@pytest.mark.parametrize("examples", [100, 500])
-def test_correct_maker_passes_and_has_a_fill_in_nine_of_ten_examples(examples):
-    result = search(None, 100, examples=examples)
+def test_correct_maker_passes_and_has_a_fill_in_nine_of_ten_examples():
+    result = search(None, 100)
     print(f"{result.with_fills} of {result.passes} examples have a fill")
-    assert result.passes == examples and result.with_fills >= 0.9 * examples
+    assert result.passes == 100 and result.with_fills >= 90

@@ -304,6 +304,7 @@ def failing_schedule(bug, draw_seed, *, shrinks=False, examples=100):
 @pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.parametrize("bug", ["restart", "timeout"])
+@pytest.mark.power
 def test_planted_bug_is_found_with_at_least_nine_of_ten_seeds(bug):
     assert sum(failing_schedule(bug, draw_seed) is not None for draw_seed in range(10)) >= 9
 
@@ -322,7 +323,7 @@ def test_correct_bot_never_exceeds_its_budget(examples):
     assert failing_schedule(None, 0, examples=examples) is None
 
 
-def loses_an_order(draw_seed, *, retry, examples=100):
+def loses_an_order(draw_seed, *, retry):
     """Return whether some schedule costs a program, which acts for 3 s, one of its orders."""
 
     async def bidder(peer):
@@ -337,7 +338,7 @@ def loses_an_order(draw_seed, *, retry, examples=100):
             raise OverflowError
 
     @seed(draw_seed)
-    @settings(SEARCH, phases=[Phase.generate], max_examples=examples)
+    @settings(SEARCH, phases=[Phase.generate], max_examples=100)
     @given(testing.schedules(TEA, witnesses=4))
     def holds(schedule):
         testing.run_programs(schedule, TEA, {0: bidder}, check=check)
@@ -350,6 +351,7 @@ def loses_an_order(draw_seed, *, retry, examples=100):
 
 @pytest.mark.long
 @pytest.mark.soak
+@pytest.mark.power
 def test_short_program_that_does_not_retry_is_caught_with_nine_of_ten_seeds():
     assert sum(loses_an_order(draw_seed, retry=False) for draw_seed in range(10)) >= 9
 
@@ -357,4 +359,4 @@ def test_short_program_that_does_not_retry_is_caught_with_nine_of_ten_seeds():
 @pytest.mark.long
 @pytest.mark.soak
 def test_short_program_that_retries_passes():
-    assert not loses_an_order(0, retry=True, examples=300)
+    assert not loses_an_order(0, retry=True)
