@@ -132,8 +132,8 @@ soak-network: $(STAMP)  ## five peer processes trade while links fail and proces
 soak-year: $(STAMP)  ## peers trade while disks, keys and clocks fail, and are repaired as their errors advise (YEAR_MINUTES=60)
 	$(BIN)/python -m tests.campaigns year --minutes $(or $(YEAR_MINUTES),60)
 
-fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000 FUZZ_MINUTES=)
-	$(BIN)/python -m tests.campaigns fuzz --only $(or $(FUZZ_TARGET),all) --count $(or $(FUZZ_INPUTS),1000000) $(FUZZ_MINUTES:%=--minutes %)
+fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000)
+	$(BIN)/python -m tests.campaigns fuzz --only $(or $(FUZZ_TARGET),all) --count $(or $(FUZZ_INPUTS),1000000)
 
 $(VENV)/.fuzz-installed: $(STAMP)
 	@$(PIP) --editable '.[fuzz]'

@@ -523,7 +523,7 @@ TARGETS: dict[str, Target] = {
     "missed": Target(ledger_targets.missed, 512, 20),
     "revisions": Target(ledger_targets.revisions, 256, 10),
     "salvage": Target(ledger_targets.salvage, 512, 10),
-    "protocol": Target(protocol, 512, 50),
+    "protocol": Target(protocol, 512, 10),  # each input runs two peers until they converge
 }
 """The fuzz targets by name."""
 
