@@ -49,6 +49,7 @@ from bench.worlds._rivals import measure_rival
 
 OURS = "gossipbook"
 IDLE_ROLES = "none", "member", "witness"
+LINKING_S = 4
 STALL_WARNING = "no trade becomes final"
 
 SETTINGS: dict[str, Any] = {
@@ -61,6 +62,8 @@ SETTINGS: dict[str, Any] = {
     "coalesce": True,  # whether requests may share an entry; if not, each has ``batch`` orders
     "subscribers": False,  # whether each trading peer has a subscriber that reads every update
     "idle": "none",  # a further peer that runs but never trades: "member" or "witness"
+    "guests": 0,  # if any, they replace the peers: one of them trades, and a founder is the witness
+    "listening": True,  # whether the guests listen
     "flood": {"seconds": 0.0},
     "steady": {"orders_per_s": 200.0, "seconds": 0.0},
 }
@@ -74,9 +77,14 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         raise gb.UsageError(f"idle = {settings['idle']!r}; use one of {', '.join(IDLE_ROLES)}")
     if settings["idle"] != "none" and settings["system"] != OURS:
         raise gb.UsageError(f"{settings['system']} has no idle peers; set idle = 'none'")
+    is_flood = settings["idle"] == "none" and not settings["steady.seconds"]
+    if settings["guests"] and not (is_flood and settings["system"] == OURS and settings["durable"]):
+        raise gb.UsageError("guests run only a durable flood of gossipbook; set guests = 0")
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         if settings["system"] == OURS:
-            return trio.run(_measure, settings, seed, Path(name))
+            return trio.run(
+                _measure_class if settings["guests"] else _measure, settings, seed, Path(name)
+            )
         if settings["system"] == "floor":
             return trio.run(measure_floor, settings, seed, Path(name))
         return trio.run(measure_rival, settings, Path(name))
@@ -106,6 +114,24 @@ async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measure
         return measures
 
 
+async def _measure_class(settings: dict[str, Any], seed: int, folder: Path) -> Measures:
+    """Run the closed loop at one guest, and count the CPU time of all peers."""
+    names = [f"peer-{number}" for number in range(settings["guests"] + 1)]
+    members = [keypair_of(name).peer_id for name in names]
+    genesis = gb.Genesis("bench class", [MARKET], members=members, witnesses=members[-1:])
+    async with open_processes(folder, genesis) as processes:
+        *guests, founder = peers = await gather([partial(processes.start, name) for name in names])
+        address = (await founder.ask("open", listen="127.0.0.1:0"))["address"]
+        listen = "127.0.0.1:0" if settings["listening"] else None
+        await ask_all(guests, "open", listen=listen, bootstrap=[address])
+        await trio.sleep(LINKING_S)
+        await guests[0].ask("submit", count=4, until_final=True)  # to warm up
+        if settings["subscribers"]:
+            await ask_all(peers[1:], "start_reading")
+        await wait_until_converged(peers)
+        return await _flood(peers, settings | {"peers": 1}, seed)
+
+
 async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> Measures:
     """Measure the rate of final orders, the request latency, and the CPU and memory cost."""
     traders = peers[: settings["peers"]]
@@ -118,6 +144,9 @@ async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> M
     )
     measures, after = flood_measures(load, answers), await wait_until_converged(peers)
     assert after[0]["commands"] - before[0]["commands"] == measures["orders"]
+    if settings["guests"]:
+        cpu_s = sum(end["cpu_s"] - start["cpu_s"] for start, end in zip(before, after, strict=True))
+        measures["cpu_us_per_order"] = 1e6 * cpu_s / (measures["orders"] * len(peers))
     if settings["subscribers"]:
         await _wait_until_subscribers_agree(traders)
     return measures | {"peak_mb": max(answer["peak_memory_bytes"] for answer in after) / 1e6}

@@ -162,6 +162,9 @@ MEASURES = {
     "example_cpu_s": Caption("CPU time per example", "s"),
     "example_faults": Caption("faults per example"),
     "examples_hash": Caption("examples"),
+    # A class
+    "final_p95_s": Caption("time to finality, p95", "s"),
+    "overtaken": Caption("orders overtaken", "%"),
     # NAT and slow links
     "nat_final_s": Caption("time to finality, NAT", "s"),
     "mesh_final_s": Caption("time to finality, full mesh", "s"),

@@ -62,6 +62,7 @@ class Network:
     ) -> None:
         self.links = links
         self.partition = NO_PARTITION
+        self.advertise = True  # whether peers behind NAT give an address when they dial
         self.message_hooks: list[Callable[[SentMessage], object]] = []
         self._listeners: dict[Address, SimulatedPeer] = {}
         self._peers = peers
@@ -194,7 +195,7 @@ class Network:
         near, far = connection.ends
         peer.connections[near.link] = connection
         target.connections[far.link] = connection
-        own_address = address_of(peer.index)
+        own_address = address_of(peer.index) if peer.dialable or self.advertise else None
         for local, remote, remote_address in ((far, near, own_address), (near, far, address)):
             remote_id, process = self._peers[remote.peer].peer_id, remote.incarnation.to_bytes(8)
             up = gossip.LinkUp(

@@ -15,7 +15,9 @@ def trade_at(price):
 class Club(gb.sim.Cluster):
     """A closed network of ``peers`` members, of which the first are the ``witnesses``."""
 
-    def __init__(self, peers, *, witnesses, seed=1, link=None, dialable=None, **terms):
+    def __init__(
+        self, peers, *, witnesses, seed=1, link=None, dialable=None, advertise=True, **terms
+    ):
         self._lies = {}
         keys = [gb.Keypair.from_seed(bytes([number + 1]) * 32) for number in range(peers)]
         ids = [key.peer_id for key in keys]
@@ -23,7 +25,7 @@ class Club(gb.sim.Cluster):
         genesis = gb.Genesis(
             "club", [gb.Market("TEA")], members, witnesses=ids[:witnesses], **terms
         )
-        options = {"link": link} if link else {}
+        options = {"link": link, "advertise": advertise}
         super().__init__(
             genesis, peers=peers, keypairs=keys, seed=seed, dialable=dialable, **options
         )

@@ -17,7 +17,7 @@ MUTATIONS = {
 """The mutations for each shape of field. ``liar.py`` applies those of a whole message."""
 
 FLAGS = {
-    "Ping.token": ("KNOWS_LEVEL", "WANTS_LEVEL", "ONE_LINK", "CORRECTED_CLOCK"),
+    "Ping.token": ("KNOWS_LEVEL", "WANTS_LEVEL", "ONE_LINK", "CORRECTED_CLOCK", "DIRECT_SEALS"),
     "Pong.token": ("ONE_LINK", "CORRECTED_CLOCK"),
 }
 """Further mutations of the fields with capabilities. Each inverts the flag of its name."""

@@ -53,7 +53,7 @@ def missing_effects(effects: Counter[str]) -> list[str]:
 
 
 def play_schedules(seed: int, *, size: int = 100) -> Counter[str]:
-    """Play ``size`` schedules, half of them with witnesses. A failing one is shrunk."""
+    """Play ``size`` schedules, with no, one or four witnesses. A failing one is shrunk."""
     effects: Counter[str] = Counter()
 
     def play(schedule: Schedule, cluster_seed: int, witnesses: int) -> None:
@@ -61,7 +61,7 @@ def play_schedules(seed: int, *, size: int = 100) -> Counter[str]:
         run = play_and_check(schedule, make_genesis(2), cluster_seed, witnesses=witnesses)
         effects.update(count_fault_effects(run))
 
-    play_drawn(play, draws=seed, count=size, witnesses=st.sampled_from((0, 4)))
+    play_drawn(play, draws=seed, count=size, witnesses=st.sampled_from((0, 1, 4)))
     return effects
 
 

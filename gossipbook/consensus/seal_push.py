@@ -1,0 +1,109 @@
+"""Seal push: decides to which links a peer sends a seal that it has just committed.
+
+The witnesses of a seal send it to all their other links. Any other peer forwards it, but skips the
+links that announce ``Capability.DIRECT_SEALS``, unless the seal has an entry of theirs: an author
+is waiting for it, and keeps every path.
+
+A peer announces that flag while it is linked to a witness. If a seal then comes late, whether
+through loss, congestion or malice, it withdraws the flag for a while, and all its links forward
+seals to it again. A sole witness, whose uplink may be the cause, then sends each seal to only a few
+such peers, and leaves the others to gossip. The flag speaks only of its sender, so a false
+one delays nobody else.
+"""
+
+from gossipbook.consensus.seal_exchange import SealExchange
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.component import Component, Context
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.peering import Peering
+from gossipbook.log.seal import Seal
+
+LATE_US = 40_000
+"""A seal is late if it is older than this, which allows for two commits, plus a round trip to the
+nearest witness. Several witnesses get two more round trips, for their votes.
+"""
+
+FALLBACK_US = 10_000_000
+"""For this long after a late seal, a peer wants the seals from all links."""
+
+SHED_US = 500_000
+"""The longest time for which a sole witness leaves a link without a new seal."""
+
+
+class SealPush(Component):
+    """Chooses the receivers of each new seal, and announces whether we need forwarded ones."""
+
+    def __init__(self, context: Context, *, peering: Peering, exchange: SealExchange) -> None:
+        super().__init__(context)
+        self._exchange = exchange
+        self._peering = peering
+        self._direct_since_ms: int | None = None
+        self._fallback_ends_us = 0
+        self._pushed_us = -SHED_US
+        self._shed_links: list[Link] = []
+        self._outbox.add_timer("shed seals", self._serve_shed)
+        peering.ping_callbacks.append(lambda _: self._announce())
+        peering.link_lost_callbacks.append(lambda _: self._announce())
+
+    def push(self, seal: Seal) -> None:
+        """Send our latest seal to the links that need it. The others are presumed to have it."""
+        self._check_delay(seal)
+        deciders, authors = self._replica.sealed.deciders, {log.author for log in seal.logs}
+        links = [
+            link
+            for link in self._peering.links.values()
+            if link.seal_number == seal.number - 1 and link.peer_id not in deciders
+        ]
+        others = [link for link in links if link.peer_id not in authors]
+        if self._own_id not in deciders:
+            skipped = [link for link in others if link.has(Capability.DIRECT_SEALS)]
+        else:
+            skipped = self._shed(others) if len(deciders) == 1 else []
+        for link in skipped:
+            self._exchange.skip_latest(link)
+        for link in sorted(links, key=lambda link: link.peer_id not in authors):
+            if link.seal_number < seal.number:
+                self._exchange.send_latest(link)
+
+    def _shed(self, links: list[Link]) -> list[Link]:
+        """Under load, return all but a few of the links that have fallen back to gossip."""
+        fallen_back = [
+            link
+            for link in links
+            if link.has(Capability.KNOWS_LEVEL)  # release 0.5 never announces the flag
+            and not link.has(Capability.DIRECT_SEALS | Capability.ONE_LINK)
+        ]
+        is_busy = self._outbox.now_us < self._pushed_us + SHED_US
+        self._pushed_us = self._outbox.now_us
+        self._shed_links = fallen_back[self._config.fanout :] if is_busy else []
+        if self._shed_links:
+            self._outbox.after("shed seals", SHED_US)
+        return self._shed_links
+
+    def _serve_shed(self) -> None:
+        """Send the latest seal to the skipped links, whose other links may not have had it."""
+        for link in self._shed_links:
+            if link.id in self._peering.links:
+                self._exchange.send_latest(link)
+
+    def _check_delay(self, seal: Seal) -> None:
+        """Fall back to all links if this seal came late, although we relied on the witnesses."""
+        if self._direct_since_ms is None or seal.time_ms < self._direct_since_ms:
+            return
+        trips_us = [link.clock.round_trip_us for link in self._peering.witness_links()]
+        age_us = (self._outbox.local_ms - seal.time_ms) * 1_000
+        trips = 1 if len(self._replica.sealed.deciders) == 1 else 3
+        if age_us > LATE_US + trips * min(trips_us, default=0):
+            self._fallback_ends_us = self._outbox.now_us + FALLBACK_US
+        self._announce()
+
+    def _announce(self) -> None:
+        peering = self._peering
+        is_direct = (
+            not peering.fellow_witnesses
+            and self._outbox.now_us >= self._fallback_ends_us
+            and bool(peering.witness_links())
+        )
+        if is_direct != (self._direct_since_ms is not None) and not peering.has_left:
+            self._direct_since_ms = self._outbox.local_ms if is_direct else None
+            peering.announce(Capability.DIRECT_SEALS, is_direct, at_once=not is_direct)
