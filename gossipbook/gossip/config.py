@@ -169,7 +169,9 @@ class GossipConfig:
 
     # Liveness
     ping_us: int = 1_000_000
-    """The interval between pings, which check a link's liveness and measure its clock offset."""
+    """The interval between pings, which check a link's liveness and measure its clock offset.
+    Between idle peers, pings and anti-entropy rounds slow down to one in 10 s.
+    """
     phi_threshold_milli: int = 3_000
     """The suspicion level (phi, in thousandths) at which the phi accrual failure detector closes a
     silent link. At 3,000, one in 1,000 silences of a live link is mistaken for a failure. If a

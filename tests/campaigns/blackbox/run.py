@@ -72,6 +72,8 @@ GOVERNED_FAULTS = ("lost_store", "membership", "absence", "listing", "clock")
 """The rare faults that bear on the level and its rules."""
 
 TRADING_AFTER_STEPS_S = 3.0
+IDLE_S = 20
+"""Long enough for the links of a new network to rest."""
 
 SETTINGS = settings(
     deadline=None,
@@ -99,6 +101,7 @@ class Case(NamedTuple):
     grants_s: float | None = None
     """The time at which the witnesses approve several changes of the first market at once."""
     governance: Governance | None = None
+    trading_begins_s: float = 0
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -144,6 +147,15 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
         )
     )
     return _draw_case(draw, schedule)
+
+
+@st.composite
+def idle_cases(draw) -> Case:
+    """Draw a case whose steps begin in an idle network. The traders begin then, or later."""
+    case = draw(cases() | cases(behind_nat=True))
+    steps = testing.RunFor(IDLE_S * 1_000), *case.schedule.steps
+    begins_s = IDLE_S + draw(st.sampled_from((0, 2, 8)))
+    return case._replace(schedule=replace(case.schedule, steps=steps), trading_begins_s=begins_s)
 
 
 def _draw_case(draw, schedule: testing.Schedule) -> Case:
@@ -211,7 +223,8 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
     """Check ``size`` cases. ``check_case(Case(...))`` reproduces one that fails."""
-    return check_cases(cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
+    strategy = st.one_of(cases(), cases(), idle_cases())
+    return check_cases(strategy, draws=size, draw_seed=seed, shrinks=bool(shrink))
 
 
 def play_cases_with_funds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
@@ -259,8 +272,8 @@ def check_case(case: Case) -> Counter[str]:
     schedule = case.schedule
     history = _empty_history(schedule)
     indices = range(max(1, schedule.peers - 1))
-    programs = {index: partial(_program, case, history, index) for index in indices}
     counts = Counter(type(fault).__name__ for fault in schedule.faults)
+    programs = {index: partial(_program, case, history, counts, index) for index in indices}
     counts["wipes"] = sum(getattr(fault, "store", "") == "lost" for fault in schedule.faults)
 
     listings = [
@@ -326,7 +339,9 @@ def _empty_history(schedule: testing.Schedule) -> History:
     return History(faults_s, trading_ends_s=time_s + TRADING_AFTER_STEPS_S)
 
 
-async def _program(case: Case, history: History, index: int, peer: gb.Peer) -> None:
+async def _program(
+    case: Case, history: History, counts: Counter[str], index: int, peer: gb.Peer
+) -> None:
     history.running[peer.peer_id] = peer
     subscribes = index != 1
     async with trio.open_nursery() as nursery:
@@ -339,6 +354,9 @@ async def _program(case: Case, history: History, index: int, peer: gb.Peer) -> N
                 nursery.start_soon(watch_closes, peer, history, market.symbol)
         nursery.start_soon(lower_funds, peer, history, case.lowerings_s)
         nursery.start_soon(grant_funds, peer, history, case.grants_s)
+        if (wait_s := case.trading_begins_s - history.elapsed_s()) > 0:
+            await trio.sleep(wait_s)
+            counts["idle links"] += sum(link.is_idle_sent for link in peer.running.links)
         await Trader(peer, history).run()
 
 

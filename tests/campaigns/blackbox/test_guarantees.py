@@ -4,7 +4,14 @@ from collections import Counter
 from itertools import chain
 
 import pytest
-from campaigns.blackbox.run import case_of, cases, cases_with_funds, check_case, check_cases
+from campaigns.blackbox.run import (
+    case_of,
+    cases,
+    cases_with_funds,
+    check_case,
+    check_cases,
+    idle_cases,
+)
 from support.endings import ENDINGS
 
 import gossipbook as gb
@@ -49,6 +56,12 @@ def test_guarantees_hold_under_all_default_faults():
 def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
     counts = check_cases(cases((kind, "crash")), draws=12, draw_seed=3)
     assert counts[effect], counts
+
+
+@pytest.mark.long
+def test_guarantees_hold_when_faults_strike_an_idle_network():
+    counts = check_cases(idle_cases(), draws=4, draw_seed=5, shrinks=False)
+    assert counts["idle links"] and counts["trades"], counts
 
 
 @pytest.mark.long

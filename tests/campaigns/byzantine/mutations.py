@@ -17,7 +17,14 @@ MUTATIONS = {
 """The mutations for each shape of field. ``liar.py`` applies those of a whole message."""
 
 FLAGS = {
-    "Ping.token": ("KNOWS_LEVEL", "WANTS_LEVEL", "ONE_LINK", "CORRECTED_CLOCK", "DIRECT_SEALS"),
+    "Ping.token": (
+        "KNOWS_LEVEL",
+        "WANTS_LEVEL",
+        "ONE_LINK",
+        "CORRECTED_CLOCK",
+        "IDLE",
+        "DIRECT_SEALS",
+    ),
     "Pong.token": ("ONE_LINK", "CORRECTED_CLOCK"),
 }
 """Further mutations of the fields with capabilities. Each inverts the flag of its name."""

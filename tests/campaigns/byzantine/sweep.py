@@ -246,6 +246,8 @@ def _levels():
 def _long_runs():
     for rule in (Rule("Peers.peers.*.0", "random"), Rule("Votes", "volunteer"), *CLAIMS[:2]):
         yield Case(0, World(idle_s=70, lifts_bans=False), (rule,))
+    for rule in (Rule("Ping.token", "IDLE"), Rule("Pong", "withhold", since="idle")):
+        yield Case(0, World(idle_s=25), (rule,))
 
 
 def act_shards():
