@@ -853,3 +853,35 @@ def test_backup_copy_is_synced_before_the_original_file_changes(
     opened(path)
     copies = ["sync peer.db.damaged-1", "sync peer.db.damaged-1-wal"]
     assert steps == [*copies, folder, "rename peer.db.mended", folder]
+
+
+def rows_changed_by(write: Write, file: LogFile) -> int:
+    before = file._connection.total_changes
+    file.append(write)
+    return file._connection.total_changes - before
+
+
+def test_rows_that_were_just_committed_are_not_written_again(path: Path) -> None:
+    write = Write(seals=LATER.seals, votes=LATER.votes)
+    with closing(LogFile(path, GENESIS, OWNER)) as file:
+        file.append(write._replace(votes=write.votes[1:]))
+        assert rows_changed_by(write, file) == 1  # the new vote
+        assert rows_changed_by(Write(), file) == 1  # a probe must reach the disk
+        file.append(CONSENSUS_WRITE._replace(votes_from=7))
+        stored = file.read()
+    assert {*stored.votes} == {*write.votes, *CONSENSUS_WRITE.votes}
+    assert stored.votes_from == 7
+
+
+def test_votes_of_a_rolled_back_write_are_stored_by_its_retry(path: Path) -> None:
+    def deny_meta(action: int, table: str, *_: object) -> int:
+        return sqlite3.SQLITE_DENY if table == "meta" else sqlite3.SQLITE_OK
+
+    with closing(LogFile(path, GENESIS, OWNER)) as file:
+        file._connection.set_authorizer(deny_meta)
+        with pytest.raises(sqlite3.Error):
+            file.append(LATER)
+        assert file.roll_back()
+        file._connection.set_authorizer(None)
+        file.append(LATER)
+        assert {*file.read().votes} == {*LATER.votes}
