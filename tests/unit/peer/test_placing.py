@@ -139,6 +139,17 @@ async def test_orders_submitted_during_a_write_share_protocol_steps_and_an_entry
         assert len(steps) < 40
 
 
+async def test_hooks_that_follow_seals_run_only_for_a_new_entry_or_seal(monkeypatch):
+    async with linked_peers(1, genesis=SEALED) as (peer,):
+        await peer.place(limit())
+        calls = []
+        monkeypatch.setattr(peer.running.renewals, "after_step", lambda: calls.append(1))
+        await trio.sleep(3)
+        await peer.place(limit())
+        await trio.sleep(3)
+        assert len(calls) == 2
+
+
 @pytest.mark.parametrize("idle_count", [0, 17, 18, 19])
 async def test_calls_that_one_seal_completes_share_their_next_entry(idle_count):
     """Even if the last of them submits nothing, the others are signed at once."""
