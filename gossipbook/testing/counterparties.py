@@ -76,6 +76,7 @@ class Counterparties:
         self._busy: set[Peer] = set()  # their books do not show their latest order yet
         self._watched: set[Peer] = set()
         self._races: list[RaceProgram] = []
+        self._pending: list[SubmitAtCounterparty | TradeWithProgram] = []
         self._immediate_orders: dict[tuple[str, Side], LimitOrder | MarketOrder] = {}
 
     async def submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
@@ -94,7 +95,9 @@ class Counterparties:
         if isinstance(step, RaceProgram):
             self._races.append(step)
         elif not self._try(step):
-            self._nursery.start_soon(self._retry, step)
+            self._pending.append(step)
+            if len(self._pending) == 1:
+                self._nursery.start_soon(self._retry)
 
     def watch_programs(self) -> None:
         """Intercept the programs' calls of ``submit``. Call this after each start of a peer."""
@@ -102,6 +105,18 @@ class Counterparties:
             if peer not in self._watched:
                 self._watched.add(peer)
                 self._intercept(peer)
+
+    async def wait_until_quiescent(self) -> None:
+        """Wait until no program, pending step or passing of time can change the books."""
+        cluster = self._cluster
+        for host in cluster._running_hosts:
+            await host.wait_for_program()
+        while True:
+            await trio.sleep(POLL_S)
+            if cluster._has_converged() and not any(map(_depends_on_time, cluster.members)):
+                self._play_pending()
+                if not self._busy:
+                    return
 
     async def finish(self) -> None:
         """Drop the pending races, and wait for the submits that are in progress."""
@@ -137,10 +152,21 @@ class Counterparties:
                 self._races[:1] = [replace(race, times=race.times - 1)] if race.times > 1 else []
                 return
 
-    async def _retry(self, step: SubmitAtCounterparty | TradeWithProgram) -> None:
-        await trio.sleep(POLL_S)
-        while not self._try(step):
+    async def _retry(self) -> None:
+        while self._pending:
             await trio.sleep(POLL_S)
+            self._play_pending()
+
+    def _play_pending(self) -> None:
+        """Try the pending steps, oldest first. A step tries every counterparty and target, so once
+        it has failed, the others of its kind would fail too.
+        """
+        failed: set[type] = set()
+        for step in list(self._pending):
+            if type(step) not in failed and self._try(step):
+                self._pending.remove(step)
+            else:
+                failed.add(type(step))
 
     def _try(self, step: SubmitAtCounterparty | TradeWithProgram) -> bool:
         """Play a step at the first counterparty that can, and return whether there was one."""
@@ -214,6 +240,12 @@ class Counterparties:
 async def _submit_commands(peer: Peer, commands: Sequence[Command]) -> None:
     with suppress(GossipbookError):  # caused by an injected fault; the timeline records the error
         await peer.submit(commands)
+
+
+def _depends_on_time(peer: Peer) -> bool:
+    """Return whether a peer cannot sign yet, or has a market with hours or expiring orders."""
+    markets = [peer.replica.market(market.symbol) for market in peer.genesis.markets]
+    return not peer.can_submit or any(market.awaits_expiries for market in markets)
 
 
 def _target_of(command: object) -> Target | None:

@@ -135,10 +135,13 @@ class Host:
 
     async def stop_program(self) -> None:
         """Cancel the program, and wait until it has ended."""
-        process = self._process
-        process.program_scope.cancel()
-        if process.program_ended is not None:
-            await process.program_ended.wait()
+        self._process.program_scope.cancel()
+        await self.wait_for_program()
+
+    async def wait_for_program(self) -> None:
+        """Wait until the program has ended, if one was started."""
+        if self._process.program_ended is not None:
+            await self._process.program_ended.wait()
 
     async def _run_program(self, program: Program, process: _Process, ended: trio.Event) -> None:
         current_program.set(self.index)

@@ -69,7 +69,8 @@ def run_programs(
       faults have ended, the programs have been cancelled, and the peers have converged. The test
       passes only if ``check`` returns None or a true verdict.
     - ``seed``: determines keys, message delays, gossip, the order of trio's tasks and ``random``.
-    - ``grace``: the seconds for which programs keep running once the peers have recovered.
+    - ``grace``: the seconds for which programs keep running once the peers have recovered. It
+      ends early if all programs have returned, and nothing else can change the books.
     - ``deadline``: the virtual seconds allowed for the peers to recover, and again to converge.
     - ``genesis``, ``store`` and the ``options`` (``config``, ``settings``): as for
       ``open_cluster``. If the schedule has an ``Absence``, the checkpoint interval is limited to
@@ -110,7 +111,8 @@ def run_programs(
                 await Player(schedule, cluster, counterparties).play()
                 timeline.add("all faults have ended")
                 await cluster.wait_until_recovered(deadline)
-                await trio.sleep(grace)
+                with trio.move_on_after(grace):
+                    await counterparties.wait_until_quiescent()
             timeline.activity.note_waits()
             await cluster.stop_programs()
             await cluster.wait_until_converged(deadline)

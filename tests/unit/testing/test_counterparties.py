@@ -72,6 +72,12 @@ def test_trade_selects_best_prices_first_and_sweeps_to_a_deeper_order(nth, expec
     assert fills(run(ladder, TradeWithProgram(nth=nth))[0]) == expected
 
 
+def test_all_pending_trades_are_played_after_the_program_has_returned():
+    asks = [limit("sell", price) for price in (11, 12, 13, 14)]
+    peers = run(placing(*asks), *[TradeWithProgram()] * 8)
+    assert len(fills(peers[0])) == 4
+
+
 def test_trade_passes_other_orders_and_cancels_the_counterpartys_own():
     others = Submit(1, (limit("sell", 5, 2),)), Submit(2, (limit("sell", 6, 3),)), RunFor(300)
     peers = run(placing(limit("sell", 7)), *others, TradeWithProgram())

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from datetime import timedelta
 
 import pytest
 import trio
@@ -61,6 +62,21 @@ def test_program_restarts_with_its_peer_and_ends_before_the_final_check():
     steps = RunFor(100), Begin(Crash(1)), End(0), RunFor(100), Begin(Leave(1))
     testing.run_programs(schedule_of(*steps), GENESIS, {1: program}, check=check)
     assert log[-1] == "checked"
+
+
+@pytest.mark.parametrize(
+    ("runs_s", "expires", "ends_s"), [(0, None, 0), (1, None, 1), (0, timedelta(seconds=2), 3)]
+)
+def test_grace_ends_early_only_if_no_program_runs_and_no_order_expires(runs_s, expires, ends_s):
+    async def program(peer):
+        await trio.sleep(runs_s)
+        await peer.submit(gb.LimitOrder("ONE", "buy", price=1, quantity=1, expires=expires))
+
+    def check(peers):
+        assert int(trio.current_time()) == ends_s
+        assert len(peers[0].orders()) == (expires is None)
+
+    testing.run_programs(schedule_of(peers=1), GENESIS, {0: program}, check=check, grace=3)
 
 
 def test_peers_converge_with_a_program_that_never_stops_trading():
