@@ -123,6 +123,23 @@ async def reads_in_stall(count: int, meter: Meter) -> dict[str, float]:
         return {name: await _cost(read, meter, trade) for name, read in reads.items()}
 
 
+async def reads_in_large_network(count: int, meter: Meter) -> dict[str, float]:
+    """Repeated reads with ``count`` named members, and a fifth as many markets. In every other
+    market, an order will expire.
+    """
+    own = KEYS[0].peer_id
+    symbols = [f"M{number}" for number in range(min(count // 5, 1_000))]
+    members = {f"m{number}": gb.Keypair.generate().peer_id for number in range(min(count, 3_000))}
+    genesis = gb.Genesis("large", [_market(), *map(gb.Market, symbols)], members | {"me": own})
+    async with gb.open_peer(genesis, KEYS[0], store=gb.MemoryStore(), alone=True) as peer:
+        order = partial(gb.LimitOrder, side="buy", price=1, quantity=1, expires=timedelta(days=1))
+        receipts = await _submit(peer, [order(symbol) for symbol in (SYMBOL, *symbols[::2])])
+        reads = _reads(peer, receipts[0]) | {"name": lambda: peer.all_names[own]}
+        for name in ("orders", "closed orders", "roots", "statistics"):  # they cover all markets
+            del reads[name]
+        return {name: await _cost(read, meter) for name, read in reads.items()}
+
+
 async def revisions(count: int, meter: Meter) -> dict[str, float]:
     """A market with funds for 100 keys is revised ``count`` times, at a peer with a store file: it
     is halted, reopened, and gets new funds for one key.
@@ -168,6 +185,7 @@ WORKLOADS: dict[str, Workload] = {
     "expiries_times": expiries,
     "expired_reads_times": reads_after_expiries,
     "stalled_reads_times": reads_in_stall,
+    "large_reads_times": reads_in_large_network,
 }
 
 

@@ -133,6 +133,7 @@ MEASURES = {
     "expiries_times": Caption("consecutive expiries", "times"),
     "expired_reads_times": Caption("reads after expiries", "times"),
     "stalled_reads_times": Caption("final reads in a stall", "times"),
+    "large_reads_times": Caption("reads in a large network", "times"),
     "revisions_times": Caption("all revisions", "times"),
     "latest_revision_times": Caption("the latest revision", "times"),
     "revised_store_times": Caption("opening a revised store", "times"),

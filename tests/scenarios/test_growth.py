@@ -46,3 +46,7 @@ def test_reads_do_not_visit_expired_orders(lines) -> None:
 
 def test_final_reads_do_not_visit_tentative_orders(lines) -> None:
     assert not above(1.2, growth.ratios(growth.reads_in_stall, 50, lines))
+
+
+def test_reads_do_not_visit_other_markets(lines) -> None:
+    assert not above(1.02, growth.ratios(growth.reads_in_large_network, 20, lines))

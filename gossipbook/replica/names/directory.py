@@ -8,6 +8,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
+from typing import Any
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis.member_names import composed, name_key
@@ -52,6 +53,36 @@ def _some(candidates: Iterable[str]) -> str:
     return ", ".join(distinct[:MAX_CANDIDATES]) + (f" and {more:,} more" if more > 0 else "")
 
 
+def _as_edit(method: Callable[..., Any]) -> Any:
+    def edit(names: "LocalNames", /, *arguments: Any, **keywords: Any) -> Any:
+        try:
+            return method(names, *arguments, **keywords)
+        finally:
+            names.version = object()
+
+    return edit
+
+
+class LocalNames(dict[PeerId, str]):
+    """A dict whose ``version`` changes with each edit, so that a cache need not compare it all."""
+
+    def __init__(self, *names: Mapping[PeerId, str]) -> None:
+        super().__init__(*names)
+        self.version = object()
+
+    __setitem__ = _as_edit(dict.__setitem__)
+    __delitem__ = _as_edit(dict.__delitem__)
+    __ior__ = _as_edit(dict.__ior__)
+    clear = _as_edit(dict.clear)
+    pop = _as_edit(dict.pop)
+    popitem = _as_edit(dict.popitem)
+    setdefault = _as_edit(dict.setdefault)
+    update = _as_edit(dict.update)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
+
+
 class Directory:
     """An index of the ``shared`` names and of each retired key's successor.
 
@@ -63,7 +94,7 @@ class Directory:
         self._successors = _without_cycles(successors)
         self._keys = _keys_by_member(self._successors)
         # Results by their local names. A peer asks with its own, and with those of the genesis.
-        self._named: deque[tuple[dict[PeerId, str], Mapping[PeerId, str]]] = deque(maxlen=2)
+        self._named: deque[tuple[object, Mapping[PeerId, str]]] = deque(maxlen=2)
 
     def keys_of(self, key: PeerId) -> tuple[PeerId, ...]:
         """Return all keys of the member that has or had ``key``; the latest comes first."""
@@ -71,11 +102,12 @@ class Directory:
 
     def names(self, local: Mapping[PeerId, str]) -> Mapping[PeerId, str]:
         """Return the name of each key that has one. ``local`` names prevail over shared ones."""
+        version = local.version if isinstance(local, LocalNames) else None
         for known, names in self._named:
-            if known == local:
+            if known == (version or local):
                 return names
         names = MappingProxyType(self._with_inherited(self._with_shared(local)))
-        self._named.appendleft((dict(local), names))
+        self._named.appendleft((version or dict(local), names))
         return names
 
     def _with_shared(self, local: Mapping[PeerId, str]) -> dict[PeerId, str]:

@@ -1,5 +1,6 @@
 """Members' keys and names, and finding a member by a typed text."""
 
+import pickle
 from itertools import pairwise
 
 import pytest
@@ -8,7 +9,7 @@ from hypothesis import strategies as st
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.replica.names.directory import Directory, find_member
+from gossipbook.replica.names.directory import Directory, LocalNames, find_member
 
 KEYS = A, B, C, D, E, F = sorted(keypair(number).peer_id for number in range(1, 7))
 
@@ -113,3 +114,34 @@ def test_unknown_or_ambiguous_text_is_refused_with_the_candidates(text, message)
     with pytest.raises(gb.UsageError) as caught:
         find(text)
     assert message in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments"),
+    [
+        ("__setitem__", [A, "anna"]),
+        ("__delitem__", [A]),
+        ("__ior__", [{B: "bob"}]),
+        ("update", [{B: "bob"}]),
+        ("setdefault", [B, "bob"]),
+        ("pop", [A]),
+        ("popitem", []),
+        ("clear", []),
+    ],
+)
+def test_names_follow_each_kind_of_edit(method, arguments):
+    directory, local, model = Directory({}, {}), LocalNames({A: "ann"}), {A: "ann"}
+    before = directory.names(local)
+    assert getattr(local, method)(*arguments) == getattr(model, method)(*arguments)
+    assert directory.names(local) == model != before
+
+
+def test_repeated_lookup_does_not_compare_the_local_names(monkeypatch):
+    directory, local = Directory({}, {}), LocalNames({A: "ann"})
+    monkeypatch.setattr(LocalNames, "__eq__", lambda *_: pytest.fail("compared all names"))
+    assert directory.names(local) is directory.names(local)
+
+
+def test_local_names_are_pickled_as_a_plain_dict():
+    loaded = pickle.loads(pickle.dumps(LocalNames({A: "ann"})))
+    assert type(loaded) is dict and loaded == {A: "ann"}
