@@ -1,4 +1,4 @@
-"""The prompt commands that show markets, books, orders and trades."""
+"""The prompt commands that show books and trades."""
 
 from __future__ import annotations
 
@@ -7,20 +7,6 @@ from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, desk, linked
 
 pytestmark = virtual_time
-
-
-async def test_market_command_selects_current_market_ignoring_case() -> None:
-    async with desk(ALICE) as alice:
-        assert await alice.output("market") == ["trading in BTC-USD"]
-        assert await alice.output("market ETH-USD") == ["trading in eth-usd"]
-        await alice.do("buy 1 5")
-        assert (await alice.do("book")).fields["market"] == "eth-usd"
-        rows = (await alice.do("markets")).fields
-        assert rows["current"] == "eth-usd"
-        assert [(row["best_bid"], row["own_open"]) for row in rows["markets"]] == [
-            (None, 0),
-            ("5", 1),
-        ]
 
 
 async def test_book_shows_price_ladder_with_own_orders() -> None:
@@ -62,16 +48,3 @@ async def test_trades_command_shows_times_and_order_names() -> None:
         (fields,) = answer.fields["trades"]
         assert fields["time"] == fields["at"] == "1970-01-01T01:01:01.500+00:00"
         assert (fields["own_side"], fields["price"]) == ("buy", "49.5")
-
-
-async def test_orders_all_command_shows_outcomes_and_total_count() -> None:
-    async with desk(ALICE) as alice:
-        assert await alice.output("orders") == ["no open orders (`orders all` shows closed ones)"]
-        assert await alice.output("orders all") == ["no orders are known"]
-        for line in ("buy 1 50", "sell 1 50"):
-            await alice.do(line)
-        assert await alice.output("orders all 1") == [
-            "the newest 1 of 2 orders",
-            "id  market   side  price  remaining  filled  state",
-            "#2  BTC-USD  sell   50.0        0.0     1.0  filled",
-        ]

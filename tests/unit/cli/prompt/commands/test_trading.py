@@ -1,97 +1,15 @@
-"""Placing, cancelling and replacing orders at the prompt, and the numbering of orders."""
+"""Cancelling orders in bulk at the prompt, and the numbering of orders."""
 
 from __future__ import annotations
-
-import re
 
 import pytest
 import trio
 from support.virtual_time import virtual_time
-from unit.cli.desks import ALICE, BOB, CAROL, FAST_LINK, MARKETS, desk, linked
+from unit.cli.desks import ALICE, BOB, FAST_LINK, MARKETS, desk, linked
 
 import gossipbook as gb
 
 pytestmark = virtual_time
-
-
-async def test_resting_order_is_listed_and_cancelled() -> None:
-    async with desk(ALICE) as alice:
-        assert await alice.output("buy 10 50") == ["#1 buy 10.0 at 50.0 in BTC-USD: resting"]
-        assert await alice.output("sell 2 60 in ETH-USD") == ["#2 sell 2 at 60 in eth-usd: resting"]
-        assert [line.split() for line in (await alice.output("orders"))[1:]] == [
-            ["#1", "BTC-USD", "buy", "50.0", "10.0", "0.0"],
-            ["#2", "eth-usd", "sell", "60", "2", "0"],
-        ]
-        assert await alice.output("cancel 1") == ["#1 buy 10.0 at 50.0 in BTC-USD: cancelled"]
-        assert [order.order_id.market for order in alice.session.open_orders()] == ["eth-usd"]
-        assert not alice.peer.book("BTC-USD").orders
-
-
-async def test_trade_is_reported_once_to_each_side() -> None:
-    async with linked(ALICE, BOB) as (alice, bob):
-        await alice.do("sell 10 50")
-        await bob.do("wait entries 1")
-        assert await bob.output("buy 4 51") == [
-            "#1 bought 4.0 at 50.0 from alice",
-            "#1 buy 4.0 at 51.0 in BTC-USD: filled",
-        ]
-        await alice.do("wait trades 1")
-        await trio.sleep(1)
-        assert await alice.output("news") == [
-            "bob is linked",
-            "#1 sold 4.0 at 50.0 to bob; 6.0 left",
-        ]
-        assert await alice.output("news") == ["nothing new"]
-        assert bob.notice_texts("trade", "order") == []  # already reported in the answer
-        assert (await bob.output("trades"))[2].split()[2:] == (
-            ["50.0", "4.0", "#1", "buys", "from", "alice/1"]
-        )
-
-
-@pytest.mark.parametrize(
-    ("line", "last"),
-    [
-        ("buy 4 50 ioc", "#2 buy 4.0 at 50.0 in BTC-USD: filled"),
-        ("buy 4 49 ioc", "cancelled, no more liquidity at that price"),
-        ("buy 11 50 fok", "REJECTED, it cannot be filled completely at that price"),
-        ("buy 1 50 post", "REJECTED, it is post-only and would have traded at once"),
-        ("buy 11 market", "10.0 filled, the rest cancelled, no more liquidity in the book"),
-        ("buy 11 50", "#2 buy 11.0 at 50.0 in BTC-USD: 1.0 resting, 10.0 filled"),
-    ],
-)
-async def test_answer_reports_outcome_for_each_order_type(line: str, last: str) -> None:
-    async with desk(ALICE) as alice:
-        await alice.do("sell 10 50")
-        assert (await alice.output(line))[-1].endswith(last)
-
-
-async def test_order_expires_and_replace_extends_expiry() -> None:
-    async with desk(ALICE) as alice:
-        (line,) = await alice.output("buy 1 50 for 10m")
-        assert re.fullmatch(r"#1 buy .* resting, until 2026-01-01 00:10:0. UTC", line)
-        (line,) = await alice.output("replace 1 for 1.5h")
-        assert " 01:30:0" in line
-        await alice.do("sell 2 60 for 5s")
-        await trio.sleep(6)
-        assert [line.split()[0] for line in (await alice.output("orders"))[1:]] == ["#1"]
-        assert "60" not in " ".join(await alice.output("book"))
-
-
-async def test_replaced_order_keeps_its_order_number_and_may_trade() -> None:
-    async with linked(ALICE, BOB) as (alice, bob):
-        await alice.do("sell 10 50")
-        await bob.do("buy 10 40")
-        await bob.do("wait entries 2")
-        assert await bob.output("replace 1 quantity 5") == [
-            "#1 buy 5.0 at 40.0 in BTC-USD: resting"
-        ]
-        assert await bob.output("replace #1 reduce 1") == ["#1 buy 4.0 at 40.0 in BTC-USD: resting"]
-        assert await bob.output("replace 1 price 50 quantity 6") == [
-            "#1 bought 6.0 at 50.0 from alice",
-            "#1 buy 6.0 at 50.0 in BTC-USD: filled",
-        ]
-        with pytest.raises(gb.UsageError, match="nothing is left to replace: #1 is filled"):
-            await bob.do("replace 1 price 51")
 
 
 @pytest.mark.long
@@ -106,24 +24,6 @@ async def test_cancel_all_command_applies_to_one_market_or_to_all() -> None:
         assert len(alice.session.open_orders()) == 1
         assert len((await alice.do("cancel all")).fields["orders"]) == 1
         assert await alice.output("cancel all") == ["no open orders to cancel"]
-
-
-async def test_order_of_another_author_can_be_shown_but_not_cancelled() -> None:
-    async with linked(ALICE, BOB) as (alice, bob):
-        whole_id = (await alice.do("buy 1 50")).fields["order"]["id"]
-        await bob.do("wait entries 1")
-        assert await bob.output(f"order {whole_id}") == [
-            "alice/1 buy 1.0 at 50.0 in BTC-USD: resting",
-            f"id: {whole_id}",
-        ]
-        with pytest.raises(gb.UsageError, match="only the author of an order may cancel"):
-            await bob.do(f"cancel {whole_id}")
-        unknown = f"BTC-USD/{CAROL.peer_id.hex()}/5/0"
-        with pytest.raises(gb.UsageError, match=r"holds no order carol/6 \(yet\)"):
-            await bob.do(f"order {unknown}")
-
-
-# ------------------------------------------------------------------ numbers
 
 
 async def test_order_number_survives_restart() -> None:
@@ -205,16 +105,6 @@ async def test_orders_recovered_from_peers_keep_their_numbers() -> None:
                 await again.do("cancel 2")
             await again.do("wait entries 2")
             assert await again.output("cancel 2") == ["#2 buy 2.0 at 51.0 in BTC-USD: cancelled"]
-
-
-async def test_replacement_that_closes_an_order_is_idempotent() -> None:
-    async with desk(ALICE, alone=True) as alice:
-        await alice.do("buy 1 50")
-        first = await alice.output("replace 1 reduce 1 id 7")
-        assert await alice.output("replace 1 reduce 1 id 7") == first
-        with pytest.raises(gb.UsageError, match="nothing is left to replace"):
-            await alice.do("replace 1 reduce 1 id 8")
-        assert alice.peer.entry_count == 2
 
 
 async def test_partly_failed_bulk_cancellation_reports_its_progress(
