@@ -8,11 +8,11 @@ Modules, in reading order::
     inputs                    commands.py, order_types.py, payload.py
     outputs                   events.py
     the rules of matching     matching.py
-    the resting orders        order_book.py, level.py, expired.py
+    the resting orders        engine_state.py, order_book.py, level.py, expired.py
     funds                     balances.py, holdings.py
     history and its queries   outcomes.py, reports.py, accounts.py, trade_columns.py
-    what a rollback changes   tentative.py, rollbacks.py
-    Merkle roots              digest.py, scrubber.py
-    checkpoints               snapshot.py, carry_over.py
+    what a rollback changes   journal.py, tentative.py, rollbacks.py
+    Merkle roots              digest.py, book_trees.py, scrubber.py
+    checkpoints               hand_over.py, snapshot.py, carry_over.py
     replay in bounded memory  streaming.py
 """

@@ -10,7 +10,7 @@ Most of that pass runs incrementally, shortly before the checkpoint (`EncodedLev
 not cached across checkpoints, so each checkpoint reads every order again.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, final
@@ -136,11 +136,13 @@ class CarryOver(NamedTuple):
 class EncodedLevels:
     """A cache of price levels that were encoded and verified incrementally before a checkpoint.
 
-    The engine discards a level when a command or a rollback changes it.
+    A level is discarded when the engine's undo journal shows a change, or is rolled back.
     """
 
-    def __init__(self, book: OrderBook) -> None:
+    def __init__(self, book: OrderBook, journal: list[RestingOrder]) -> None:
         self._book = book
+        self._journal = journal
+        self._checked = len(journal)  # `levels` reflects the journal up to here
         self._waiting = [
             level
             for half in book.halves
@@ -155,6 +157,7 @@ class EncodedLevels:
         Encoding stops once `order_count` orders are encoded or no level is left. Raises an
         exception if a level is corrupt.
         """
+        self.discard_changed()
         count = 0
         while self._waiting and count < order_count:
             level = self._waiting.pop()
@@ -165,9 +168,19 @@ class EncodedLevels:
                 count += level.count
         return count
 
-    def discard(self, touched: Iterable[RestingOrder]) -> None:
-        """Discard the cached encodings of the price levels that contain these orders."""
-        for level in self.levels.keys() & map(attrgetter("level"), touched):
+    def discard_changed(self) -> None:
+        """Discard the cached encodings of the price levels that commands have changed."""
+        self._discard_from(self._checked)
+        self._checked = len(self._journal)
+
+    def roll_back(self, start: int) -> None:
+        """Prepare for the removal of the journal from `start` on."""
+        if start < self._checked:
+            self._discard_from(start)
+            self._checked = start
+
+    def _discard_from(self, start: int) -> None:
+        for level in self.levels.keys() & map(attrgetter("level"), self._journal[start:]):
             del self.levels[level]
 
 

@@ -40,13 +40,13 @@ def _repeat_key(engine: MatchingEngine) -> None:
 
 def _flip_leaf(engine: MatchingEngine) -> None:
     """Corrupt a level's hash in the Merkle tree, at a price that scrubbing never visits."""
-    engine._hasher._sides[SELL].set((1 << 40).to_bytes(8, "big"), bytes(32))
+    engine._trees._hasher._sides[SELL].set((1 << 40).to_bytes(8, "big"), bytes(32))
     engine._other_changes += 1
 
 
 def _flip_branch(engine: MatchingEngine) -> None:
     """Corrupt the cached hash of a branch, leaving the levels below it intact."""
-    engine._hasher._sides[SELL]._root.hash = bytes(32)  # type: ignore[union-attr]
+    engine._trees._hasher._sides[SELL]._root.hash = bytes(32)  # type: ignore[union-attr]
     engine._other_changes += 1
 
 

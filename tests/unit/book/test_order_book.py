@@ -124,7 +124,7 @@ def test_book_snapshot_is_unaffected_by_later_commands():
 def test_other_thread_computes_merkle_root_without_the_engine(monkeypatch):
     book, root = engine_with_orders().book(), engine_with_orders().digest().root
     with monkeypatch.context() as patched, ThreadPoolExecutor(1) as other_thread:
-        patched.delattr(MatchingEngine, "digest")
+        patched.setattr(MatchingEngine, "digest", None)
         assert other_thread.submit(lambda: book.root).result() == root
 
 

@@ -114,4 +114,4 @@ def test_walk_ends_although_a_queue_is_a_cycle() -> None:
 def test_marked_orders_do_not_accumulate_without_a_digest() -> None:
     engine = Book().engine
     engine.scrub(600)
-    assert len(engine._touched_orders()) == QUEUE
+    assert len(engine._trees._touched_orders()) == QUEUE

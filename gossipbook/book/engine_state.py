@@ -1,0 +1,376 @@
+"""The state of a matching engine, and the queries on its resting orders and funds."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from heapq import heapify, heappop, merge
+from itertools import accumulate
+from threading import get_ident
+
+from gossipbook.book import outcomes
+from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.balances import Balances
+from gossipbook.book.book_trees import BookTrees, digest_of_dump
+from gossipbook.book.carry_over import CarryOver
+from gossipbook.book.digest import MarketDigest, market_digest, outcomes_digest
+from gossipbook.book.events import Cancelled, OrderStatus
+from gossipbook.book.expired import ExpiredOrders
+from gossipbook.book.journal import REMOVED, undo_change
+from gossipbook.book.level import Key, RestingOrder
+from gossipbook.book.order_book import Book, PriceLevel, price_level
+from gossipbook.book.outcomes import History, Totals
+from gossipbook.book.payload import (
+    BUY,
+    MAX_COMMANDS,
+    SELL,
+    Cancellation,
+)
+from gossipbook.book.reports import Reports
+from gossipbook.book.tentative import TentativeChanges
+from gossipbook.encoding import MAX_INTEGER
+from gossipbook.genesis import Funds, Market
+from gossipbook.identity import PeerId
+
+
+class EngineState(Reports):
+    """One market's book, history and undo journal. `Reports` adds the queries on the history."""
+
+    def __init__(self, market: Market, *, begin: bytes | CarryOver = b"") -> None:
+        carry_over = begin if isinstance(begin, CarryOver) else CarryOver.decode(begin)
+        history = History(carry_over.totals, carry_over.orders.keys)
+        super().__init__(market, history, carry_over.orders)
+        self.undone_count = 0
+
+        self._book = carry_over.book
+        self._states = carry_over.states
+        self._next_ticket = carry_over.next_ticket
+        # A heap of (expiry, key). It may hold stale items for removed or replaced orders.
+        self._expiries = carry_over.expiries
+        heapify(self._expiries)
+        self._expired: tuple[int, ExpiredOrders] | None = None
+        self._balances = (
+            Balances(market, carry_over.holdings, self._book, history) if market.funds else None
+        )
+
+        self._marks: list[int] = []  # where each command begins in the journal
+        self._journal_orders: list[RestingOrder] = []
+        self._journal_changes: list[int] = []
+        self._tentative_changes = TentativeChanges(self._journal_orders)
+
+        self._trees = BookTrees(self._book, self._journal_orders)
+        self._digest: tuple[int, MarketDigest] | None = None
+        self._view: tuple[int, Book] | None = None
+        self._other_changes = 0
+
+    @property
+    def position(self) -> int:
+        """The number of applied commands."""
+        return len(self._history.outcomes)
+
+    @property
+    def first_position(self) -> int:
+        """The history position of the first command. Earlier positions hold the resting orders that
+        were restored from a checkpoint.
+        """
+        return self._history.initial_count
+
+    def initial_keys(self) -> list[Key]:
+        """Return the keys of the orders that rested in the initial state."""
+        return self._initial_orders.keys
+
+    @property
+    def applied_count(self) -> int:
+        """The number of commands ever applied, including those rolled back since."""
+        return len(self._history.outcomes) - self._history.initial_count + self.undone_count
+
+    @property
+    def totals(self) -> Totals:
+        """The market's cumulative totals: commands, trades, rejections, volume and notional."""
+        return self._history.totals()
+
+    @property
+    def resting_count(self) -> int:
+        """The number of orders that rest in the book."""
+        return sum([level.count for half in self._book.halves for level in half.levels.values()])
+
+    @property
+    def final_position(self) -> int:
+        """The history position before which all commands are final. The replica sets this value."""
+        return self._history.final
+
+    @final_position.setter
+    def final_position(self, position: int) -> None:
+        self._history.final = position
+
+    def totals_of(self, author: PeerId, *, final: bool) -> AuthorTotals:
+        """Return an author's trade totals in this history: lots bought and sold, and cash spent and
+        received (in ticks x lots). With `final`, count only final trades.
+        """
+        return self.accounts.totals_of(author, final=final)
+
+    def final_totals(self) -> dict[PeerId, AuthorTotals]:
+        """Return (lots bought, lots sold, cash spent, cash received) by author, counting only final
+        trades. Authors without a final trade are omitted.
+        """
+        return self.accounts.final_totals()
+
+    def available(self, author: PeerId, now_ms: int = 0) -> Funds | None:
+        """Return an author's available funds at `now_ms`, or None in a market without funds."""
+        if self._balances is None:
+            return None
+        expired = self._expired_orders()
+        cash, lots = [
+            self._balances.available(author, side) + expired.reserved(author, side, now_ms)
+            for side in (BUY, SELL)
+        ]
+        return self.market.funds_from_units(cash, lots)
+
+    def funds_snapshot(self, now_ms: int) -> Callable[[PeerId], Funds]:
+        """Return a lookup of each author's available funds at `now_ms`, which later commands do not
+        change. The market must have funds.
+        """
+        assert self._balances is not None, f"{self.market.symbol} has no funds"
+        return self._balances.snapshot(self._expired_orders().orders(now_ms))
+
+    def has_own_endowment(self, author: PeerId) -> bool:
+        """Return whether the author has individual initial funds rather than the market's default.
+        A key that replaces the author would inherit those funds.
+        """
+        return self._balances is not None and self._balances.has_own_endowment(author)
+
+    def order(self, key: Key, now_ms: int = 0, final_ms: int = 0) -> OrderStatus | None:
+        """Return an order's status at `now_ms`, or None if this history does not have the order.
+
+        An expiry at or before `final_ms` is final: no late command can trade with the order.
+        """
+        position = self._index.position_of(key)
+        if position is None:
+            return None
+        is_changed = self.is_timed and self._tentative.count(key) > 0
+        if is_changed and 0 < self._index.expires_ms(key, self.final_position - 1) <= final_ms:
+            # A backdated command may have changed it tentatively, but its seal will undo that.
+            sealed = self.final_order(key, final_ms)
+            if sealed is not None and sealed.reason == "expired":
+                return sealed
+        return self._status(position, self._states.get(key), now_ms, final_ms)
+
+    def final_order(self, key: Key, final_ms: int = 0) -> OrderStatus | None:
+        """Return an order's status, ignoring commands that are not final yet. Returns None if the
+        order's placement is not final.
+        """
+        position = self._index.position_of(key)
+        if position is None or position >= self._history.final:
+            return None
+        is_changed = self._tentative.count(key) > 0
+        state = self._final_state(key) if is_changed else self._states.get(key)
+        return self._status(position, state, final_ms, None)
+
+    def _final_state(self, key: Key) -> RestingOrder | int:
+        """Return a copy of an order as it was before tentative commands changed it.
+
+        This reads the undo journal instead of calling `rewind`: under load, many callers query
+        final statuses after each seal, and a rollback for each would dominate the run time.
+        """
+        start = self._marks[self.final_position - self.first_position]
+        orders = self._journal_orders
+        places = self._tentative_changes.places(key, start)
+        if not places:  # it was replaced by the same terms
+            return self._states[key]
+        first_queued = orders[places[0]]  # a replacement may have requeued the order since
+        earlier = replace(first_queued)
+        for place in reversed(places):
+            change = self._journal_changes[place]
+            if orders[place] is first_queued and change != REMOVED:
+                undo_change(earlier, change)
+        return earlier
+
+    def closed_by(
+        self, author: PeerId, last: int | None, now_ms: int = 0, final_ms: int = 0
+    ) -> list[OrderStatus]:
+        """Return the statuses of the author's rejected or closed orders, oldest first.
+
+        `last` limits the result to that many of the newest orders. The cost is proportional to the
+        result plus the author's resting orders.
+        """
+        keys, found = self._history.command_keys, list[OrderStatus]()
+        for position in reversed(self.accounts.orders(author)):
+            key = keys[position]
+            if len(found) == last:
+                break
+            if key in self._states or self._history.outcomes[position] >= outcomes.FIRST_REJECTION:
+                status = self.order(key, now_ms, final_ms)
+                assert status is not None
+                if status.state != "open":
+                    found.append(status)
+        return found[::-1]
+
+    def closed_keys(self, author: PeerId) -> Iterator[Key]:
+        """Yield the keys of the author's rejected, filled and cancelled orders, newest first."""
+        history, states, positions = self._history, self._states, self.accounts.orders(author)
+        keys, first = history.command_keys, bisect_left(positions, history.initial_count)
+        for position in reversed(positions[first:]):
+            is_rejected = history.outcomes[position] >= outcomes.FIRST_REJECTION
+            if is_rejected or type(states.get(keys[position])) is int:
+                yield keys[position]
+        changed = states.keys() & map(keys.__getitem__, positions[:first])
+        yield from sorted([key for key in changed if type(states[key]) is int], reverse=True)
+
+    def closings(self, author: PeerId) -> Iterator[tuple[int, Key]]:
+        """Yield (time in ms, key) for the author's rejected, filled and cancelled orders, starting
+        with the one that closed last. The time is the latest of any command until then, so that a
+        backdated command cannot make earlier closings look old.
+        """
+        history, positions, seen = self._history, self.accounts.orders(author), set[Key]()
+        if not positions:
+            return
+        times = [*accumulate(history.times[history.initial_count :], max)]
+        placed = ((position, history.command_keys[position]) for position in reversed(positions))
+        changed = (
+            (bisect_right(history.starts, record) - 1, history.keys[record])
+            for record in reversed(range(len(history.keys)))
+            if history.keys[record][0] == author
+        )
+        for position, key in merge(placed, changed, reverse=True):
+            if position < history.initial_count:
+                return
+            is_rejected = history.outcomes[position] >= outcomes.FIRST_REJECTION
+            if key not in seen and (is_rejected or type(self._states.get(key)) is int):
+                seen.add(key)
+                yield times[position - history.initial_count], key
+
+    def depth(self, levels: int, now_ms: int = 0) -> tuple[list[PriceLevel], list[PriceLevel]]:
+        """Return the best bid and ask levels, without the orders that have expired by `now_ms`."""
+        expired = self._expired_orders()
+        bids, asks = [
+            [price_level(self.market, *level) for level in expired.depth(side, levels, now_ms)]
+            for side in (BUY, SELL)
+        ]
+        return bids, asks
+
+    def expired_count(self, now_ms: int) -> int:
+        """Return the number of orders that have expired by `now_ms` but are still in the book."""
+        return self._expired_orders().count(now_ms) if self._expiries else 0
+
+    def expiry_events(self, now_ms: int, start: int = 0) -> list[Cancelled]:
+        """Return the events for orders that have expired by `now_ms` but are still in the book,
+        without the first `start` of them.
+
+        The events are sorted in the sequence in which the next command will remove the orders. Each
+        event's `command_id` is the command that placed the order.
+        """
+        return [self.expiry_event(order) for order in self._expired_orders().orders(now_ms, start)]
+
+    def next_expiry(self, after_ms: int) -> int | None:
+        """Return the earliest order expiry that is later than `after_ms`, or None. Only resting
+        orders count.
+        """
+        return self._expired_orders().next_expiry(after_ms)
+
+    def _expired_orders(self) -> ExpiredOrders:
+        """Return the index of expired orders for the current book."""
+        version = self.version - self._other_changes  # scrubbing leaves the book as it is
+        if self._expired is None or self._expired[0] != version:
+            expiries = self._expiries
+            while expiries and self._order_expiring_at(*expiries[0]) is None:
+                heappop(expiries)  # a rollback that restores the order schedules its expiry again
+            self._expired = version, ExpiredOrders(self._book, expiries, self._order_expiring_at)
+        return self._expired[1]
+
+    def _order_expiring_at(self, expires_ms: int, key: Key) -> RestingOrder | None:
+        """Return the order with this key if it is resting and expires exactly at `expires_ms`."""
+        order = self._states.get(key)
+        return order if type(order) is RestingOrder and order.expires_ms == expires_ms else None
+
+    def replay_cost_from(self, position: int) -> int:
+        """Estimate the cost of a rollback to `position`, as the number of commands and records to
+        undo or replay.
+        """
+        history = self._history
+        if position == len(history):
+            return 0
+        return len(history) - position + len(history.codes) - history.starts[position]
+
+    def resting(self, author: PeerId) -> list[Key]:
+        """Return the keys of the author's resting orders, best prices first."""
+        return [order.key for order in self._book.orders_of(author)]
+
+    def open_keys(self, author: PeerId, now_ms: int) -> list[Key]:
+        """Like `resting`, without the orders that have expired by `now_ms`."""
+        return self._expired_orders().open_keys(author, now_ms)
+
+    def closing(self, author: PeerId, market: int = 0) -> tuple[tuple[Key, Cancellation], ...]:
+        """Return a (command key, cancellation) pair for each of the author's resting orders.
+
+        These cancellations are applied when a seal closes the author's log. The command keys are
+        synthetic, outside the range that entries use. ``market`` is the market number to put in the
+        cancellations.
+        """
+        return tuple(
+            (
+                (author, MAX_INTEGER - place // MAX_COMMANDS, place % MAX_COMMANDS),
+                Cancellation(market, seq, index),
+            )
+            for place, (_, seq, index) in enumerate(sorted(self.resting(author)))
+        )
+
+    def book(self) -> Book:
+        """Return an immutable snapshot of the resting orders."""
+        version = self.version
+        if self._view is None or self._view[0] != version:
+            dump, totals = self._book.dump(), self._history.totals()
+            results = outcomes_digest(self.outcome_codes())
+            thread_id = get_ident()
+
+            def root() -> bytes:
+                if self.version == version and get_ident() == thread_id:
+                    return self.digest().root  # updates the trees, so only on the engine's thread
+                return digest_of_dump(self.market.symbol, dump, totals, results).root
+
+            self._view = (version, Book(self.market, dump, root))
+        return self._view[1]
+
+    def digest(self) -> MarketDigest:
+        """Return the market's Merkle digest. Only changes since the last call are hashed."""
+        version = self.version
+        if self._digest is None or self._digest[0] != version:
+            bids, asks = self._trees.refresh(self._states, self._next_ticket)
+            totals = self._history.totals()
+            results = outcomes_digest(self.outcome_codes())
+            self._digest = version, market_digest(self.market.symbol, bids, asks, totals, results)
+        return self._digest[1]
+
+    def scrub(self, count: int) -> None:
+        """Have the next digest rehash `count` parts of the book, to expose memory corruption."""
+        self._other_changes += 1
+        self._trees.scrub(self._states, count)
+
+    def closed_orders(self) -> Iterator[tuple[Key, int]]:
+        """Yield the key and state code of each order that was closed in this engine."""
+        return ((key, state) for key, state in self._states.items() if type(state) is int)
+
+    def outcome_codes(self) -> bytes:
+        """Return the outcome codes that the digest hashes, one byte per command."""
+        return bytes(self._history.outcomes[self._history.initial_count :])
+
+    @property
+    def version(self) -> int:
+        """A counter that increases with every change of state."""
+        return len(self._history.outcomes) + 2 * self.undone_count + self._other_changes
+
+    def check(self) -> None:
+        """Check the engine's invariants. Raises AssertionError that describes the violation."""
+        self._book.check()
+        resting = [order for side in (BUY, SELL) for order in self._book.orders(side)]
+        for order in resting:
+            assert self._states.get(order.key) is order, (
+                f"{order.key} differs from the order in the state table"
+            )
+        known = sum([type(state) is RestingOrder for state in self._states.values()])
+        assert known == len(resting), f"{known} open orders, but {len(resting)} in the book"
+        expiries = {(order.expires_ms, order.key) for order in resting if order.expires_ms}
+        assert expiries <= {*self._expiries}, "an order is missing from the expiry heap"
+        assert len(self._marks) == self.position - self.first_position, (
+            "the undo journal does not have exactly one start mark per command"
+        )

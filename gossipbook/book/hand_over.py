@@ -1,0 +1,111 @@
+"""Checkpoints of a matching engine: its snapshot, and the successor that takes over its book."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Self
+
+from gossipbook.book.book_trees import BookTrees
+from gossipbook.book.carry_over import CarryOver, EncodedLevels
+from gossipbook.book.engine_state import EngineState
+from gossipbook.book.journal import REMOVED
+from gossipbook.book.level import Key, RestingOrder
+from gossipbook.book.order_book import OrderBook
+from gossipbook.book.tentative import TentativeChanges
+
+
+class CheckpointedState(EngineState):
+    """An engine's state that can be serialized, and handed over to an engine without history."""
+
+    _encoded: EncodedLevels | None = None
+
+    def snapshot(self) -> bytes:
+        """Return a serialized snapshot of the market. Another engine can start from the snapshot,
+        through its `begin` argument.
+        """
+        return self._carry_over().encode()
+
+    def _carry_over(self, ahead: EncodedLevels | None = None) -> CarryOver:
+        carry_over = CarryOver.of(self._book, self.totals, self._next_ticket, ahead)
+        if self._balances is None:
+            return carry_over
+        return carry_over._replace(holdings=self._balances.holdings())
+
+    def encode_ahead(self, order_count: int) -> int:
+        """Encode about `order_count` orders in advance, so that `hand_over` is faster. Returns the
+        number of orders encoded.
+        """
+        if self._encoded is None:
+            self._encoded = EncodedLevels(self._book, self._journal_orders)
+        return self._encoded.encode(order_count)
+
+    def hand_over(self) -> tuple[bytes, Self]:
+        """Return a serialized snapshot of the market, and a successor engine, for a checkpoint.
+
+        The successor reuses this book and its Merkle trees, and equals an engine built from the
+        snapshot. Afterwards, only this engine's history may be read; `retire` frees the rest.
+
+        Raises an exception, and changes nothing, if the book is corrupt.
+        """
+        if self._encoded is not None:
+            self._encoded.discard_changed()
+        carry_over = self._carry_over(self._encoded)
+        snapshot, engine = carry_over.encode(), type(self)(self.market, begin=carry_over)
+        self._trees.hand_over(engine._trees, order_count=len(carry_over.states))
+        self._book = OrderBook()
+        self._trees = BookTrees(self._book, self._journal_orders)
+        self._balances = self._expired = None
+        self._other_changes += 1  # a `Book` taken earlier must not ask for the digest any more
+        return snapshot, engine
+
+    def successor(self, closed_state: Callable[[Key], int | None] | None = None) -> Self:
+        """Return a new engine with this engine's book and cumulative totals, but no history.
+
+        `closed_state` looks up the state of a closed order, as yielded by `closed_orders`. If
+        `closed_state` is None, the new engine rejects a cancel of a closed order as
+        "unknown-order".
+        """
+        engine = type(self)(self.market, begin=self.snapshot())
+        if closed_state is not None:
+            engine._states = _StatesWithFallback(closed_state, engine._states)
+        return engine
+
+    def retire(self) -> None:
+        """Free the book and the undo journal once a successor has replaced this engine.
+
+        The history remains readable, and all of it becomes final.
+        """
+        for order, change in zip(self._journal_orders, self._journal_changes, strict=True):
+            if change == REMOVED:  # it is never restored: break the reference cycles
+                order.previous = order.next = None
+        self._journal_orders.clear()
+        self._journal_changes.clear()
+        self._marks.clear()
+        self._states = {key: state for key, state in self._states.items() if type(state) is int}
+        self._book.load(((), ()))
+        self._expiries.clear()
+        self._encoded = self._expired = None
+        self._tentative_changes = TentativeChanges(self._journal_orders)
+        self._trees = BookTrees(self._book, self._journal_orders)
+        self._digest = self._view = None
+        self._other_changes += 1
+        self.final_position = self.position
+
+
+class _StatesWithFallback(dict[Key, RestingOrder | int]):
+    """A dict of order states by key. A key that is missing is looked up among the orders that
+    earlier engines closed.
+    """
+
+    __slots__ = ("_closed_state",)
+
+    def __init__(
+        self, closed_state: Callable[[Key], int | None], resting: dict[Key, RestingOrder | int]
+    ) -> None:
+        super().__init__(resting)
+        self._closed_state = closed_state
+
+    def get(self, key: Key, default: Any = None) -> Any:
+        """Return an order's state, or None if the order is unknown."""
+        known = super().get(key)
+        return self._closed_state(key) if known is None else known
