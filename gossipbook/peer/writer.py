@@ -11,7 +11,7 @@ from gossipbook.errors import WriteRolledBack, WriteUndecided
 from gossipbook.gossip import interface as gossip
 from gossipbook.histogram import Histogram
 from gossipbook.log.entry import Entry
-from gossipbook.peer_view import COMMIT_TIMES_S
+from gossipbook.peer_status import COMMIT_TIMES_S
 from gossipbook.replica.stored import Write
 from gossipbook.storage.interface import OpenStore
 

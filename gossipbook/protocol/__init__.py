@@ -5,4 +5,5 @@ Modules, in reading order::
     dispatching each input to its component  machine.py
     constructing the components              wiring.py
     numbering and encoding the messages      messages.py
+    checking what a witness approves         approvals.py
 """

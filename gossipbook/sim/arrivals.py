@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from gossipbook.errors import RemoteError, UsageError
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import Entry, EntryId, decode_run
-from gossipbook.peer_view import Receipt
 from gossipbook.protocol.messages import decode_message
+from gossipbook.receipts import Receipt
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 

@@ -23,8 +23,8 @@ from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.events import NetworkContinued
 from gossipbook.gossip.interface import LinkId
 from gossipbook.log.verification import Verifier
-from gossipbook.peer_view import Receipt, make_receipts
 from gossipbook.randomness import SeededRandom
+from gossipbook.receipts import Receipt, make_receipts
 from gossipbook.replica.market import Update
 from gossipbook.sim.arrivals import Arrivals
 from gossipbook.sim.counters import ClusterCounters

@@ -15,7 +15,10 @@ from gossipbook.cli.prompt.commands import prompt
 from gossipbook.cli.prompt.members import describe_stall, summarize_stall
 
 PACKAGE = Path(gb.__file__).parent
-SOURCES = "peer_view.py cli/prompt cli/common/terms.py gossip replica signing sync consensus ledger"
+SOURCES = (
+    "peer_view.py protocol cli/prompt cli/common/terms.py "
+    "gossip replica signing sync consensus ledger"
+)
 SHELL_WORDS = {"gossipbook", "sudo", *gossipbook.list_commands(None)}  # `ask`, for example
 ONLY_AT_STARTUP = {("checkpoint", "checkpoint.py")}
 PYTHON_ADVICE = r"\w\(\)|\b[A-Z]\w+\(|force|reduce_by|`membership`"
@@ -46,7 +49,7 @@ def test_backquoted_advice_begins_with_a_command_or_option_of_the_prompt() -> No
         for path in ([source] if source.is_file() else source.rglob("*.py"))
         for word in quoted_words(path)
     }
-    assert ("members", "peer_view.py") in found
+    assert ("members", "approvals.py") in found
     assert [(word, file) for word, file in found - ONLY_AT_STARTUP if word not in known] == []
 
 

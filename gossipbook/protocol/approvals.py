@@ -1,0 +1,127 @@
+"""Checks a change that this witness is asked to approve, and encodes the approval.
+
+A listing is checked against the books, so the caller applies pending entries first.
+"""
+
+from typing import TypeAlias
+
+from gossipbook.errors import (
+    UsageError,
+)
+from gossipbook.genesis import Market
+from gossipbook.identity import short
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.replica.approvals.approving import (
+    approval_of,
+    is_pending,
+    require_can_follow,
+    require_room,
+)
+from gossipbook.replica.approvals.stating import (
+    name_approval,
+    require_supersedes,
+    roster_warning,
+    succession_approval,
+)
+from gossipbook.replica.levels import Withdrawal, level_of
+from gossipbook.replica.listing import ListMarket, Upgrade
+from gossipbook.replica.membership import (
+    Admit,
+    MemberChange,
+    decode_change,
+    encode_change,
+    new_key,
+)
+from gossipbook.replica.names.roster import Name
+from gossipbook.replica.replica import Replica
+
+Approvable: TypeAlias = MemberChange | Name | ListMarket | Upgrade | Withdrawal
+
+
+def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool) -> bytes:
+    """Return the encoded approval of a change, ready to be signed. Raises
+    UsageError if the approval would not count or would change nothing.
+    """
+    replica = protocol.replica
+    if isinstance(change, ListMarket):
+        market = market_to_list(protocol, change, force=force)
+        data = approval_of(market, replica)
+    elif isinstance(change, Upgrade):
+        data = protocol.activation.consent.approval_of(change, force=force)
+    elif isinstance(change, Withdrawal):
+        if isinstance(symbol := change.subject, str) and not protocol.renewals.expected(symbol):
+            protocol.genesis.market(symbol)  # raises UnknownMarket
+        data = change.encode()
+    elif isinstance(change, Name):
+        data = name_approval(change, replica, protocol.genesis.names)
+    else:
+        data = encode_change(change, protocol.genesis)
+    if protocol.own_id not in replica.sealed.membership.witnesses:
+        raise UsageError(
+            f"{short(protocol.own_id)} is not a witness, so its approval does not count; ask the "
+            "witnesses to approve the change"
+        )
+    protocol.activation.consent.require_level(level_of(data))
+    if isinstance(change, ListMarket) and not force:
+        waiting = protocol.own.waiting_approvals
+        require_room(market, replica, protocol.own_id, waiting)
+    if isinstance(change, MemberChange):
+        data = _member_approval(protocol, data, force=force)
+    require_supersedes(data, protocol.own.unsealed_approvals)
+    return data
+
+
+def _member_approval(protocol: GossipProtocol, data: bytes, *, force: bool) -> bytes:
+    """Check the encoded approval of a membership change, and return what to sign. If only the
+    roster lacks the change, that is a statement.
+    """
+    replica = protocol.replica
+    change, is_closed = decode_change(data), replica.is_closed
+    is_made = replica.sealed.membership.is_made(change, is_closed, replica.has_endowment)
+    if is_made and (statement := succession_approval(change, replica)):
+        return statement
+    new = new_key(change)
+    if new is not None and is_closed(new):
+        raise UsageError(f"the key {short(new)} is permanently retired; use a new key")
+    if is_made:
+        raise UsageError(
+            f"to {change} would change nothing; `members` (Peer.membership) lists the members "
+            "and witnesses, and `withdraw` (Peer.withdraw_approvals) ends a pending approval"
+        )
+    if not force and protocol.consensus.would_stall(change):
+        raise UsageError(
+            f"if you {change}, too few witnesses are linked to form a quorum, and finality "
+            f"would stall. {_stall_remedy(change, replica)}{roster_warning(change, replica)}"
+        )
+    return data
+
+
+def _stall_remedy(change: MemberChange, replica: Replica) -> str:
+    """Return the advice for a membership change that would stall finality."""
+    is_member = replica.may_write
+    if not isinstance(change, Admit) or not change.witness or is_member(change.key):
+        return (
+            "Wait until more witnesses are linked, for which one of each pair may have to "
+            "listen at an open port; or, if you expect them, add `force`"
+        )
+    remedy = (
+        "Admit it as a plain member with `no-witness` (witness=False); it can become a witness "
+        "once its peer is linked"
+    )
+    if any(proposal.change == change for proposal in replica.sealed.membership.proposals):
+        return f"{remedy}. That is a new proposal; to agree to the pending one, add `force`"
+    return remedy
+
+
+def market_to_list(protocol: GossipProtocol, change: ListMarket, *, force: bool = False) -> Market:
+    """Return the market that this witness signs to approve a listing. Raises UsageError."""
+    replica = protocol.replica
+    market = change.applied_to(replica.genesis)
+    expected = protocol.renewals.expected(market.symbol)
+    if expected is None or (market == change.market and is_pending(market, replica)):
+        return market  # a pending listing is approved as it is
+    if not replica.genesis.lists(market.symbol):
+        return change.market.amending(expected, clear=change.clear)
+    if not force:
+        require_can_follow(change, expected, replica)
+    return market
