@@ -13,41 +13,9 @@ Modules, in reading order::
     decimal arithmetic            exact.py
 """
 
-from typing import TYPE_CHECKING
-
-from gossipbook.market_data.columns import columns
+# This function replaces the module of the same name as an attribute.
+from gossipbook.market_data.columns import columns as columns
 from gossipbook.util import lazy_imports as _lazy_imports
 
-if TYPE_CHECKING:
-    from gossipbook.market_data.aggregate import Aggregate
-    from gossipbook.market_data.depth import Depth, DepthChange
-    from gossipbook.market_data.positions import Position, Positions
-    from gossipbook.market_data.windows import Candle, Candles, Windows
-else:
-    # Importing these here could deadlock with threads that unpickle their classes.
-    __getattr__ = _lazy_imports.attribute_importer(
-        __name__,
-        submodules=["aggregate", "depth", "exact", "positions", "windows"],
-        names_by_module={
-            "aggregate": ["Aggregate"],
-            "depth": ["Depth", "DepthChange"],
-            "positions": ["Position", "Positions"],
-            "windows": ["Candle", "Candles", "Windows"],
-        },
-    )
-
-    def __dir__() -> list[str]:
-        return sorted({*globals(), *__all__})
-
-
-__all__ = [
-    "Aggregate",
-    "Candle",
-    "Candles",
-    "Depth",
-    "DepthChange",
-    "Position",
-    "Positions",
-    "Windows",
-    "columns",
-]
+# Importing the classes here could deadlock with threads that unpickle them.
+__all__ = _lazy_imports.attach_stub(__name__)

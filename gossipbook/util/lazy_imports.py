@@ -1,32 +1,39 @@
 """Imports the attributes of a package on first use, through a module ``__getattr__`` (PEP 562)."""
 
+import ast
 import sys
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
+from os.path import join
 from types import ModuleType
 
 
-def attribute_importer(
-    package: str, *, submodules: Collection[str], names_by_module: Mapping[str, Iterable[str]]
-) -> Callable[[str], object]:
-    """Return a package's ``__getattr__``, which imports these submodules and these names.
+def attach_stub(package: str, *, unexported: Collection[str] = ()) -> list[str]:
+    """Let a package import the names in its ``__init__.pyi``, and its modules, on first use.
 
-    Module names are relative to the package. Each attribute is looked up only once.
+    Return the names for a star import: all but the ``unexported`` ones.
     """
-    module_of = {name: module for module, names in names_by_module.items() for name in names}
+    namespace = vars(sys.modules[package])
+    stub = namespace["__spec__"].loader.get_data(join(namespace["__path__"][0], "__init__.pyi"))
+    module_of = {
+        alias.name: str(node.module)
+        for node in ast.parse(stub).body
+        if isinstance(node, ast.ImportFrom)
+        for alias in node.names
+    }
+    exported = sorted(module_of.keys() - {*unexported})
 
     def import_attribute(name: str) -> object:
-        if name in submodules:
-            return import_module(f"{package}.{name}")
-        if name not in module_of:
-            raise _missing(package, name)
-        value = getattr(import_module(f"{package}.{module_of[name]}"), name)
-        setattr(sys.modules[package], name, value)
-        return value
+        if module_of.get(name, package) == package:
+            return _import_submodule(package, name)
+        namespace[name] = getattr(import_module(module_of[name]), name)
+        return namespace[name]
 
-    return import_attribute
+    namespace["__getattr__"] = import_attribute
+    namespace["__dir__"] = lambda: sorted({*namespace, *exported})
+    return exported
 
 
 def expose_modules(package: str, *, subpackages: Iterable[str]) -> None:
@@ -38,9 +45,5 @@ def expose_modules(package: str, *, subpackages: Iterable[str]) -> None:
 
 def _import_submodule(package: str, name: str) -> ModuleType:
     if name.startswith("_") or not name.isidentifier() or find_spec(f"{package}.{name}") is None:
-        raise _missing(package, name)
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
     return import_module(f"{package}.{name}")
-
-
-def _missing(package: str, name: str) -> AttributeError:
-    return AttributeError(f"module {package!r} has no attribute {name!r}")

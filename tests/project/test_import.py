@@ -88,7 +88,7 @@ def test_public_names_resolve_as_type_checkers_see_them(name: str) -> None:
     package = import_module(name)
     declared = {
         alias.name: getattr(import_module(node.module), alias.name)
-        for node in ast.walk(ast.parse(Path(package.__file__).read_text()))
+        for node in ast.walk(ast.parse(Path(package.__file__ + "i").read_text()))
         if isinstance(node, ast.ImportFrom)
         for alias in node.names
         if alias.name in package.__all__
