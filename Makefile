@@ -90,6 +90,8 @@ constraints: $(STAMP)  ## write the newest release of everything into constraint
 check: $(STAMP)  ## ruff, mypy --strict and the import contracts
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	@if grep -rnE --include='*.py' '\.(replica|running|protocol|driver)\b' gossipbook/cli gossipbook/services | grep -v 'from gossipbook\.'; \
+	then echo "these lines read a peer's internals; use a public query, or gossipbook/peer/inspection.py"; exit 1; fi
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 

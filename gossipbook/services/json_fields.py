@@ -14,6 +14,7 @@ from gossipbook.errors import NoFinality
 from gossipbook.genesis import HALTED, Funds, Market, Side
 from gossipbook.identity import PeerId, short
 from gossipbook.ledger.query import LedgerPage
+from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerView
 
@@ -56,8 +57,7 @@ def order_fields(peer: PeerView, order_id: OrderId, order: OrderStatus | None) -
     fields = {"number": number, "id": str(order_id), "market": order_id.market}
     if order is not None:
         return fields | pick(order, *ORDER_FIELDS)
-    is_applied = order_id.seq < peer.replica.delivery.applied_length(order_id.author)
-    return fields | {"state": "unknown" if is_applied else "waiting"}
+    return fields | {"state": "unknown" if inspection.is_applied(peer, order_id) else "waiting"}
 
 
 def own_order_in(trade: Trade, own_id: PeerId) -> tuple[OrderId, Side] | None:
@@ -113,7 +113,7 @@ def position_fields(
     """
     author = peer.peer_id if author is None else author
     position = peer.position(symbol, author, final=final)
-    cursor = peer.replica.market(symbol).final_trade_count if final else None
+    cursor = inspection.trade_counts(peer, symbol).final if final else None
     if final and not peer.genesis.witnesses:
         raise NoFinality(
             f"{peer.genesis.name!r} has no witnesses, so no trade is final; leave out final"

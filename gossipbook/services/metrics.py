@@ -48,6 +48,7 @@ import trio
 from gossipbook.genesis import Market
 from gossipbook.gossip.events import WitnessStatus
 from gossipbook.histogram import Distribution
+from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerStatistics, Reachability
 from gossipbook.services.health import problems, warnings
@@ -264,7 +265,7 @@ def read(peer: Peer) -> Reading:
     """Take a snapshot of the peer's metric values, in trio's thread. The cost is proportional to
     the number of links times the number of authors.
     """
-    upgrade = peer.upgrade
+    upgrade, ledger = peer.upgrade, inspection.ledger_status(peer)
     return Reading(
         peer.peer_id.hex(),
         peer.genesis.name,
@@ -275,11 +276,11 @@ def read(peer: Peer) -> Reading:
         pending_listings=len(peer.listings),
         upgrade_active=upgrade is not None and upgrade.is_active,
         outdated_peers=len(upgrade.outdated) if upgrade else 0,
-        ledger_missing_trades=peer.running.backfill.missing_count,
-        ledger_unwritten_blocks=len(peer.replica.unwritten),
+        ledger_missing_trades=ledger.missing_trades,
+        ledger_unwritten_blocks=ledger.unwritten_blocks,
         damage_reports=len(peer.damage),
         reachability=peer.reachability,
-        quorum_lacking=peer.running.consensus.witness_monitor.lacks_quorum,
+        quorum_lacking=inspection.lacks_quorum(peer),
     )
 
 

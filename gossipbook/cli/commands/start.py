@@ -28,6 +28,7 @@ from gossipbook.folder.founder import (
 )
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.saved_address import choose_address
+from gossipbook.peer import inspection
 
 GUESTS = 30
 LIFETIME = timedelta(hours=1)
@@ -108,7 +109,7 @@ async def greet(peer: gb.Peer, *, founder: Founder, is_service: bool) -> Answer:
     has_guests = peer.membership.members != (peer.peer_id,)
     if is_stdout_journal() or (is_service and has_guests):  # nobody awaits it, and stdout is kept
         return Answer([*lines, Line(f"invite   gossipbook ask {founder.folder.store} invite")], {})
-    invited = describe_invitation(*peer._inviter.invite(LIFETIME, uses=GUESTS))
+    invited = describe_invitation(*inspection.invite(peer, LIFETIME, uses=GUESTS))
     return Answer([*lines, *invited.lines], {"command": "invite", **invited.fields})
 
 

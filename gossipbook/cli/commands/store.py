@@ -21,6 +21,7 @@ from gossipbook.cli.common.store_report import (
 from gossipbook.cli.ledger.audit import audit_ledger
 from gossipbook.cli.prompt.members import answer_members
 from gossipbook.cli.prompt.names import load_names
+from gossipbook.peer import inspection
 from gossipbook.storage.audit import audit_store, is_complete
 from gossipbook.storage.backup import CorruptStore, back_up
 from gossipbook.storage.environment import explain
@@ -51,7 +52,7 @@ def audit(store: str, as_json: bool) -> None:
     problems = [*in_store, *ledger.problems]
     report = {"store": store, "sound": not problems, "problems": problems, **contents_fields(peer)}
     report["begins_with"] = beginning_fields(
-        peer.genesis, peer.replica.checkpoints[0], on_trust=on_trust
+        peer.genesis, inspection.first_checkpoint(peer), on_trust=on_trust
     )
     report["complete"] = is_complete(peer)
     report["unread_entries"] = peer.unread_entries
@@ -134,7 +135,7 @@ def record(store: str, output: str | None) -> None:
             f"{store} is corrupt ({peer.loaded.damage[0]}); run `gossipbook audit` for details, "
             "or start its peer to repair it"
         )
-    tapes = {f"{output}.until-{part.replica.sealed.number}": part for part in peer.before_gaps}
+    tapes = {f"{output}.until-{inspection.seal_number(part)}": part for part in peer.before_gaps}
     for name in tapes:
         _require_new(name)
     for name, part in (tapes | {output: peer}).items():
@@ -153,9 +154,9 @@ def _require_new(output: str) -> None:
 
 
 def _record(peer: StoredPeer, output: str) -> None:
-    held = peer.replica.delivery.held_ids()
-    entries = [entry for entry in peer.replica.merged_entries() if entry.id not in held]
-    seals, first = peer.final_seals, peer.replica.checkpoints[0]
+    held = inspection.held_back_entries(peer)
+    entries = [entry for entry in inspection.merged_entries(peer) if entry.id not in held]
+    seals, first = peer.final_seals, inspection.first_checkpoint(peer)
     unfinished = f"{output}.unfinished"
     checkpoint = first if first.number else None
     try:

@@ -11,7 +11,7 @@ from unicodedata import category, east_asian_width
 import click
 
 import gossipbook as gb
-from gossipbook.book.payload import Placement
+from gossipbook.peer import inspection
 from gossipbook.peer_view import PeerView
 from gossipbook.services.json_fields import (
     Fields,
@@ -60,15 +60,9 @@ class Names:
 
     def own_orders(self) -> dict[str, gb.OrderId]:
         """Return this peer's known orders by display name, oldest first."""
-        peer, markets = self._peer, self._peer.genesis.markets
-        log = peer.replica.logs.get(peer.peer_id)
-        # Their entries may be pruned.
-        older = [*peer.orders(), *peer.orders(closed=True, last=1_000)]
-        known = {order.order_id for order in older}
-        for entry in log.entries if log else ():
-            for index, commands in peer.replica.commands_in(entry):
-                placed = [key for key, command in commands if isinstance(command, Placement)]
-                known.update(gb.OrderId(markets[index].symbol, *key) for key in placed)
+        peer = self._peer
+        older = [*peer.orders(), *peer.orders(closed=True, last=1_000)]  # entries may be pruned
+        known = {*(order.order_id for order in older), *inspection.placed_orders(peer)}
         by_age = sorted(known, key=lambda order_id: order_id[2:])
         return {self.order(order_id): order_id for order_id in by_age}
 
@@ -79,12 +73,9 @@ class Names:
             return None
         peer, markets = self._peer, self._peer.genesis.markets
         seq, index = int(numbers[1]) - 1, int(numbers[2] or 1) - 1
-        log = peer.replica.logs.get(peer.peer_id)
-        for entry in log.between(seq, seq + 1) if log else ():
-            for market, commands in peer.replica.commands_in(entry):
-                for key, command in commands:
-                    if key[2] == index and isinstance(command, Placement):
-                        return gb.OrderId(markets[market].symbol, *key)
+        for order_id in inspection.placed_orders(peer, seq, seq + 1):
+            if order_id.index == index:
+                return order_id
         ids = [gb.OrderId(market.symbol, peer.peer_id, seq, index) for market in markets]
         return next((order_id for order_id in ids if peer.order(order_id)), None)
 

@@ -9,6 +9,7 @@ import click
 import gossipbook as gb
 from gossipbook.book.snapshot import decode_market
 from gossipbook.cli.common.output import print_lines, table
+from gossipbook.peer import inspection
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.services.json_fields import pick
 from gossipbook.storage.audit import is_complete
@@ -36,8 +37,8 @@ def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
 
 def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
     """Describe the earlier history that an audit or a tape omits, and where that history is."""
-    first, lines = peer.replica.checkpoints[0].number, []
-    if not peer.replica.has_begun:
+    first, lines = inspection.first_checkpoint(peer).number, []
+    if inspection.seal_number(peer) < peer.genesis.first_seal:
         lines.append("Incomplete: the store has not yet received the first state of its network.")
     elif not is_complete(peer):
         lines.append(f"Incomplete: {subject} begins after seal {first}, not at the genesis.")
@@ -86,20 +87,20 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
                 "forked_at": head.forked_at,
                 "head": head.head_id.hex(),
             }
-            for head in peer.replica.frontier.heads()
+            for head in inspection.heads(peer)
         ],
         "markets": [
             {
                 "market": market.symbol,
-                **pick(peer.replica.market(market.symbol).engine.totals, "commands", "trades"),
+                **pick(inspection.market_totals(peer, market.symbol), "commands", "trades"),
                 "resting": len(peer.book(market.symbol).orders),
                 "root": peer.book(market.symbol).root.hex(),
             }
             for market in peer.genesis.markets
         ],
-        "held_back": peer.replica.delivery.held_count,
+        "held_back": len(inspection.held_back_entries(peer)),
         "seals": len(peer.final_seals) if peer.genesis.witnesses else None,
-        "unsealed": sum(log.length - log.sealed_length for log in peer.replica.logs.values()),
+        "unsealed": inspection.unsealed_entry_count(peer),
         "fork_proofs": len(peer.proofs()),
         "frontier_root": peer.frontier_root.hex(),
         "book_root": peer.root.hex(),

@@ -14,6 +14,7 @@ import gossipbook as gb
 from gossipbook.cli.demo.scenario import FaultEvent, own_trades
 from gossipbook.gossip.fetching import News
 from gossipbook.log.clock import hlc_at
+from gossipbook.peer import inspection
 from gossipbook.protocol.messages import decode_message
 from gossipbook.sim.sent_message import SentMessage
 
@@ -224,23 +225,20 @@ class Recorder:
             return FORKED
         if peer.index in self.cluster.partitioned:
             return CUT_OFF
-        if any(log.proof for log in peer.replica.logs.values()):
+        if peer.proofs():
             return HAS_PROOF
         missed_something = peer.index >= self._first_peers or peer.incarnation > 0
         return BEHIND if missed_something and not peer.caught_up else UP
 
     def _record_books(self, frame: int, peer: gb.sim.SimulatedPeer) -> None:
-        # Reads through the peer would apply pending entries, and change the run.
-        replica = peer.replica
-        engines = [replica.market(market.symbol).engine for market in self.cluster.genesis.markets]
-        books = [engine.depth(LEVELS, peer.running.local_ms) for engine in engines]
+        # The public queries would apply pending entries, and change the run.
         self._read_updates(peer)
-        self.counts[peer.index].record_value(
-            frame, (replica.trade_count(), replica.final_trade_count())
-        )
-        for market, sides, track in zip(
-            self.cluster.genesis.markets, books, self.views[peer.index], strict=True
-        ):
+        markets = self.cluster.genesis.markets
+        counts = [inspection.trade_counts(peer, market.symbol) for market in markets]
+        final, tentative = map(sum, zip(*counts, strict=True))
+        self.counts[peer.index].record_value(frame, (final + tentative, final))
+        for market, track in zip(markets, self.views[peer.index], strict=True):
+            sides = inspection.applied_depth(peer, market.symbol, LEVELS)
             view = [self.side_table.intern(in_units(market, side)) for side in sides]
             tape = self.tape_table.intern(self._tape(peer, market))
             track.record_value(frame, self.view_table.intern((*view, tape)))
@@ -265,7 +263,7 @@ class Recorder:
         Each trade is encoded as the integer ``3 * index + state``, where ``index`` refers to
         ``trade_table``, and ``state`` is OPEN, FINAL or ROLLED_BACK.
         """
-        standing = peer.replica.queries.trades(market.symbol, TRADES)
+        standing = inspection.applied_trades(peer, market.symbol, TRADES)
         undone = [trade for _, trade in self._recent_rollbacks[peer.index]]
         undone = [
             trade for trade in undone if trade.market == market.symbol and trade not in standing
@@ -369,12 +367,7 @@ def fingerprint(cluster: gb.sim.Cluster, peer: gb.sim.SimulatedPeer) -> Hashable
     """
     forked = {other.peer_id for other in cluster.peers if not other.correct}
     cutoff_hlc = hlc_at((cluster.epoch_us + cluster.now_us) // 1000 - round(IN_FLIGHT_S * 1000))
-    known = []
-    for author, log in peer.replica.logs.items():
-        length = log.length if author in forked else log.length_below(cutoff_hlc)
-        if length:
-            known.append((author, length, log.id_at(length - 1)))
-    return frozenset(known)
+    return inspection.last_entries(peer, below_hlc=cutoff_hlc, whole=forked)
 
 
 def linked_pairs(cluster: gb.sim.Cluster) -> Iterable[int]:

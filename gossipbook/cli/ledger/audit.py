@@ -24,6 +24,7 @@ from gossipbook.ledger.query import Snapshot, describe_gap
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, Roots, Span, anchors_within, block_id, decode_block
 from gossipbook.market_data.exact import ZERO, add, multiply
+from gossipbook.peer import inspection
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.services.json_fields import Fields, exact
 from gossipbook.storage.offline_peer import StoredLedger
@@ -123,13 +124,11 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
     """Verify the ledger of each market. Raises StoreError if the disk fails."""
     if not ledger.peer.genesis.witnesses:
         return LedgerAudit([], [])
-    replica = ledger.peer.replica
-    checkpoint, markets = replica.checkpoints[-1], []
+    peer, markets = ledger.peer, []
+    checkpoint, totals = inspection.latest_checkpoint(peer)
     ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
-    totals = replica.pruned_history.totals_at(checkpoint.number)
-    assert totals is not None, "a retained checkpoint has no trade totals"
-    for index, market in enumerate(replica.genesis.markets):
-        audit = MarketAudit(replica.queries.ledger(market.symbol))
+    for index, market in enumerate(peer.genesis.markets):
+        audit = MarketAudit(inspection.ledger_snapshots(peer, market.symbol)[0])
         _walk(audit, ledger)
         if index < len(checkpoint.market_parts):
             _compare(audit, checkpoint, index, _in_decimals(market, totals.markets[index]))

@@ -10,6 +10,7 @@ from gossipbook.cli.common.settlement import (
     describe_unresolved,
     trade_row,
 )
+from gossipbook.peer import inspection
 from gossipbook.services.json_fields import exact, extent_fields
 
 HEADS = "time (UTC)", ">price", ">quantity", "buyer", "seller"
@@ -59,7 +60,7 @@ def with_page_hints(
     lines = [*lines]
     if page.begins is not None and is_first:
         lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
-    if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
+    if len(page) == count and page.next < inspection.trade_counts(peer, symbol).final:
         lines.append(Line(f"for the next page, repeat the command with `from {page.next}`", "dim"))
     if page.deferred:
         text = (

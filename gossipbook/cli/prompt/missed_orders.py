@@ -4,6 +4,7 @@ A state sync restores a checkpoint, and skips the log entries before that checkp
 """
 
 import gossipbook as gb
+from gossipbook.peer import inspection
 
 
 class MissedOrderWatch:
@@ -14,7 +15,7 @@ class MissedOrderWatch:
 
     def __init__(self, peer: gb.Peer) -> None:
         self._peer = peer
-        self._waiting = self._being_recovered()  # from before a restart
+        self._waiting = set(inspection.missed_orders(self._peer))  # from before a restart
 
     def note(self, update: gb.Update) -> None:
         """If a state sync caused ``update``, track the own orders that the update rolls back."""
@@ -30,13 +31,6 @@ class MissedOrderWatch:
         """Remove and return the orders whose status is now known, oldest first."""
         if not self._waiting:
             return []
-        ready = self._waiting - self._being_recovered()
+        ready = self._waiting - set(inspection.missed_orders(self._peer))
         self._waiting -= ready
         return sorted(filter(self._peer.order, ready), key=lambda order_id: order_id[2:])
-
-    def _being_recovered(self) -> set[gb.OrderId]:
-        return {
-            gb.OrderId(missed.market.symbol, missed.owner, order.seq, order.place)
-            for missed in self._peer.replica.pruned_history.missed
-            for order in missed.orders
-        }

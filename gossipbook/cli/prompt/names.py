@@ -15,6 +15,7 @@ import gossipbook as gb
 from gossipbook.cli.common.genesis_toml import read_members
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.genesis.network import stored_names
+from gossipbook.peer import inspection
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.names.directory import with_suffix
 from gossipbook.util.toml import read_table
@@ -43,13 +44,13 @@ def assign_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
     name = normalized_name(name)
     named = stored_names({name: key})
     for other, known in peer.all_names.items():
-        is_free = other in peer.keys_of(key) or peer.replica.is_retired(other)
+        is_free = other in peer.keys_of(key) or inspection.is_retired(peer, other)
         if name_key(known) == name_key(name) and not is_free:
             raise gb.UsageError(f"{name} is the name of {other.hex()}; choose another")
     if peer.all_names.get(key) == name:
         return
     for old, known in peer.names.items():
-        if name_key(known) == name_key(name) and old != key and peer.replica.is_retired(old):
+        if name_key(known) == name_key(name) and old != key and inspection.is_retired(peer, old):
             named |= stored_names({with_suffix(known, old): old})
     require_free(peer, named)
     if store:

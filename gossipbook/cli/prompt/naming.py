@@ -2,9 +2,10 @@
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names
-from gossipbook.cli.prompt.members import approve, as_command, common_names
+from gossipbook.cli.prompt.members import approve, as_command
 from gossipbook.cli.prompt.names import assign_name
 from gossipbook.genesis.member_names import normalized_name
+from gossipbook.peer import inspection
 
 NO_FUNDS_PASS = (
     "the old key was retired already, so no funds pass: the keys are joined only for names and "
@@ -15,10 +16,10 @@ NO_FUNDS_PASS = (
 async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -> Answer:
     """Approve an admission together with a name. If either is refused, neither is signed."""
     naming = gb.Name(change.key, name)
-    peer._approval(change, force=force)
+    inspection.require_can_approve(peer, change, force=force)
     await peer.approve(naming)
     lines, fields = await approve(peer, change, force=force)
-    if fields["done"] and common_names(peer).get(change.key) != naming.name:
+    if fields["done"] and inspection.common_names(peer).get(change.key) != naming.name:
         text = f"the name needs more witnesses, who type `{as_command(naming, peer)}`"
         lines = [*lines, Line(text, "bad")]
     return Answer(lines, fields)
@@ -43,12 +44,12 @@ async def name_member(peer: gb.Peer, store: str, key: gb.PeerId, name: str) -> A
 
 async def approve_replacement(peer: gb.Peer, change: gb.Replace, *, force: bool) -> Answer:
     """Approve the replacement of a key, or state the successor of one that is already retired."""
-    old, new, replica = change.old, change.new, peer.replica
+    old, new = change.old, change.new
     if old == new and (earlier := peer.keys_of(new)[1:]):
         raise gb.UsageError(
             f"{Names(peer).peer(new)} has this key already: it has replaced {earlier[0].hex()}"
         )
-    is_statement = peer.membership.is_made(change, replica.is_closed, replica.has_endowment)
+    is_statement = inspection.is_made(peer, change)
     lines, fields = await approve(peer, change, force=force)
     if is_statement:
         return Answer([*lines, Line(NO_FUNDS_PASS, "loud")], {**fields, "passes_funds": False})

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import gossipbook as gb
 from gossipbook.cli.common.output import Names
 from gossipbook.cli.prompt.notifications import News, Notice
-from gossipbook.genesis import time_at
+from gossipbook.peer import inspection
 
 
 class SessionState:
@@ -30,11 +30,11 @@ class SessionState:
         return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]
 
     def trade_count(self, symbol: str) -> int:
-        return self.peer._current_replica().market(symbol).engine.totals.trades
+        return inspection.market_totals(self.peer, symbol).trades
 
     def open_orders(self, market: str | None = None) -> list[gb.OrderStatus]:
         """Return own open orders, oldest first; in all markets if ``market`` is None."""
         orders = self.peer.orders(market)
-        now = time_at(self.peer.running.local_ms)
+        now = inspection.local_time(self.peer)  # a deferred replay also defers expiries
         alive = [order for order in orders if order.expires is None or order.expires > now]
         return sorted(alive, key=lambda order: order.order_id[2:])

@@ -11,6 +11,7 @@ from gossipbook.cli.prompt.members import (
 from gossipbook.cli.prompt.reachability import describe_address, describe_reached
 from gossipbook.cli.prompt.upgrading import describe_upgrade, upgrade_fields
 from gossipbook.genesis import time_at
+from gossipbook.peer import inspection
 from gossipbook.services.health import warnings
 from gossipbook.services.json_fields import Fields, exact, pick, reachability_fields, stall_fields
 
@@ -85,23 +86,27 @@ def describe_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
     """Describe how complete this peer's copy of the ledger is; nothing without witnesses."""
     if not peer.finality:
         return [], None
-    backfill, texts = peer.running.backfill, []
-    if backfill.is_running:
+    backfill, texts = inspection.ledger_status(peer), []
+    if backfill.is_backfilling:
         texts.append("being verified, and completed from other peers")
-    if backfill.missing_count:
-        texts.append(f"lacks up to {backfill.missing_count:,} trades that no linked peer has sent")
-    if not texts and peer.replica.is_upgraded:
+    if backfill.missing_trades:
+        texts.append(f"lacks up to {backfill.missing_trades:,} trades that no linked peer has sent")
+    if not texts and peer.protocol_level:
         texts.append("nothing to fetch")
-    return texts, {"backfilling": backfill.is_running, "missing_trades": backfill.missing_count}
+    return texts, {
+        "backfilling": backfill.is_backfilling,
+        "missing_trades": backfill.missing_trades,
+    }
 
 
 def describe_history(peer: gb.Peer) -> tuple[str, Fields]:
     """Describe where this peer's retained history begins, as text and as JSON fields."""
-    markets = [peer.replica.market(market.symbol) for market in peer.genesis.markets]
-    pruned = sum(market.retained.pruned_count for market in markets)
+    pruned = sum(
+        inspection.pruned_command_count(peer, market.symbol) for market in peer.genesis.markets
+    )
     if not pruned:
         return "complete", {"history_since": None, "forgotten_commands": 0}
     times_ms = [final.seal.time_ms for final in peer.final_seals[:1]]
-    since = time_at((times_ms or [peer.replica.sealed.time_ms])[0])
+    since = time_at((times_ms or [inspection.seal_time_ms(peer)])[0])
     text = f"since {since:%Y-%m-%d %H:%M:%S} UTC; {pruned:,} older commands are pruned"
     return text, {"history_since": exact(since), "forgotten_commands": pruned}

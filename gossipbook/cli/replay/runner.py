@@ -30,6 +30,7 @@ from gossipbook.cli.replay.lobster import find_layout, read_messages
 from gossipbook.cli.replay.order_table import read_orders, table_report
 from gossipbook.cli.replay.table_columns import find_header
 from gossipbook.cli.replay.table_rows import Warnings, table_lines, warn
+from gossipbook.peer import inspection
 from gossipbook.util.text import is_comment
 
 SYMBOL = "CASE"  # case files assume a tick and lot of 1, and allow self-trades
@@ -324,12 +325,11 @@ def _compare_with_cluster(engine: CaseEngine, cluster: gb.sim.Cluster) -> Iterat
     latest_hlc = 0
     for index, commands in engine.entries:
         peer = cluster.peers[index]
-        logical, local = peer.replica.clock, peer.running.clock
         cluster.run_for(PAUSE_S)
-        while logical.next(local.local_ms(peer.now(cluster.now_us).wall_us)) <= latest_hlc:
+        while inspection.next_hlc(peer, peer.now(cluster.now_us).wall_us) <= latest_hlc:
             cluster.run_for(PAUSE_S)
         cluster.submit(index, commands)
-        latest_hlc = logical.high_water
+        latest_hlc = inspection.latest_hlc(peer)
     try:
         cluster.run_until_converged(CONVERGENCE_DEADLINE_S)
     except gb.NotConverged as error:

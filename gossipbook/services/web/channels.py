@@ -122,7 +122,7 @@ class Channel:
         self.subject = subject
         self.users = 0
         self.has_started = asyncio.Event()
-        self.running: Future[None] | None = None
+        self.task: Future[None] | None = None
         self._new_readers: dict[Reader, None] = {}
         self._readers: dict[Reader, None] = {}
         self._has_ended = False
@@ -246,8 +246,8 @@ class Channels:
                 log.exception("the feed of %s has failed", key or "the peer")
             in_loop(self._drop, key, channel)
 
-        channel.running = self._portal.start_task_soon(channel.subject.run, publish)
-        channel.running.add_done_callback(on_done)
+        channel.task = self._portal.start_task_soon(channel.subject.run, publish)
+        channel.task.add_done_callback(on_done)
 
     def _end_if_unused(self, key: Hashable, channel: Channel) -> None:
         if not channel.users:
@@ -258,8 +258,8 @@ class Channels:
         if self._channels.get(key) is channel:
             del self._channels[key]
         channel.end()
-        if channel.running is not None:
-            channel.running.cancel()
+        if channel.task is not None:
+            channel.task.cancel()
 
     def close(self) -> None:
         """Close all channels, including any that are opened later."""

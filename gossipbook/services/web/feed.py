@@ -11,19 +11,15 @@ orders, once ledger backfill has found their outcome.
 """
 
 from collections.abc import Iterable
-from datetime import datetime
 
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import Event, Trade
-from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import PriceLevel
 from gossipbook.book.rollbacks import EXPLANATIONS
-from gossipbook.genesis import time_at
 from gossipbook.market_data.windows import Candle, Candles
+from gossipbook.peer import inspection
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.history.missed_orders import MissedOrders
 from gossipbook.replica.market import Update
-from gossipbook.replica.replica import Replica
 from gossipbook.services.json_fields import Fields, funds_fields, order_fields, trade_fields
 
 LEVELS = 200
@@ -59,10 +55,10 @@ class MarketFeed:
         self._touched: dict[OrderId, None] = {}
         self._not_final: dict[OrderId, None] = {}
         self._available: Fields | None = None
-        self._book_version: tuple[MatchingEngine, int | None] | None = None
+        self._book_version: object = None
         self._seal = 0
-        self._units = peer.replica.market(market).revision.market
-        self._missed: list[MissedOrders] = []
+        self._units = inspection.applied_terms(peer, market)
+        self._missed: list[OrderId] = []
         self._has_gap = False
         self._chart()
         self.changes()
@@ -73,11 +69,8 @@ class MarketFeed:
         self._candles, self._charted = Candles(self._candle), len(trades)
         if len(trades) == CHARTED_TRADES:
             # Late trades follow newer ones in the list, so the first trade's time is not a bound.
-            market = self._peer.replica.market(self._market)
-            self._candles.forget(
-                time_at(market.retained.latest_signed_ms(trades[0].command_id[1:]))
-            )
-        if (latest := _latest_pruned_trade(self._peer.replica, self._market)) is not None:
+            self._candles.forget(inspection.latest_time_up_to(self._peer, trades[0]))
+        if (latest := inspection.latest_pruned_trade(self._peer, self._market)) is not None:
             self._candles.forget(latest)
         for trade in trades:
             self._candles.add(trade)
@@ -174,12 +167,11 @@ class MarketFeed:
         read after a seal.
         """
         peer, market = self._peer, self._market
-        engine = peer.replica.market(market).engine
-        version = engine, engine.next_expiry(peer.running.local_ms)
+        version = inspection.book_version(peer, market)
         if version != self._book_version:
             self._book_version = version
             bids, asks = map(prices, peer.depth(market, LEVELS))
-        elif self._seal != peer.replica.sealed.number:
+        elif self._seal != inspection.seal_number(peer):
             bids, asks = self._bids, self._asks
         else:
             return self._bids, self._asks, self._available
@@ -201,17 +193,16 @@ class MarketFeed:
         The causes are a new seal, a smaller tick or lot size (which adds decimals), and an outcome
         found by ledger backfill.
         """
-        peer, market, replica = self._peer, self._market, self._peer.replica
-        if self._seal != (seal := replica.sealed.number):
+        peer, market = self._peer, self._market
+        if self._seal != (seal := inspection.seal_number(peer)):
             self._seal, self._touched = seal, self._touched | self._not_final
-        if self._units != (units := replica.market(market).revision.market):
+        if self._units != (units := inspection.applied_terms(peer, market)):
             self._units = units
             self._touched |= dict.fromkeys(order.order_id for order in peer.orders(market))
-        missed = [gap for gap in replica.pruned_history.missed if gap.market.symbol == market]
-        for gap in self._missed:
-            for order in () if gap in missed else gap.orders:
-                self._touched[OrderId(market, peer.peer_id, order.seq, order.place)] = None
-        self._missed = missed
+        if self._missed != (missed := inspection.missed_orders(peer, market)):
+            unknown = set(missed)
+            self._touched |= dict.fromkeys(old for old in self._missed if old not in unknown)
+            self._missed = missed
 
     def _touch(self, event: Event) -> None:
         """Mark this peer's orders for resending if the event affects them."""
@@ -242,26 +233,13 @@ class MarketFeed:
         """
         orders = []
         for order_id in order_ids:
-            order = self._peer.replica.queries.order(order_id)  # `peer.order` visits all markets
+            order = inspection.applied_order(self._peer, order_id)
             self._not_final.pop(order_id, None)
             if order is not None:
                 orders.append(order_fields(self._peer, order_id, order))
                 if not order.final:
                     self._not_final[order_id] = None
         return orders
-
-
-def _latest_pruned_trade(replica: Replica, market: str) -> datetime | None:
-    """Return an upper bound on the time of the market's pruned trades; None if there are none."""
-    begin = replica.checkpointer.history_begin(replica.checkpoints)
-    index = replica.market(market).index
-    if not begin.number or index >= len(begin.totals) or not begin.totals[index].trades:
-        return None
-    if begin.extension is None:
-        return time_at(begin.latest_entry_ms)
-    ledger = begin.extension.ledgers[index]
-    before_ledger_ms = begin.extension.origin.latest_ms if ledger.first else 0
-    return time_at(max([before_ledger_ms, *[root.span.latest_ms for root in ledger.roots]]))
 
 
 def prices(side: Iterable[PriceLevel]) -> Prices:

@@ -10,6 +10,7 @@ from gossipbook.genesis import time_at
 from gossipbook.ledger.newest import Newest, Search
 from gossipbook.ledger.query import Query, Reading, Snapshot, describe_gap
 from gossipbook.ledger.tree import Span
+from gossipbook.peer import inspection
 from gossipbook.services.json_fields import Fields, extent_fields
 from gossipbook.services.web.ledger_blocks import Blocks
 from gossipbook.services.web.requests import MAX_ROWS, LedgerQuery
@@ -158,4 +159,4 @@ class LedgerPages:
         return Fraction(sum(Fraction(held.bought) + Fraction(held.sold) for held in positions))
 
     def _snapshot(self, market: str) -> Snapshot:
-        return self.peer._current_replica().queries.ledger(market)
+        return inspection.ledger_snapshots(self.peer, market)[0]

@@ -3,6 +3,7 @@
 from starlette.exceptions import HTTPException
 
 import gossipbook as gb
+from gossipbook.peer import inspection
 from gossipbook.replica.names.directory import find_member
 from gossipbook.services.json_fields import (
     Fields,
@@ -144,7 +145,7 @@ def _omitted_keys(peer: gb.Peer, query: requests.LedgerQuery, keys: Keys) -> Fie
     """
     if query.member is None:
         return other_keys_fields(peer, keys[0]) if keys else {}
-    unresolved = [key.hex() for key in peer.replica.unstated_keys()]
+    unresolved = [key.hex() for key in inspection.unresolved_keys(peer)]
     return {"unresolved": unresolved} if unresolved else {}
 
 

@@ -12,6 +12,7 @@ import trio
 from gossipbook.genesis import Market
 from gossipbook.gossip.events import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.identity import PeerId, short
+from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.subscriptions import next_despite_exclusion
 from gossipbook.services.json_fields import (
@@ -126,7 +127,7 @@ class PeerSubject(Subject):
         """Return the trio time of the next status poll: in ``PEER_S`` seconds, or sooner if a
         market opens or closes.
         """
-        now, markets = self._peer._driver.local_time(), self._peer.genesis.markets
+        now, markets = inspection.local_time(self._peer), self._peer.genesis.markets
         hours = [time for market in markets for time in (market.opens, market.closes) if time]
         ahead_s = [(time - now).total_seconds() for time in hours if time > now]
         return trio.current_time() + min([PEER_S, *ahead_s])
@@ -137,7 +138,7 @@ class PeerSubject(Subject):
 
 def describe(peer: Peer) -> Fields:
     """Return the peer's status: markets, links, whether it can sign, and the state of finality."""
-    finality, now = peer.finality, peer._driver.local_time()
+    finality, now = peer.finality, inspection.local_time(peer)
     unlinked = sum(map(is_merely_unlinked, peer.witnesses))
     votes = ("seal", "present", "needed", "witnesses", "stalled")
     return {
@@ -147,9 +148,7 @@ def describe(peer: Peer) -> Fields:
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
         "obstacle": peer.submit_obstacle,
-        "last_client_id": str(highest)
-        if (highest := peer.running.own.calls.highest_id())
-        else None,
+        "last_client_id": str(highest) if (highest := inspection.highest_client_id(peer)) else None,
         "finality": finality and pick(finality, *votes) | {"unlinked": unlinked},
         "protocol_level": peer.protocol_level,
         "stall": stall_fields(peer),
@@ -165,7 +164,7 @@ def describe_market(peer: Peer, symbol: str) -> Fields:
     """Return a market's definition, funds, trading hours and state. Raises UnknownMarket."""
     market = peer.genesis.market(symbol)
     fields = market_fields(market.without_terms()) | pick(market, "self_trade")
-    return fields | _status(market, peer._driver.local_time()) | terms_fields(market)
+    return fields | _status(market, inspection.local_time(peer)) | terms_fields(market)
 
 
 def _summary(market: Market, now: datetime) -> Fields:

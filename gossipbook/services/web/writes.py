@@ -14,6 +14,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.book.payload import to_integers
+from gossipbook.peer import inspection
 from gossipbook.services.json_fields import Fields, order_fields
 from gossipbook.services.web import requests
 
@@ -110,7 +111,7 @@ class Writes:
         """Cancel all of this peer's orders in a market, and return them."""
         receipts: list[gb.Receipt] = []
         try:
-            await self._unless_closed(self._peer._cancel_orders(market, receipts))
+            await self._unless_closed(inspection.cancel_orders(self._peer, market, receipts))
         except gb.GossipbookError as error:
             if not receipts:
                 raise
@@ -132,7 +133,7 @@ class Writes:
             with self._until_closed():
                 return await submitting
         except (gb.OwnHeadUnconfirmed, gb.PeerClosed) as error:
-            if type(self._peer.running.own.guard.refusal()) is type(error):
+            if inspection.is_lasting_refusal(self._peer, error):
                 raise RestartRequired(str(error)) from None
             raise
         raise gb.PeerClosed(

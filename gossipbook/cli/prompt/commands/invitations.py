@@ -10,6 +10,7 @@ from gossipbook.cli.prompt.arguments import Command, converter, read_duration
 from gossipbook.cli.prompt.members import find_key
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.genesis.member_names import normalized_name
+from gossipbook.peer import inspection
 from gossipbook.peer.invitation import ANY_NAME, Invitation
 from gossipbook.peer.invitation_table import Issued
 from gossipbook.services.json_fields import Fields
@@ -38,17 +39,18 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
     invite 25 for 10m       for 25 guests, who choose their names
     invite eve lost-key     the guest gets eve's name, funds and role
     """
-    peer, inviter = session.peer, session.peer._inviter
-    inviter.require_able()
+    peer = session.peer
+    inspection.require_can_invite(peer)
     if who == ANY_NAME or who.lower() == "lost-key":
         raise gb.UsageError("write a person's name, as in `invite fay` or `invite eve lost-key`")
     if lost_key:
         old = find_key(peer, who)
         name = peer.all_names.get(old)
-        return describe_invitation(*inviter.invite(lifetime, name=name, replaces=old))
+        return describe_invitation(*inspection.invite(peer, lifetime, name=name, replaces=old))
     if not who.isdecimal():
-        return describe_invitation(*inviter.invite(lifetime, name=normalized_name(who)))
-    return describe_invitation(*inviter.invite(lifetime, uses=int(who[:100])))  # `int` has a limit
+        return describe_invitation(*inspection.invite(peer, lifetime, name=normalized_name(who)))
+    uses = int(who[:100])  # `int` has a limit
+    return describe_invitation(*inspection.invite(peer, lifetime, uses=uses))
 
 
 @click.command(cls=Command)
@@ -58,19 +60,20 @@ async def revoke(session: SessionState, which: str | None) -> Answer:
 
     Guests that have used it stay members, or stay pending; `remove` ends a membership.
     """
-    session.peer._inviter.require_able()
-    still_open = session.peer._inviter.open_invitations()
+    inspection.require_can_invite(session.peer)
+    still_open = inspection.open_invitations(session.peer)
     if which is None:
         lines = [Line(summarize(issued)) for issued in still_open]
         fields = {"invitations": [*map(invitation_fields, still_open)]}
         return Answer(lines or [Line("no invitation is open", "dim")], fields)
-    chosen = [issued for issued in still_open if which.lower() in ("all", str(issued.number))]
+    chosen = [
+        issued.number for issued in still_open if which.lower() in ("all", str(issued.number))
+    ]
     if not chosen and which.lower() != "all":
         raise gb.UsageError(f"no invitation {which[:20]!r} is open; `revoke` lists the open ones")
-    for issued in chosen:
-        issued.is_revoked = True
+    inspection.revoke(session.peer, set(chosen))
     text = f"revoked {len(chosen)} invitation{'s' * (len(chosen) != 1)}"
-    return Answer([Line(text)], {"revoked": [issued.number for issued in chosen]})
+    return Answer([Line(text)], {"revoked": chosen})
 
 
 def describe_invitation(issued: Issued, invitation: Invitation) -> Answer:
@@ -91,7 +94,7 @@ def describe_invitation(issued: Issued, invitation: Invitation) -> Answer:
 
 def warn_of_open_invitations(peer: gb.Peer) -> list[Line]:
     """Return the invitations with which a removed member could return, if there are any."""
-    lines = [Line(summarize(issued), "dim") for issued in peer._inviter.open_invitations()]
+    lines = [Line(summarize(issued), "dim") for issued in inspection.open_invitations(peer)]
     text = "whoever has an open invitation can join again, with new funds; `revoke all` ends these:"
     return [Line(text, "bad"), *lines] if lines else []
 

@@ -34,6 +34,7 @@ from gossipbook.cli.prompt.members import (
 )
 from gossipbook.cli.prompt.positions import answer_fills, answer_position
 from gossipbook.cli.prompt.state import SessionState
+from gossipbook.peer import inspection
 from gossipbook.services.json_fields import market_fields, pick
 
 
@@ -94,7 +95,9 @@ async def funds(session: SessionState, who: str | None, market: str | None) -> A
     if who is not None and who.lower() == "all" and not is_name:
         named = {key for listed in peer.genesis.markets for key in listed.funds or () if key}
         keys = peer.membership.members or {*known_keys(peer), *named}
-        return answer_funds(peer, [key for key in keys if not peer.replica.is_closed(key)], market)
+        return answer_funds(
+            peer, [key for key in keys if not inspection.is_log_closed(peer, key)], market
+        )
     key = peer.peer_id if who is None else find_key(peer, who)
     require_not_retired(peer, key)
     return answer_funds(peer, [key], market)

@@ -25,6 +25,7 @@ from gossipbook.cli.prompt.arguments import (
     require_open,
 )
 from gossipbook.cli.prompt.state import SessionState
+from gossipbook.peer import inspection
 from gossipbook.services.json_fields import Fields
 
 MAX_BATCH_SIZE = 256  # commands per `submit` call
@@ -111,7 +112,7 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
     """
     if [word.lower() for word in orders] == ["all"]:
         order_ids = sorted(
-            await session.peer._orders_to_cancel(market), key=lambda order: order[2:]
+            await inspection.orders_to_cancel(session.peer, market), key=lambda order: order[2:]
         )
         shown = {order.order_id for order in session.open_orders(market)}
     elif market is None:

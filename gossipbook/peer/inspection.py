@@ -1,0 +1,362 @@
+"""What the command line and the services need of a peer beyond its public API.
+
+They never touch a peer's replica, protocol or private attributes, which `make check` enforces.
+These functions return values, not live state. Add one only if no public query gives the answer.
+"""
+
+from collections.abc import Collection, Hashable, Mapping
+from copy import copy
+from datetime import datetime, timedelta
+from math import comb
+from typing import Any, NamedTuple
+
+from gossipbook.book.commands import CommandId, OrderId
+from gossipbook.book.events import OrderStatus, Trade
+from gossipbook.book.holdings import endowment_of
+from gossipbook.book.order_book import PriceLevel
+from gossipbook.book.outcomes import Totals
+from gossipbook.book.payload import Placement
+from gossipbook.book.snapshot import decode_market
+from gossipbook.genesis import Funds, Genesis, Market, time_at
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.interface import PUBLIC
+from gossipbook.gossip.peering import NO_ROOM
+from gossipbook.identity import PeerId
+from gossipbook.ledger.query import Snapshot
+from gossipbook.ledger.tree import Reference
+from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
+from gossipbook.log.frontier import Head
+from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.invitation_table import Issued
+from gossipbook.peer.peer import Peer
+from gossipbook.peer_view import PeerView, Receipt
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.membership import MemberChange
+from gossipbook.replica.names.roster import RosterProposal
+from gossipbook.replica.trade_sums import TradeTotals
+
+# ---------------------------------------------------------------- seals, time and links
+
+
+def seal_number(peer: PeerView) -> int:
+    return peer.replica.sealed.number
+
+
+def seal_time_ms(peer: PeerView) -> int:
+    return peer.replica.sealed.time_ms
+
+
+def sealed_genesis(peer: PeerView) -> Genesis:
+    """Return the network without the listings that only its network file announces."""
+    return peer.replica.genesis
+
+
+def local_time(peer: PeerView) -> datetime:
+    """Return the time as ``Peer.now`` does, but also for a closed or stored peer."""
+    return peer._driver.local_time() if isinstance(peer, Peer) else time_at(peer._local_ms())
+
+
+def lacks_quorum(peer: PeerView) -> bool:
+    return peer.running.consensus.witness_monitor.lacks_quorum
+
+
+def refusals_for_no_room(peer: PeerView) -> list[str]:
+    return [text for text in peer.running.address_book.problems((), 8) if NO_ROOM in text]
+
+
+def sole_hub(peer: PeerView) -> PeerId | None:
+    """Return the peer without which no quorum would stay connected, as far as our links show."""
+    witnesses, links = peer.membership.witnesses, peer.running.links
+    voters = [link for link in links if link.peer_id in witnesses]
+    if len(witnesses) < 2:
+        return None
+    # More tunnels than pairs among all witnesses but one: each of them needs a tunnel.
+    if voters and peer._relayed()[0] > comb(len(voters) - 1, 2):
+        return peer.peer_id
+    if peer.peer_id not in witnesses:
+        return links[0].peer_id if len(links) == 1 else None
+    public = [link for link in links if link.dialled and link.scope == PUBLIC]
+    relays = {link.peer_id for link in public if link.has(Capability.RELAY)}
+    for hub in filter(None, (link.via for link in voters)):
+        remaining = 1 + sum(hub not in (link.peer_id, link.via) for link in voters)
+        if remaining < peer.membership.quorum and relays <= {hub}:
+            return hub
+    return None
+
+
+# ---------------------------------------------------------------- members and approvals
+
+
+def authors(peer: PeerView) -> list[PeerId]:
+    return list(peer.replica.logs)
+
+
+def is_log_closed(peer: PeerView, key: PeerId) -> bool:
+    return peer.replica.is_closed(key)
+
+
+def is_retired(peer: PeerView, key: PeerId) -> bool:
+    """Return whether a key's log is closed, or it has a log but is no longer a member."""
+    return peer.replica.is_retired(key)
+
+
+def unresolved_keys(peer: PeerView) -> list[PeerId]:
+    """Return the retired keys of which it is unknown whether they have a successor."""
+    return peer.replica.unstated_keys()
+
+
+def common_names(peer: PeerView) -> Mapping[PeerId, str]:
+    """Return the names that all peers have: those of the genesis, and the shared ones."""
+    return peer.replica.roster.directory.names(peer.genesis.names)
+
+
+def roster_proposals(peer: PeerView) -> list[RosterProposal]:
+    return peer.replica.roster.proposals(peer.membership)
+
+
+def encoded_roster(peer: PeerView) -> bytes:
+    return peer.replica.roster.encode()
+
+
+def is_made(peer: PeerView, change: MemberChange) -> bool:
+    return peer.membership.is_made(change, peer.replica.is_closed, peer.replica.has_endowment)
+
+
+def require_can_approve(peer: PeerView, change: MemberChange, *, force: bool) -> None:
+    peer._approval(change, force=force)
+
+
+def has_request_ended(peer: PeerView, requested_change: Hashable) -> bool:
+    return peer.running.approval_requests.has_ended(requested_change)
+
+
+def expected_market(peer: PeerView, symbol: str) -> Market | None:
+    """Return a market as it will be once this witness's pending listings take effect."""
+    return peer.running.renewals.expected(symbol)
+
+
+def market_to_approve(peer: PeerView, change: ListMarket) -> Market:
+    return peer._listed_by(change, force=True)
+
+
+def approved_markets(peer: PeerView) -> list[tuple[Market, Market | None]]:
+    """Return the market of each pending approval, and the revision on which it is based."""
+    return [(market, base) for _, market, base, _ in peer.replica.table.approvals]
+
+
+def endowment(peer: PeerView, key: PeerId, market: Market) -> Funds:
+    """Return a key's funds under these terms, which it may have inherited from a replaced key."""
+    snapshot = peer.replica.checkpointer.snapshot(peer.genesis.market_index(market.symbol))
+    holdings = decode_market(snapshot).holdings if snapshot else {}
+    return market.funds_from_units(*endowment_of(key, market, holdings))
+
+
+# ---------------------------------------------------------------- invitations
+
+
+def require_can_invite(peer: Peer) -> None:
+    peer._inviter.require_able()
+
+
+def invite(peer: Peer, lifetime: timedelta, **terms: Any) -> tuple[Issued, Invitation]:
+    issued, invitation = peer._inviter.invite(lifetime, **terms)
+    return copy(issued), invitation
+
+
+def open_invitations(peer: Peer) -> list[Issued]:
+    return [copy(issued) for issued in peer._inviter.open_invitations()]
+
+
+def revoke(peer: Peer, numbers: Collection[int]) -> None:
+    for issued in peer._inviter.open_invitations():
+        if issued.number in numbers:
+            issued.is_revoked = True
+
+
+# ---------------------------------------------------------------- orders
+
+
+def placed_orders(peer: PeerView, first_seq: int = 0, end_seq: int = MAX_SEQ) -> list[OrderId]:
+    """Return the orders in a range of this peer's own log, as far as it is retained."""
+    log, markets = peer.replica.logs.get(peer.peer_id), peer.genesis.markets
+    return [
+        OrderId(markets[index].symbol, *key)
+        for entry in (log.between(first_seq, end_seq) if log else ())
+        for index, commands in peer.replica.commands_in(entry)
+        for key, command in commands
+        if isinstance(command, Placement)
+    ]
+
+
+def missed_orders(peer: PeerView, symbol: str | None = None) -> list[OrderId]:
+    """Return the own orders that closed while this peer was offline, and have no outcome yet."""
+    return [
+        OrderId(missed.market.symbol, missed.owner, order.seq, order.place)
+        for missed in peer.replica.pruned_history.missed
+        if symbol in (None, missed.market.symbol)
+        for order in missed.orders
+    ]
+
+
+def is_applied(peer: PeerView, command_id: CommandId) -> bool:
+    return command_id.seq < peer.replica.delivery.applied_length(command_id.author)
+
+
+def held_back_entries(peer: PeerView) -> frozenset[EntryId]:
+    return peer.replica.delivery.held_ids()
+
+
+def highest_client_id(peer: PeerView) -> int:
+    return peer.running.own.calls.highest_id()
+
+
+def is_lasting_refusal(peer: PeerView, error: Exception) -> bool:
+    """Return whether ``Peer.submit`` raises this kind of error until the peer is restarted."""
+    return type(peer.running.own.guard.refusal()) is type(error)
+
+
+async def orders_to_cancel(peer: Peer, symbol: str | None) -> list[OrderId]:
+    return await peer._orders_to_cancel(symbol)
+
+
+async def cancel_orders(peer: Peer, symbol: str, receipts: list[Receipt]) -> None:
+    """Run ``Peer.cancel_orders``. After a failure, ``receipts`` has those of earlier batches."""
+    await peer._cancel_orders(symbol, receipts)
+
+
+# ---------------------------------------------------------------- history and the ledger
+
+
+class LedgerStatus(NamedTuple):
+    is_backfilling: bool
+    missing_trades: int
+    unwritten_blocks: int
+    is_disk_failing: bool
+
+
+def ledger_status(peer: PeerView) -> LedgerStatus:
+    backfill, blocks = peer.running.backfill, peer.running.blocks
+    unwritten = len(peer.replica.unwritten)
+    return LedgerStatus(backfill.is_running, backfill.missing_count, unwritten, blocks.is_failing)
+
+
+def ledger_snapshots(peer: PeerView, *symbols: str) -> list[Snapshot]:
+    """Return the ledgers of these markets, all as of the same seal."""
+    return [*map(peer._current_replica().queries.ledger, symbols)]
+
+
+async def load_block(peer: Peer, reference: Reference) -> bytes | None:
+    return await peer._driver.ledger.load(reference)
+
+
+def is_block_gone(peer: PeerView, reference: Reference) -> bool:
+    """Return whether retention has dropped a block, or all linked peers deny having it."""
+    is_dropped = reference.span.latest_ms < peer.running.blocks.horizon_ms
+    return is_dropped or peer.running.is_block_denied(reference.id)
+
+
+def market_totals(peer: PeerView, symbol: str) -> Totals:
+    return peer._current_replica().market(symbol).engine.totals
+
+
+def pruned_command_count(peer: PeerView, symbol: str) -> int:
+    return peer.replica.market(symbol).retained.pruned_count
+
+
+def latest_pruned_trade(peer: PeerView, symbol: str) -> datetime | None:
+    """Return an upper bound on the time of the market's pruned trades; None if there are none."""
+    begin = peer.replica.checkpointer.history_begin(peer.replica.checkpoints)
+    index = peer.replica.market(symbol).index
+    if not begin.number or index >= len(begin.totals) or not begin.totals[index].trades:
+        return None
+    if begin.extension is None:
+        return time_at(begin.latest_entry_ms)
+    ledger = begin.extension.ledgers[index]
+    before_ledger_ms = begin.extension.origin.latest_ms if ledger.first else 0
+    return time_at(max([before_ledger_ms, *[root.span.latest_ms for root in ledger.roots]]))
+
+
+def latest_time_up_to(peer: PeerView, trade: Trade) -> datetime:
+    """Return an upper bound on the time of the trades that precede this one in merge order."""
+    retained = peer.replica.market(trade.market).retained
+    return time_at(retained.latest_signed_ms(trade.command_id[1:]))
+
+
+def first_checkpoint(peer: PeerView) -> Checkpoint:
+    return peer.replica.checkpoints[0]
+
+
+def latest_checkpoint(peer: PeerView) -> tuple[Checkpoint, TradeTotals]:
+    checkpoint = peer.replica.checkpoints[-1]
+    totals = peer.replica.pruned_history.totals_at(checkpoint.number)
+    assert totals is not None, "a retained checkpoint has no trade totals"
+    return checkpoint, totals
+
+
+def heads(peer: PeerView) -> list[Head]:
+    return list(peer.replica.frontier.heads())
+
+
+def unsealed_entry_count(peer: PeerView) -> int:
+    return sum(log.length - log.sealed_length for log in peer.replica.logs.values())
+
+
+def merged_entries(peer: PeerView) -> list[Entry]:
+    return peer.replica.merged_entries()
+
+
+# ---------------------------------------------------------------- passive reads
+
+# Unlike the public queries, these apply no pending entries. They are cheap enough for polling, and
+# do not change a simulated run.
+
+
+class TradeCounts(NamedTuple):
+    final: int
+    tentative: int
+
+
+def trade_counts(peer: PeerView, symbol: str) -> TradeCounts:
+    engine = peer.replica.market(symbol).engine
+    tentative = engine.tentative_trade_count
+    return TradeCounts(engine.totals.trades - tentative, tentative)
+
+
+def book_version(peer: PeerView, symbol: str) -> object:
+    """Return an opaque token that changes with an expiry, and when a checkpoint is installed."""
+    engine = peer.replica.market(symbol).engine
+    return engine, engine.next_expiry(peer.running.local_ms)
+
+
+def applied_terms(peer: PeerView, symbol: str) -> Market:
+    return peer.replica.market(symbol).revision.market
+
+
+def applied_order(peer: PeerView, order_id: OrderId) -> OrderStatus | None:
+    return peer.replica.queries.order(order_id)
+
+
+def applied_depth(peer: PeerView, symbol: str, levels: int) -> tuple[list[PriceLevel], ...]:
+    return peer.replica.market(symbol).engine.depth(levels, peer.running.local_ms)
+
+
+def applied_trades(peer: PeerView, symbol: str, last: int) -> list[Trade]:
+    return peer.replica.queries.trades(symbol, last)
+
+
+def last_entries(peer: PeerView, *, below_hlc: int, whole: Collection[PeerId]) -> Hashable:
+    """Identify each log's last entry below a timestamp; for authors in ``whole``, the very last."""
+    return frozenset(
+        (author, length, log.id_at(length - 1))
+        for author, log in peer.replica.logs.items()
+        if (length := log.length if author in whole else log.length_below(below_hlc))
+    )
+
+
+def latest_hlc(peer: PeerView) -> int:
+    return peer.replica.clock.high_water
+
+
+def next_hlc(peer: PeerView, wall_us: int) -> int:
+    return peer.replica.clock.next(peer.running.clock.local_ms(wall_us))
