@@ -148,16 +148,7 @@ def make_cluster(
     show_default=True,
     help="Total number of orders, cancels and replacements.",
 )
-def simulate(
-    peers: int,
-    orders: int,
-    markets: int,
-    seed: int,
-    as_json: bool,
-    page: Path | None,
-    opens: bool,
-    **link: Any,
-) -> None:
+def simulate(peers: int, markets: int, page: Path | None, opens: bool, **options: Any) -> None:
     """Simulate trading through a partition, a late join, a crash and a fork (equivocation).
 
     Exits with 0 only if all correct peers end with the same books, trades and Merkle roots, and a
@@ -166,22 +157,9 @@ def simulate(
     """
     refuse_conflicting_options(page, opens, peers)
     genesis = gb.Genesis("gossipbook simulate", markets=SIMULATED_MARKETS[:markets])
-    cluster, introduction = make_cluster(
-        genesis, peers, seed, track_arrivals=page is not None, **link
+    status = run_at_full_speed(
+        "simulate", genesis, peers, pause_ms=SIMULATED_PAUSE_MS, page=page, opens=opens, **options
     )
-    recorder = None if page is None else Recorder(cluster, orders, SIMULATED_PAUSE_MS)
-    scenario, result = run_at_full_speed(
-        cluster,
-        introduction,
-        orders=orders,
-        seed=seed,
-        pause_ms=SIMULATED_PAUSE_MS,
-        as_json=as_json,
-    )
-    result |= {"simulated_s": result.pop("elapsed_s"), "trace_hash": cluster.trace_hash.hex()}
-    status = conclude("simulate", result, as_json)
-    if page is not None and recorder is not None:
-        save_page(page, scenario, recorder, result, opens=opens, to_stderr=as_json)
     raise SystemExit(status)
 
 
@@ -261,14 +239,25 @@ def demo(
     elif keep is not None:
         raise click.UsageError("--keep is for stores on disk; add --processes 5")
     install_signal_handlers()
+    if page is not None and not is_given("markets"):
+        markets = PAGE_MARKETS
+    genesis = gb.Genesis("gossipbook demo", markets=MARKETS[:markets])
     try:
         if page is not None:
-            markets = markets if is_given("markets") else PAGE_MARKETS
-            status = record_page(
-                page, peers, markets, orders or PAGE_ORDERS, seed, opens, as_json, **link
+            orders = orders or PAGE_ORDERS
+            status = run_at_full_speed(
+                "demo",
+                genesis,
+                peers,
+                orders=orders,
+                seed=seed,
+                pause_ms=page_pause_ms(orders),
+                page=page,
+                opens=opens,
+                as_json=as_json,
+                **link,
             )
         else:
-            genesis = gb.Genesis("gossipbook demo", markets=MARKETS[:markets])
             screen = Screen(to_stderr=as_json)
             running: AbstractContextManager[Harness]
             if processes is None:
@@ -284,7 +273,7 @@ def demo(
             result = run_in_real_time(
                 running, screen, introduction, orders or DEFAULT_ORDERS, seed, keep
             )
-            status = conclude_demo(result, as_json)
+            status = conclude("demo", result, as_json)
     except KeyboardInterrupt as interrupt:
         exit_after_signal(*interrupt.args)
     except ProcessFailed as error:  # before the scenario started
@@ -318,35 +307,6 @@ def trade_live(
     with report_start_failure():
         number = market.run()
     exit_after_signal(*[number] * (number != signal.SIGINT))
-
-
-def record_page(
-    page: Path,
-    peers: int,
-    markets: int,
-    orders: int,
-    seed: int,
-    opens: bool,
-    as_json: bool,
-    **link: Any,
-) -> int:
-    """Simulate the fault scenario, write it as an HTML page, and return the exit status."""
-    genesis = gb.Genesis("gossipbook demo", markets=MARKETS[:markets])
-    cluster, introduction = make_cluster(genesis, peers, seed, track_arrivals=True, **link)
-    pause_ms = page_pause_ms(orders)
-    recorder = Recorder(cluster, orders, pause_ms)
-    scenario, result = run_at_full_speed(
-        cluster,
-        introduction,
-        orders=orders,
-        seed=seed,
-        pause_ms=pause_ms,
-        as_json=as_json,
-        name=NAMES.__getitem__,
-    )
-    status = conclude_demo(result, as_json)
-    save_page(page, scenario, recorder, result, opens=opens, to_stderr=as_json)
-    return status
 
 
 def exit_after_signal(*signals: int) -> NoReturn:
@@ -385,16 +345,21 @@ def run_in_real_time(
 
 
 def run_at_full_speed(
-    cluster: gb.sim.Cluster,
-    introduction: str,
+    command: str,
+    genesis: gb.Genesis,
+    peers: int,
     *,
     orders: int,
     seed: int,
     pause_ms: tuple[int, int],
+    page: Path | None,
+    opens: bool,
     as_json: bool,
-    name: Callable[[int], str] = "peer {}".format,
-) -> tuple[Scenario, dict[str, Any]]:
-    """Simulate the fault scenario at full speed, and return the scenario and its result."""
+    **link: Any,
+) -> int:
+    """Simulate the scenario, print its result, write any ``page``, and return the exit status."""
+    cluster, introduction = make_cluster(genesis, peers, seed, track_arrivals=bool(page), **link)
+    recorder = None if page is None else Recorder(cluster, orders, pause_ms)
     with progress_bar() as bar:
         task = bar.add_task("simulate", total=orders)
         scenario = Scenario(
@@ -402,11 +367,17 @@ def run_at_full_speed(
             orders=orders,
             seed=seed,
             pause_ms=pause_ms,
-            name=name,
+            name=NAMES.__getitem__ if command == "demo" else "peer {}".format,
             show=partial(print_sentence, to_stderr=as_json),
             show_placed=lambda placed: bar.update(task, completed=placed),
         )
-        return scenario, scenario.run(introduction)
+        result = scenario.run(introduction)
+    if command == "simulate":
+        result |= {"simulated_s": result.pop("elapsed_s"), "trace_hash": cluster.trace_hash.hex()}
+    status = conclude(command, result, as_json)
+    if page is not None and recorder is not None:
+        save_page(page, scenario, recorder, result, opens=opens, to_stderr=as_json)
+    return status
 
 
 def page_pause_ms(orders: int) -> tuple[int, int]:
@@ -465,14 +436,11 @@ def _format_measurement(value: Any) -> str:
     return f"{least} at every peer" if least == most else f"{least} to {most} at a peer"
 
 
-def conclude_demo(result: dict[str, Any], as_json: bool) -> int:
-    for peer in result["peers"]:
-        peer["peer"] = NAMES[peer["peer"]]
-    return conclude("demo", result, as_json)
-
-
 def conclude(command: str, result: dict[str, Any], as_json: bool) -> int:
     """Print a scenario's result, as tables or as one line of JSON, and return the exit status."""
+    if command == "demo":
+        for peer in result["peers"]:
+            peer["peer"] = NAMES[peer["peer"]]
     if as_json:
         click.echo(json.dumps(result))
     else:

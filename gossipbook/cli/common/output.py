@@ -93,13 +93,6 @@ class Names:
         own = order_id.author == self._peer.peer_id
         return ("#" if own else f"{self.peer(order_id.author)}/") + number_of(order_id)
 
-    def own_order_in(self, trade: gb.Trade) -> tuple[gb.OrderId, gb.Side] | None:
-        """Return this peer's order in a trade and the order's side, or None if it took no part.
-
-        For a self-trade, the taker order is returned.
-        """
-        return own_order_in(trade, self._peer.peer_id)
-
     def describe_order(self, order_id: gb.OrderId) -> tuple[Line, Fields]:
         """Return an order's state as a line and as JSON fields."""
         label, order = self.order(order_id), self._peer.order(order_id)
@@ -119,7 +112,7 @@ class Names:
 
     def describe_trade(self, trade: gb.Trade) -> tuple[Line, Fields]:
         """Describe a trade from our side, if we took part: "#3 bought 40 at 49.90 from alice"."""
-        own, side = self.own_order_in(trade) or (trade.taker, None)
+        own, side = own_order_in(trade, self._peer.peer_id) or (trade.taker, None)
         other = trade.maker if own == trade.taker else trade.taker
         verb, preposition = ("sold", "to") if side == "sell" else ("bought", "from")
         counterparty = f"{preposition} {self.peer(other.author)}"

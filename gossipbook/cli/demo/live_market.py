@@ -6,7 +6,6 @@ the partition heals. The first peer stays with the quorum.
 """
 
 import errno
-import signal
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.common.bot import trade_randomly
+from gossipbook.cli.common.signals import receive_signals
 from gossipbook.cli.demo.page_file import is_given, open_in_browser
 from gossipbook.cli.demo.scenario import join_words
 
@@ -92,12 +92,8 @@ class LiveMarket:
             witnesses=[ids[0], *ids[3:]][:WITNESSES],  # a quorum remains during the partition
         )
         network = gb.MemoryNetwork(seed=self.seed, link=self.link)
-        watched = [signal.SIGINT, signal.SIGTERM]
-        hangup = getattr(signal, "SIGHUP", None)  # not on Windows
-        if hangup and signal.getsignal(hangup) != signal.SIG_IGN:  # nohup ignores it
-            watched.append(hangup)
         async with AsyncExitStack() as stack:
-            signals = stack.enter_context(trio.open_signal_receiver(*watched))
+            signals = stack.enter_context(receive_signals(ignore_repeats=False))
             peers = await stack.enter_async_context(
                 gb.open_peers(genesis, len(keys), network=network, keypairs=keys)
             )

@@ -10,7 +10,7 @@ import json
 import re
 from base64 import b64encode
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from hashlib import sha256
 from html import escape
 from importlib.resources import files
@@ -27,7 +27,7 @@ MAX_DEPENDENCIES = 3
 class Chapter:
     """A phase of the scenario, with the caption that the page shows during it."""
 
-    at_s: float
+    at: int  # in milliseconds
     label: str
     title: str
     text: str
@@ -46,7 +46,7 @@ def make_page(
     """Return the HTML page of a finished scenario, which shows ``command`` as its command line."""
     chapters = make_chapters(scenario, recorder, result, names)
     fields = recording(recorder, names) | {
-        "chapters": [fields_of(chapter) for chapter in chapters],
+        "chapters": [asdict(chapter) for chapter in chapters],
         "command": command,
     }
     data = json.dumps(fields, separators=(",", ":"))
@@ -77,16 +77,6 @@ def policy_of(template: str) -> str:
         f"default-src 'none'; script-src 'sha256-{sources['script']}'; "
         f"style-src 'sha256-{sources['style']}'; img-src data:; base-uri 'none'; form-action 'none'"
     )
-
-
-def fields_of(chapter: Chapter) -> dict[str, Any]:
-    return {
-        "at": round(chapter.at_s * 1000),
-        "label": chapter.label,
-        "title": chapter.title,
-        "text": chapter.text,
-        "peer": chapter.peer,
-    }
 
 
 def recording(recorder: Recorder, names: Sequence[str]) -> dict[str, Any]:
@@ -139,15 +129,16 @@ def make_chapters(
         "the same colour and letter."
     )
     affected = [event.affected[-1] for event in scenario.fault_events] or [1]
-    chapters = [Chapter(0.0, "trading", title, text, affected[0])]
+    chapters = [Chapter(0, "trading", title, text, affected[0])]
     for event in scenario.fault_events:
         who = join_words([names[index] for index in event.affected])
         if len(event.affected) > MAX_DEPENDENCIES:
             who = f"{len(event.affected)} traders"
         label, title, text = CAPTIONS[type(event.fault), event.is_end](event, recorder, who)
         title = title[0].upper() + title[1:]
-        chapters.append(Chapter(event.at_s, label, title, text, event.affected[-1]))
-    return [*chapters, Chapter(recorder.ended_s, *caption_result(result), affected[0])]
+        chapters.append(Chapter(round(event.at_s * 1000), label, title, text, event.affected[-1]))
+    ended_ms = round(recorder.ended_s * 1000)
+    return [*chapters, Chapter(ended_ms, *caption_result(result), affected[0])]
 
 
 Caption: TypeAlias = tuple[str, str, str]

@@ -11,6 +11,7 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Generic, TypeVar
 
 import gossipbook as gb
+from gossipbook.cli.common.settlement import buyer_and_seller
 from gossipbook.cli.demo.scenario import FaultEvent, own_trades
 from gossipbook.gossip.fetching import News
 from gossipbook.log.clock import hlc_at
@@ -275,8 +276,7 @@ class Recorder:
         return tuple(3 * self._intern_trade(trade, market) + state for trade, state in rows)
 
     def _intern_trade(self, trade: gb.Trade, market: gb.Market) -> int:
-        taker, maker = self._index_of[trade.taker.author], self._index_of[trade.maker.author]
-        buyer, seller = (taker, maker) if trade.taker_side == "buy" else (maker, taker)
+        buyer, seller = [self._index_of[key] for key in buyer_and_seller(trade)]
         ticks, lots = trade.price / market.tick_size, trade.quantity / market.lot_size
         return self.trade_table.intern((int(ticks), int(lots), buyer, seller))
 

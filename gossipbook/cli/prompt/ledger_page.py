@@ -1,6 +1,6 @@
 """The prompt's `ledger`: one page of a market's final trades."""
 
-from datetime import datetime
+from typing import Any
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
@@ -17,17 +17,10 @@ HEADS = "time (UTC)", ">price", ">quantity", "buyer", "seller"
 
 
 async def answer_ledger(
-    peer: gb.Peer,
-    symbol: str,
-    count: int,
-    *,
-    start: int | None,
-    author: gb.PeerId | None,
-    after: datetime | None,
-    before: datetime | None,
+    peer: gb.Peer, symbol: str, author: gb.PeerId | None, **bounds: Any
 ) -> Answer:
-    """Return a page of up to ``count`` final trades. Raises the errors of ``Peer.ledger``."""
-    page = await peer.ledger(symbol, start, limit=count, member=author, after=after, before=before)
+    """Return a page of final trades. Raises the errors of ``Peer.ledger``."""
+    page = await peer.ledger(symbol, member=author, **bounds)
     names, rows, tones = Names(peer), [], list[Tone]()
     for trade in page:
         sides = buyer_and_seller(trade)
@@ -36,9 +29,7 @@ async def answer_ledger(
         tones.append("good" if peer.peer_id in sides else "plain")
     lines = [Line(f"{symbol}: {len(page) or 'no'} final trade{'s' * (len(page) != 1)}")]
     lines += table(HEADS, rows, tones) if rows else []
-    lines = with_page_hints(
-        lines, peer, symbol, page, count=count, is_first=start is None and after is None
-    )
+    lines = with_page_hints(lines, peer, symbol, page, bounds)
     trades = [
         trade_row(number, trade, peer.all_names)._asdict()
         for number, trade in zip(page.numbers, page, strict=True)
@@ -48,19 +39,13 @@ async def answer_ledger(
 
 
 def with_page_hints(
-    lines: list[Line],
-    peer: gb.Peer,
-    symbol: str,
-    page: gb.LedgerPage,
-    *,
-    count: int,
-    is_first: bool,
+    lines: list[Line], peer: gb.Peer, symbol: str, page: gb.LedgerPage, bounds: dict[str, Any]
 ) -> list[Line]:
     """Add hints to a page of trades: where the ledger begins, and what follows the page."""
     lines = [*lines]
-    if page.begins is not None and is_first:
+    if page.begins is not None and bounds["start"] is None and bounds["after"] is None:
         lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
-    if len(page) == count and page.next < inspection.trade_counts(peer, symbol).final:
+    if len(page) == bounds["limit"] and page.next < inspection.trade_counts(peer, symbol).final:
         lines.append(Line(f"for the next page, repeat the command with `from {page.next}`", "dim"))
     if page.deferred:
         text = (

@@ -1,6 +1,6 @@
 """The prompt's `position` and `fills`, with the same fields as the HTTP API."""
 
-from datetime import datetime
+from typing import Any
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, table
@@ -36,25 +36,16 @@ def answer_position(
 
 
 async def answer_fills(
-    peer: gb.Peer,
-    symbol: str,
-    count: int,
-    *,
-    start: int | None,
-    author: gb.PeerId | None,
-    after: datetime | None,
-    before: datetime | None,
+    peer: gb.Peer, symbol: str, author: gb.PeerId | None, **bounds: Any
 ) -> Answer:
-    """Return the fills of all a member's keys in up to ``count`` final trades. Raises the errors of
-    ``Peer.ledger``.
-    """
+    """Return a page of the fills of all a member's keys. Raises the errors of ``Peer.ledger``."""
     if not peer.genesis.witnesses:
         raise gb.NoFinality(
             f"{peer.genesis.name!r} has no witnesses, so no fill is final; `trades` and `position` "
             "show the tentative ones"
         )
     keys = peer.keys_of(author or peer.peer_id)
-    page = await peer.ledger(symbol, start, limit=count, member=keys[0], after=after, before=before)
+    page = await peer.ledger(symbol, member=keys[0], **bounds)
     names, fills, rows = Names(peer), [], []
     for number, trade in zip(page.numbers, page, strict=True):
         for fill in [fill for key in keys for fill in fill_fields(peer, trade, key)]:
@@ -66,9 +57,7 @@ async def answer_fills(
             fills.append({**fill, "number": number})
     lines = [Line(f"{symbol}: {len(fills) or 'no'} final fill{'s' * (len(fills) != 1)}")]
     lines += table(FILL_HEADS, rows) if rows else []
-    lines = with_page_hints(
-        lines, peer, symbol, page, count=count, is_first=start is None and after is None
-    )
+    lines = with_page_hints(lines, peer, symbol, page, bounds)
     return Answer(lines, {"fills": fills, **extent_fields(page)})
 
 

@@ -35,11 +35,11 @@ from gossipbook.services.web.errors import (
     respond_on_shutdown,
 )
 from gossipbook.services.web.ledger_pages import LedgerPages
-from gossipbook.services.web.openapi import STREAM_PATH, Operation, document
+from gossipbook.services.web.openapi import Operation, document
 from gossipbook.services.web.static import page_routes
 from gossipbook.services.web.streams import EventStream, send_over
 from gossipbook.services.web.subjects import MarketSubject
-from gossipbook.services.web.tokens import CHALLENGE, has_token
+from gossipbook.services.web.tokens import CHALLENGE, STREAM_PATH, has_token
 from gossipbook.services.web.writes import FailedAfterSubmit, Writes
 
 T = TypeVar("T")

@@ -12,8 +12,7 @@ from gossipbook.services.json_fields import Fields
 from gossipbook.services.web import responses
 from gossipbook.services.web.decoding import MAX_BODY_BYTES, parameters_of, schema_hook
 from gossipbook.services.web.requests import Strict
-
-STREAM_PATH = "/api/stream"
+from gossipbook.services.web.tokens import STREAM_PATH
 
 ERRORS = {
     400: "The request is invalid, or needs finality in a network without witnesses.",

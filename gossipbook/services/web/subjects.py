@@ -140,6 +140,7 @@ def describe(peer: Peer) -> Fields:
     """Return the peer's status: markets, links, whether it can sign, and the state of finality."""
     finality, now = peer.finality, inspection.local_time(peer)
     unlinked = sum(map(is_merely_unlinked, peer.witnesses))
+    client_id = inspection.highest_client_id(peer)
     votes = ("seal", "present", "needed", "witnesses", "stalled")
     return {
         **peer_fields(peer),
@@ -148,7 +149,7 @@ def describe(peer: Peer) -> Fields:
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
         "obstacle": peer.submit_obstacle,
-        "last_client_id": str(highest) if (highest := inspection.highest_client_id(peer)) else None,
+        "last_client_id": str(client_id) if client_id else None,
         "finality": finality and pick(finality, *votes) | {"unlinked": unlinked},
         "protocol_level": peer.protocol_level,
         "stall": stall_fields(peer),

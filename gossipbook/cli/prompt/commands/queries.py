@@ -19,12 +19,11 @@ from gossipbook.cli.prompt.arguments import (
     convert_time,
     converter,
     find_market,
-    find_order,
     in_market,
     offer_keys,
     offer_markets,
     offer_optional,
-    offer_orders,
+    order_argument,
 )
 from gossipbook.cli.prompt.ledger_page import answer_ledger
 from gossipbook.cli.prompt.members import (
@@ -37,11 +36,13 @@ from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
 from gossipbook.services.json_fields import market_fields, pick
 
-
-@click.command(cls=Command)
-@click.argument(
+optional_market = click.argument(
     "market", required=False, callback=converter(find_market), shell_complete=offer_markets
 )
+
+
+@click.command(cls=Command)
+@optional_market
 async def market(session: SessionState, market: str | None) -> Answer:
     """Select the current market, or show it."""
     session.market = market or session.market
@@ -72,9 +73,7 @@ async def markets(session: SessionState) -> Answer:
 
 
 @click.command(cls=Command)
-@click.argument(
-    "market", required=False, callback=converter(find_market), shell_complete=offer_markets
-)
+@optional_market
 async def terms(session: SessionState, market: str | None) -> Answer:
     """Show a market's trading hours and funds, and whether it is open."""
     return answer_terms(session.peer, market or session.market)
@@ -162,9 +161,7 @@ async def orders(
 
 
 @click.command(cls=Command)
-@click.argument(
-    "order_id", metavar="ID", callback=converter(find_order), shell_complete=offer_orders
-)
+@order_argument
 async def order(session: SessionState, order_id: gb.OrderId) -> Answer:
     """Show any member's order, with its full id."""
     line, fields = session.names.describe_order(order_id)
@@ -260,7 +257,7 @@ async def fills(session: SessionState, count: int, market: str | None, **filters
     fills from 500
     fills 100 in BTC-USD after 2026-01-31
     """
-    return await answer_fills(session.peer, market or session.market, count, **filters)
+    return await answer_fills(session.peer, market or session.market, limit=count, **filters)
 
 
 @click.command(cls=Command)
@@ -275,4 +272,4 @@ async def ledger(session: SessionState, count: int, market: str | None, **filter
     ledger from 500
     ledger 100 member bob after 2026-01-31
     """
-    return await answer_ledger(session.peer, market or session.market, count, **filters)
+    return await answer_ledger(session.peer, market or session.market, limit=count, **filters)

@@ -9,6 +9,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.book.order_types import BY_NAME
+from gossipbook.book.payload import MAX_COMMANDS
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.common.terms import explain_rejection
 from gossipbook.cli.prompt.arguments import (
@@ -16,10 +17,10 @@ from gossipbook.cli.prompt.arguments import (
     Command,
     converter,
     find_open_order,
-    find_order,
     in_market,
     offer_optional,
     offer_orders,
+    order_argument,
     read_duration,
     read_number,
     require_open,
@@ -28,7 +29,6 @@ from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
 from gossipbook.services.json_fields import Fields
 
-MAX_BATCH_SIZE = 256  # commands per `submit` call
 TRADES_SEARCHED = 10_000  # recent trades to search for the fills of a new command
 TYPE = click.Choice([*list(BY_NAME)[1:], "gtc"])  # gtc is the default, so it comes last
 MARKET_ORDER = click.Choice(["market"])
@@ -119,14 +119,14 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
         found: dict[gb.OrderId, None] = {}
         for word in dict.fromkeys(orders):
             found[find_open_order(session, word)] = None
-            if len(found) % MAX_BATCH_SIZE == 0:
+            if len(found) % MAX_COMMANDS == 0:
                 await trio.sleep(0)  # a line may list thousands; let the links run
         order_ids, shown = list(found), set(found)
     else:
         raise gb.UsageError("an order id implies its market; write `in` only after `cancel all`")
     results = []
-    for start in range(0, len(order_ids), MAX_BATCH_SIZE):
-        batch = order_ids[start : start + MAX_BATCH_SIZE]
+    for start in range(0, len(order_ids), MAX_COMMANDS):
+        batch = order_ids[start : start + MAX_COMMANDS]
         async with session.news.answering:
             cancels = [gb.CancelOrder(order_id) for order_id in batch]
             try:
@@ -147,9 +147,7 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
 
 
 @click.command(cls=Command)
-@click.argument(
-    "order_id", metavar="ID", callback=converter(find_order), shell_complete=offer_orders
-)
+@order_argument
 @click.option("--price", metavar="PRICE", callback=converter(read_number))
 @click.option(
     "--quantity", metavar="AMOUNT", callback=converter(read_number), help="The new remainder."
