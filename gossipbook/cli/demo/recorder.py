@@ -269,7 +269,7 @@ class Recorder:
         undone = [
             trade for trade in undone if trade.market == market.symbol and trade not in standing
         ]
-        undone = sorted(set(undone), key=lambda trade: trade.time)[-ROLLED_BACK_TRADES:]
+        undone = sorted(dict.fromkeys(undone), key=lambda trade: trade.time)[-ROLLED_BACK_TRADES:]
         rows = [(trade, FINAL if trade.final else OPEN) for trade in standing[len(undone) :]]
         rows += [(trade, ROLLED_BACK) for trade in undone]
         rows.sort(key=lambda row: row[0].time, reverse=True)
