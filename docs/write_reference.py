@@ -148,7 +148,8 @@ def code_of(obj: griffe.Object) -> str:
             code += f" = {obj.value}"
     else:
         code = signature_of(obj).replace("draw: st.DrawFn, ", "")  # Hypothesis passes it
-        if any("contextmanager" in str(decorator.value) for decorator in obj.decorators):
+        decorators = {str(decorator.value).rpartition(".")[2] for decorator in obj.decorators}
+        if decorators & {"asynccontextmanager", "single_use_context"}:
             code = "async with " + re.sub(r"AsyncIterator\[(.*)\]$", r"\1", code)
         elif context := re.fullmatch(r"(.*)AbstractAsyncContextManager\[(.*)\]", code):
             code = f"async with {context[1]}{context[2]}"

@@ -205,3 +205,8 @@ def is_listed_elsewhere(module: object, name: str, listed: set[str]) -> bool:
         and f"{home}.{name}" in listed
         for home in ("gossipbook", "gossipbook.sim", "gossipbook.sim.strategies")
     )
+
+
+def test_reference_shows_no_context_manager_as_awaitable() -> None:
+    for page in (DOCS / "reference").glob("*.md"):
+        assert not re.findall(r"`await (\w+)\([^`]*-> AsyncIterator", page.read_text()), page.name
