@@ -43,7 +43,7 @@ OTHER_CODE |= {"systemctl", "taskkill", "timedatectl", "ulimit"}
 OTHER_CODE |= {"GET", "no", "peer"}  # HTTP, and the output `no links` and `peer N: `
 """The first words of inline phrases that are not our commands. Any other phrase must parse."""
 
-OTHER_OPTIONS = {"--prefer-binary"}
+OTHER_OPTIONS = {"--collect-all", "--prefer-binary"}
 
 FRAGMENT_NAMES = (
     "import asyncio, trio, gossipbook as gb; from gossipbook import aio, testing; "
