@@ -64,6 +64,16 @@ class SealPush(Component):
         for link in sorted(links, key=lambda link: link.peer_id not in authors):
             if link.seal_number < seal.number:
                 self._exchange.send_latest(link)
+        self._include_demoted(seal)
+
+    def _include_demoted(self, seal: Seal) -> None:
+        """Presume that the witnesses which this seal demotes have it, so that they get the next."""
+        sealed = self._replica.sealed
+        for key in sealed.deciders:
+            is_demoted = key not in sealed.membership.witnesses and self._replica.may_write(key)
+            link = self._peering.by_peer.get(key)
+            if is_demoted and link is not None and link.seal_number < seal.number:
+                self._exchange.skip_latest(link)
 
     def _shed(self, links: list[Link]) -> list[Link]:
         """Under load, return all but a few of the links that have fallen back to gossip."""

@@ -72,6 +72,18 @@ def test_guest_whose_witness_withholds_seals_gets_them_from_its_other_links():
     assert max(place(club, 10, seen_by=[1]) for _ in range(5)) < 0.03
 
 
+def test_demoted_witness_gets_the_next_seal_without_a_comparison():
+    club = classroom(4, witnesses=2)
+    place(club, 4)
+    for peer in club.peers:
+        club.withhold(peer.index, Compare)
+    for witness in 0, 1:
+        club.approve(witness, gb.Demote(club.peers[0].peer_id))
+    club.run_for(2)
+    assert club.peers[0].replica.sealed.membership.witnesses == (club.peers[1].peer_id,)
+    assert place(club, 4, seen_by=[0]) < 0.1
+
+
 def test_busy_witness_leaves_guests_to_gossip_but_no_longer_than_half_a_second():
     club = classroom()
     for guest in range(1, 11):
