@@ -52,6 +52,9 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     cluster.run_until_converged()
 
     sent_bytes = cluster.counters.message_bytes - before_bytes
+    deadline_s = cluster.now + 30  # equal books need not be final yet
+    while finality.measures()["not_final"] and cluster.now < deadline_s:
+        cluster.run_for(0.5)
     measures = finality.measures() | trades.measures()
     return measures | {
         "final_p95_s": percentile(measures["final_s"], 95),
