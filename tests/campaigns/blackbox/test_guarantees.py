@@ -54,8 +54,9 @@ def test_guarantees_hold_under_all_default_faults():
     ],
 )
 def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
-    counts = check_cases(cases((kind, "crash")), draws=12, draw_seed=3)
-    assert counts[effect], counts
+    # Not every draw has the rare effect, so further ones follow until one does.
+    draws = (check_cases(cases((kind, "crash")), draws=12, draw_seed=seed) for seed in range(3, 8))
+    assert any(counts[effect] for counts in draws)
 
 
 @pytest.mark.long

@@ -1,6 +1,5 @@
 """Wherever a first start or join is killed or cancelled, the same call resumes its folder."""
 
-import itertools
 from functools import partial
 
 import pytest
@@ -21,12 +20,23 @@ async def kill_everywhere(directory, *invitation):
 
 
 async def cancel_everywhere(directory, *invitation, stride):
-    for step_count in itertools.count(0, stride):
+    """Cancel at the steps of one whole call, the last first. Each join makes the next ones longer,
+    so counting up until one completes might never end.
+    """
+    counter = StepCounter()
+    trio.lowlevel.add_instrument(counter)
+    await run(directory / "m", *invitation)
+    trio.lowlevel.remove_instrument(counter)
+    for step_count in reversed(range(0, counter.count, stride)):
         call = partial(run, directory / f"m{step_count}", *invitation)
-        attempt = await cancelled_after(step_count, call)
-        assert attempt.error is None
-        if not attempt.cancelled:
-            return
+        assert (await cancelled_after(step_count, call)).error is None
+
+
+class StepCounter(trio.abc.Instrument):
+    count = 0
+
+    def after_task_step(self, task):
+        self.count += 1
 
 
 async def resume_all(directory, *invitation):
