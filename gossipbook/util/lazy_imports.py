@@ -31,6 +31,10 @@ def attach_stub(package: str, *, unexported: Collection[str] = ()) -> list[str]:
         namespace[name] = getattr(import_module(module_of[name]), name)
         return namespace[name]
 
+    # Bind what is loaded already: a finalizer may catch our errors when imports no longer work.
+    for name, module in module_of.items():
+        if hasattr(sys.modules.get(module), name):
+            namespace[name] = getattr(sys.modules[module], name)
     namespace["__getattr__"] = import_attribute
     namespace["__dir__"] = lambda: sorted({*namespace, *exported})
     return exported
