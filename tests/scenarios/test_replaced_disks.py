@@ -59,10 +59,12 @@ async def test_founding_peer_resumes_its_log_after_a_disk_replacement(store: Pat
             with trio.fail_after(30):
                 await bob.wait_until_final(await bob.submit(limit("buy")))
         delete(store)
+        network.partition(["alice"])
         async with first_machine(network, store) as alice:
             with pytest.raises(gb.OwnHeadUnconfirmed, match=r"--join.*very first start.*--alone"):
                 await alice.submit(limit())  # the others have not reconnected yet
             assert alice.entry_count == 0
+            network.heal()
             await until(lambda: alice.can_submit, "somebody has confirmed its log", within_s=60)
             assert (await alice.submit(limit())).command_id.seq == receipt.command_id.seq + 1
             with trio.fail_after(30):
