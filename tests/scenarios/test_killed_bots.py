@@ -313,7 +313,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "minutes", "pause_s"),
-    repeated([(1, 10, 12), (2, 120, 40), (4, 120, 80)], in_ci=1),
+    repeated([(1, 10, 12), (2, 120, 40), (5, 120, 80)], in_ci=1),
 )
 @virtual_hours
 async def test_killed_programs_recover_correct_positions_and_tables(
