@@ -59,6 +59,7 @@ async def main() -> None:
             await gb.wait_until_equal([maker, customer])
             value += rng.gauss(0, 0.05)
         await maker.cancel_orders("TEA")
+        await gb.wait_until_equal([maker, customer])  # the customer closes first
         print(f"{len(maker.fills('TEA'))} fills, {len(maker.orders())} orders left")
 
 

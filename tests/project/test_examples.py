@@ -30,6 +30,7 @@ from support.virtual_time import virtual_time
 from trio.testing import MockClock
 
 import gossipbook as gb
+from gossipbook.transport import memory
 
 ROOT = Path(__file__).parents[2]
 EXAMPLES = sorted(path.name for path in (ROOT / "examples").glob("*.py"))
@@ -191,6 +192,17 @@ def test_example_prints_expected_output_in_virtual_time(
     for _ in range(run_count):
         trio.run(example.main, clock=MockClock(autojump_threshold=0))
         check_output(Path(str(example.__file__)).name, capsys.readouterr().out)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("example", IN_VIRTUAL_TIME, ids=NAMES)
+def test_example_leaves_no_command_unsent_on_slow_links(
+    example: ModuleType, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """On instant links, a last command loses the race against a closing peer only under load."""
+    monkeypatch.setattr(memory, "INSTANT", gb.Link((0.02, 0.03)))
+    trio.run(example.main, clock=MockClock(autojump_threshold=0))
+    assert "no other peer has confirmed" not in caplog.text
 
 
 @pytest.mark.long
