@@ -14,7 +14,8 @@ from gossipbook.testing.determinism import with_descendants
 current_program: ContextVar[int | None] = ContextVar("gossipbook.testing program", default=None)
 """The index of the peer to whose program the current task belongs."""
 
-_LIBRARIES = {"gossipbook", "trio", "outcome", *sys.stdlib_module_names}
+_DEPENDENCIES = "trio", "outcome", "attr", "sortedcontainers", "cbor2", "nacl", "cryptography"
+_LIBRARIES = {"gossipbook", *_DEPENDENCIES, *sys.stdlib_module_names}
 _REAL_CLOCKS = (time, time.time, time.monotonic, time.perf_counter)
 
 
@@ -69,7 +70,7 @@ class Activity:
 def program_line(frames: Iterable[FrameType]) -> str:
     """Describe the first of these frames that runs the user's code."""
     for frame in frames:
-        if package_of(frame) not in _LIBRARIES:
+        if _is_user_code(frame):
             return f"in {frame.f_code.co_name} ({frame.f_code.co_filename}:{frame.f_lineno})"
     return "in one of its tasks"
 
@@ -78,6 +79,12 @@ def package_of(frame: FrameType) -> str:
     return str(frame.f_globals.get("__name__")).partition(".")[0]
 
 
+def _is_user_code(frame: FrameType) -> bool:
+    package = package_of(frame)
+    is_generated = package.startswith("namedtuple_")  # the constructor of a named tuple
+    return package not in _LIBRARIES and not is_generated
+
+
 def _names_real_clock(frame: FrameType) -> bool:
     used = {id(frame.f_globals.get(name)) for name in frame.f_code.co_names}
-    return package_of(frame) not in _LIBRARIES and not used.isdisjoint(map(id, _REAL_CLOCKS))
+    return _is_user_code(frame) and not used.isdisjoint(map(id, _REAL_CLOCKS))

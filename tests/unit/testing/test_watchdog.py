@@ -2,8 +2,10 @@
 
 import bdb
 import signal
+import sys
 import time
 from contextlib import suppress
+from traceback import walk_stack
 
 import pytest
 import trio
@@ -11,8 +13,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.scenario import GENESIS, limit
 
+import gossipbook as gb
 from gossipbook import testing
 from gossipbook.testing import watchdog
+from gossipbook.testing.activity import program_line
 
 pytestmark = pytest.mark.long
 
@@ -57,6 +61,26 @@ def test_spinning_task_ends_the_test_without_shrinking(spin):
     assert len(runs) == 1
     assert signal.getsignal(signal.SIGVTALRM) == signal.SIG_DFL
     assert signal.getitimer(signal.ITIMER_VIRTUAL) == (0, 0)
+
+
+def test_no_frame_below_a_call_of_the_peer_is_taken_for_the_programs():
+    """The signal can arrive anywhere, such as in a dependency or a generated constructor."""
+    lines = set()
+
+    def sample(frame, *_):
+        lines.add(program_line(frame for frame, _ in walk_stack(frame)).split()[1])
+
+    async def program(peer):
+        await peer.submit(limit())
+        sys.setprofile(sample)
+        try:
+            peer.position("ONE")
+            gb.Keypair.generate().sign(peer.root)
+        finally:
+            sys.setprofile(None)
+
+    testing.run_programs(SCHEDULE, GENESIS, {0: program})
+    assert lines == {"program"}
 
 
 def test_slow_check_is_not_interrupted():
