@@ -69,6 +69,7 @@ def test_one_correct_peer_among_equivocators_keeps_its_book() -> None:
     assert {receipt.command_id for receipt in mine} <= known
 
 
+@pytest.mark.long
 def test_two_correct_peers_converge_on_a_lossy_network_with_four_equivocators() -> None:
     cluster = cluster_of(6, seed=2, link=gb.sim.Link(loss=0.3))
     for equivocator in (2, 3, 4, 5):

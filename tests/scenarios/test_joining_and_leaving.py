@@ -92,6 +92,7 @@ def test_churn_under_load_loses_nothing() -> None:
     judge(cluster)
 
 
+@pytest.mark.long
 def test_peers_converge_after_a_one_way_partition() -> None:
     cluster = cluster_of(5)
     trade(cluster, 10, at=[0, 1, 2, 3, 4])

@@ -86,6 +86,7 @@ class TestForkWhileALongRunIsSealed:
     def sealed_length(self, club, index, cheat):
         return club.peers[index].replica.logs[cheat.author].sealed_length
 
+    @pytest.mark.long
     @pytest.mark.parametrize("restarts", [False, True])
     def test_witnesses_that_accepted_it_commit_it(self, sealing, restarts):
         club, cheat, _ = sealing
@@ -96,6 +97,7 @@ class TestForkWhileALongRunIsSealed:
         club.peers[0].place(ORDER, deadline=10)
         assert self.sealed_length(club, 0, cheat) == self.RUN
 
+    @pytest.mark.long
     def test_peer_that_lacks_it_fetches_it_through_a_flood_of_other_branches(self, sealing):
         club, cheat, other = sealing
         club.peers[0].place(ORDER, deadline=10)

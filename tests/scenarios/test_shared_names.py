@@ -111,6 +111,7 @@ def test_roster_survives_pruning_and_a_restart_of_every_peer(checkpoint_every):
     assert names_of(cluster, old) == {"erin"}, "a proposal survives too"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("store", ["kept", "lost"])
 @pytest.mark.parametrize("checkpoint_every", repeated([24, 2]))
 def test_witness_that_was_away_catches_up_on_the_roster(store, checkpoint_every):
@@ -124,6 +125,7 @@ def test_witness_that_was_away_catches_up_on_the_roster(store, checkpoint_every)
     assert names_of(cluster, GUEST) == {"Abby"}
 
 
+@pytest.mark.long
 def test_witness_with_another_proposal_still_backs_the_present_name():
     cluster = network()
     approve(cluster, [0, 1], gb.Name(GUEST, "gina"))
@@ -148,6 +150,7 @@ def test_statements_of_a_witness_cannot_push_the_roster_behind_a_checkpoint():
     assert newcomer(cluster).all_names == {GUEST: "gina"}
 
 
+@pytest.mark.long
 def test_statements_displace_no_pending_approval():
     cluster = network(checkpoint_every=1_000)
     approve(cluster, [0], gb.Remove(GUEST))
@@ -192,6 +195,7 @@ def test_successor_of_the_only_witness_knows_whom_it_succeeds():
     assert newcomer(cluster).keys_of(old) == (new, old)
 
 
+@pytest.mark.long
 def test_successor_stated_by_hand_can_be_corrected_and_withdrawn():
     cluster = network()
     first, second, peer = cluster.peers[0].peer_id, cluster.peers[1].peer_id, cluster.peers[4]
@@ -207,6 +211,7 @@ def test_successor_stated_by_hand_can_be_corrected_and_withdrawn():
             cluster.approve(2, change)
 
 
+@pytest.mark.long
 def test_approval_that_contradicts_the_roster_is_refused():
     cluster = network()
     old, new = replace_key(cluster, 4, range(3))

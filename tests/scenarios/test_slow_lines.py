@@ -192,6 +192,7 @@ def test_state_sync_completes_while_other_peers_trade_and_create_checkpoints(pee
     assert newcomer.root == server.root
 
 
+@pytest.mark.long
 def test_checkpoint_download_delays_pruning_by_at_most_32_checkpoints():
     genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=16)
     cluster = Cluster(genesis, peers=2, witnesses=1, link=FAST)

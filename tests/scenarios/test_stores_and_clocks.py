@@ -268,6 +268,7 @@ def test_future_dated_entries_are_held_back_until_their_timestamp() -> None:
     judge(cluster)
 
 
+@pytest.mark.long
 def test_clocks_jumping_back_and_forth_cause_no_fork() -> None:
     cluster = cluster_of(4, seed=2)
     for round_ in range(6):

@@ -170,6 +170,7 @@ async def test_submit_queued_behind_another_can_be_cancelled() -> None:
     )
 
 
+@pytest.mark.long
 async def test_submit_waiting_for_the_double_sign_check_can_be_cancelled() -> None:
     outcomes = await cancel_submit_at_every_step(nothing, others=0, linked=False)
     assert outcomes["outside"] == {"cancelled"}

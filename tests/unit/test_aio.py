@@ -167,6 +167,7 @@ def test_mypy_infers_argument_and_result_types(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.long
 @asyncio_test
 async def test_two_peers_in_one_process_trade_over_a_memory_network() -> None:
     network = gb.MemoryNetwork()

@@ -54,6 +54,7 @@ async def test_cancellation_at_any_step_of_opening_leaves_no_peer():
         assert not trio_threads() and not network._endpoints
 
 
+@pytest.mark.long
 @asyncio_test
 async def test_errors_of_opening_and_of_the_block_propagate_unwrapped():
     with pytest.raises(gb.UsageError, match="give a number of peers"):
@@ -64,6 +65,7 @@ async def test_errors_of_opening_and_of_the_block_propagate_unwrapped():
             raise KeyError
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failing", [0, 1])
 def test_failure_of_one_peer_is_raised_by_calls_to_the_others(failing):
     async def main():

@@ -165,6 +165,7 @@ def test_vote_of_former_witness_does_not_count_towards_quorum() -> None:
 # ==================================================================== false claims
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("witnesses", [0, pytest.param(4, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     "name", ["Backdater", "Claimer", "FarFuture", "Forger", "Garbage", "HeadLiar", "Withholder"]
@@ -179,6 +180,7 @@ def test_honest_peers_converge_and_stay_linked_despite_adversary(name: str, witn
     harness.check_honest_peers_unaffected()
 
 
+@pytest.mark.long
 def test_seal_without_matching_vote_is_not_retained() -> None:
     """Otherwise, a seal would stay in memory forever if the network never reaches its number."""
     harness = Harness()
@@ -209,6 +211,7 @@ def test_leader_that_proposes_nonexistent_logs_is_skipped() -> None:
 # ==================================================================== resource exhaustion
 
 
+@pytest.mark.long
 def test_repeated_requests_for_all_entries_are_throttled_cheaply() -> None:
     cluster = cluster_of(2)
     for _ in range(40):

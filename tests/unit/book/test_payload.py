@@ -64,6 +64,7 @@ def test_client_id_is_encoded_before_its_commands():
     assert decode_calls(encode_payload([cancel]), 2) == ((cancel,), ())
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(instructions(2), st.integers(0, 2)), min_size=1, max_size=20))
 def test_payload_round_trips(submitted):
     commands, client_ids = zip(*submitted, strict=True)

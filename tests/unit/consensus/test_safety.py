@@ -399,6 +399,7 @@ def test_no_interleaving_of_two_views_finalizes_conflicting_seals(network: Netwo
     assert found.state_count > 5_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "network",
     [

@@ -93,6 +93,7 @@ async def test_program_resumes_the_folders_of_the_command_line_and_the_reverse()
     assert f"join {ann.address}/" in output_of("start", "--as", "ann")
 
 
+@pytest.mark.long
 def test_asyncio_timeout_ends_the_wait_for_the_inviter_and_unlocks_the_folder():
     aio = import_aio()
 

@@ -350,6 +350,7 @@ genesis_values = st.builds(
 )
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:start=")
 @given(genesis_values)
 @settings(max_examples=100)

@@ -56,6 +56,7 @@ def test_witness_address_that_once_worked_is_redialled_at_short_intervals():
     assert dials_in_an_hour(book, 0) > 3_600
 
 
+@pytest.mark.long
 def test_many_dead_addresses_cause_about_one_dial_per_minute():
     peer = Peer()
     peer.link(1, 2, b"server", dialled=True)

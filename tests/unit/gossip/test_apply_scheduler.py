@@ -35,6 +35,7 @@ async def place_concurrently(peers, orders, *, rounds: int) -> None:
             nursery.start_soon(place, peer, 0.02 * number)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_final_subscriber", repeated([False, True]))
 async def test_each_order_is_matched_once_if_nobody_reads_tentative_state(has_final_subscriber):
     async with linked_peers(3, genesis=SEALED) as peers, AsyncExitStack() as stack:

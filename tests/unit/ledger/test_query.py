@@ -63,6 +63,7 @@ def is_of(keys, trade):
     return not keys or trade.taker.author in keys or trade.maker.author in keys
 
 
+@pytest.mark.long
 @given(st.integers(0, 20), numbers, numbers, key_sets, times, times, numbers)
 def test_query_equals_a_filter_over_all_trades(count, start, limit, keys, after, before, position):
     snapshot, blocks, trades = ledger(count)

@@ -74,6 +74,7 @@ def test_same_entries_in_any_order_give_the_same_log_and_fork(arrivals: list[Ent
     assert [entry.effective_hlc for entry in log.entries] == naive_effective(log.entries)
 
 
+@pytest.mark.long
 @settings(max_examples=200)
 @given(st.lists(st.sampled_from(UNIVERSE), max_size=24))
 def test_offer_reports_exactly_the_added_and_voided_entries(arrivals: list[Entry]) -> None:
@@ -273,6 +274,7 @@ SINCE = [entry for entry in UNIVERSE if entry.seq > 2 and chain_to(entry)[:3] ==
 """The descendants of the first three entries, on all branches."""
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(st.lists(st.sampled_from(SINCE), max_size=16), st.sampled_from(SINCE))
 def test_pruned_log_handles_new_entries_like_complete_log(

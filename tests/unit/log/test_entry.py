@@ -213,6 +213,7 @@ def test_random_bytes_raise_remote_error(data: bytes) -> None:
             decode()
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.integers(0, len(RUN) - 1), st.integers(1, 255))
 def test_run_with_changed_byte_fails_decoding_or_verification(at: int, change: int) -> None:

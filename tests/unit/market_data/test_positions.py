@@ -24,6 +24,7 @@ MARKETS = [
 SIZES = st.integers(1, 99) | st.integers(1, MAX_UNITS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("digits", repeated([8, 28]))
 @given(
     st.sampled_from(MARKETS),

@@ -106,6 +106,7 @@ async def test_wait_outlasts_a_stall_and_signs_only_once():
             await cluster.peers[1].wait_until_closed("ONE")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(3)))
 async def test_guests_see_the_close_although_their_host_stops_at_once(seed):
     async with cluster_of(9, dialable=[0], seed=seed) as cluster:

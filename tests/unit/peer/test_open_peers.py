@@ -38,6 +38,7 @@ async def test_opened_peers_are_linked_and_caught_up(count: int) -> None:
         assert {peer.entry_count for peer in peers} == {count}
 
 
+@pytest.mark.long
 @pytest.mark.trio(run=trio.run)
 async def test_opened_peers_trade_in_real_time() -> None:
     with trio.fail_after(30):

@@ -293,6 +293,7 @@ def test_change_that_awaits_renewal_behind_a_busy_store_survives_a_crash():
     assert own_log(cluster.peers[0]).entries == [], "pruning resumes"
 
 
+@pytest.mark.long
 def test_renewal_is_signed_once_a_full_disk_has_room():
     cluster = cluster_of(4)
     approve(cluster, [0], HALT)

@@ -94,6 +94,7 @@ def read_with_every_command(store):
         return [result.stdout for result in results[:4]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("state", ["stopped", "crashed"])
 def test_commands_change_nothing_and_work_on_a_read_only_copy(store):
     before = listing(store.parent)

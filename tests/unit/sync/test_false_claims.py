@@ -101,6 +101,7 @@ def test_claim_is_awaited_for_five_seconds_from_its_arrival():
     assert club.seconds_until(lambda: newcomer.caught_up, at_most=6) == pytest.approx(5, abs=0.5)
 
 
+@pytest.mark.long
 def test_false_dependency_is_no_claim_of_the_peers_that_forward_it():
     club = club_without_newcomer()
     hlc, names = hlc_at(club.peers[0].running.local_ms), ((club.peers[1].peer_id, 1_000),)
@@ -177,6 +178,7 @@ def test_newcomer_accepts_a_checkpoint_certificate_whose_votes_differ_in_their_v
     assert club.peers[NEWCOMER].replica.checkpoints[0].number > 0
 
 
+@pytest.mark.long
 def test_peer_that_joined_by_a_trusted_checkpoint_serves_no_chain_with_a_gap(monkeypatch):
     joined = LIAR  # honest here
     club = club_without_newcomer(checkpoint_every=16)

@@ -141,6 +141,7 @@ async def test_sighup_stops_peer_unless_handled() -> None:
     assert hangups == ["moved", "moved"]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_bot_trades_while_prompt_runs() -> None:
     async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:

@@ -65,6 +65,7 @@ def store(written: tuple[Path, gb.Peer], tmp_path: Path) -> Path:
     return Path(shutil.copyfile(written[0], tmp_path / "peer.db"))
 
 
+@pytest.mark.long
 def test_audit_passes_intact_store_without_modifying_it(
     store: Path, written: tuple[Path, gb.Peer]
 ) -> None:
@@ -206,6 +207,7 @@ def test_audit_reports_first_checkpoint_of_pruned_store(pruned: tuple[Path, gb.P
     assert peer.checkpoint is not None and int(number) < int(peer.checkpoint.split(":")[0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("field", "message"),
     [("votes", "signature is invalid"), ("hash", "signed a different state")],

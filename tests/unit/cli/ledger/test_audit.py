@@ -97,6 +97,7 @@ def test_ledger_survives_a_continuation_with_different_markets(store: Path) -> N
     assert len(rows_of(run("trades", store))) == 7
 
 
+@pytest.mark.long
 def test_absent_blocks_are_reported_but_pass_audit(store: Path) -> None:
     change_block(store, 1, DELETE)  # the parent of block 0
     change_block(store, 2, DELETE)

@@ -64,6 +64,7 @@ def nets(result):
 # ------------------------------------------------------------------ cursors
 
 
+@pytest.mark.long
 def test_cursor_file_continues_every_market(store, cursors, written):
     export = partial(run, "trades", store, "--cursors", cursors)
     first = export("--before", written[1][2].time.isoformat())

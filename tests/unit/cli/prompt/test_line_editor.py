@@ -134,6 +134,7 @@ async def test_cancellation_restores_terminal() -> None:
     assert not terminal.editor.prompt.app.is_running
 
 
+@pytest.mark.long
 async def test_cancellation_during_reader_startup_stops_reader_thread() -> None:
     # A surviving thread would consume the next input, here that of the next test.
     async with open_terminal() as terminal:
