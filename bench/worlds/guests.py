@@ -16,6 +16,8 @@ from gossipbook.randomness import SeededRandom
 
 SHAPES = "dial", "listen", "nat"
 ORDERS_PER_S = 20
+PAUSE_US = 1_100_000, 1_200_000
+"""Between two idle guests' orders: a witness counts the former guest as active for a second."""
 
 SETTINGS: dict[str, Any] = {
     "case": "",
@@ -76,7 +78,7 @@ def _race_bot(cluster: Any, random: SeededRandom) -> float:
 
     bot_order, overtaken = submit(bot), set()
     for guest in idle:
-        due_us, order = cluster.now_us + random.between(100_000, 200_000), None
+        due_us, order = cluster.now_us + random.between(*PAUSE_US), None
         while order is None or not is_final(order, founder):
             if order is None and cluster.now_us >= due_us:
                 order = submit(guest)
