@@ -54,6 +54,7 @@ def test_three_branches_yield_one_fork_proof(seed: int) -> None:
     judge(cluster)
 
 
+@pytest.mark.long
 def test_one_correct_peer_among_equivocators_keeps_its_book() -> None:
     cluster = cluster_of(5, seed=1)
     mine = trade(cluster, 5, at=[0])

@@ -186,6 +186,7 @@ def test_halt_expires_orders_and_reopening_does_not_revive_them():
     finish(cluster)
 
 
+@pytest.mark.long
 def test_market_goes_idle_after_its_orders_expire_at_closing_time():
     cluster, offer = traded()
     closes = after(cluster, 3)

@@ -162,6 +162,7 @@ def test_more_authors_than_fit_a_seal_are_sealed_whatever_they_depend_on(monkeyp
     assert max(len(final.seal.logs) for final in cluster.peers[0].replica.seals) == 8
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reason", ["future-dated", "missing dependency", "forked far ahead"])
 def test_peers_hold_back_a_bounded_amount_of_one_author(reason):
     club, cheat = running_club(witnesses=0 if reason == "forked far ahead" else 4)

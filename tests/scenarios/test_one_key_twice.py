@@ -95,6 +95,7 @@ async def test_restarted_process_is_not_mistaken_for_a_duplicate(
         assert trio.current_time() - started_s < (4.5 if silently else 0.5)
 
 
+@pytest.mark.long
 async def test_reconnecting_process_is_not_mistaken_for_a_duplicate(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice")
@@ -108,6 +109,7 @@ async def test_reconnecting_process_is_not_mistaken_for_a_duplicate(tmp_path: Pa
         assert peers.proofs() == []
 
 
+@pytest.mark.long
 async def test_process_that_briefly_loses_its_links_keeps_the_right_to_sign(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         second = await start_second_process(peers)

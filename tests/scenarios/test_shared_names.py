@@ -85,6 +85,7 @@ def test_newcomer_to_an_idle_network_gets_the_roster(checkpoint_every):
     assert peer.replica.sealed.number == number, "the repetitions must end"
 
 
+@pytest.mark.long
 def test_network_without_a_roster_signs_nothing_unasked():
     cluster = network()
     prune(cluster)

@@ -211,6 +211,7 @@ async def test_peer_with_corrupt_own_log_signs_nothing_without_peers(
             await peers.close("alice")
 
 
+@pytest.mark.long
 async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path) -> None:
     """Bob was partitioned, so he can return only a prefix of the peer's own log, shorter than the
     length that its store records.

@@ -14,6 +14,7 @@ from gossipbook.sim.checkers import check_no_false_forks
 # ------------------------------------------------------------------ disks
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(5)))
 def test_log_resumes_without_gap_or_fork_after_power_loss(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, store_delay=(0.001, 0.02))

@@ -157,6 +157,7 @@ async def test_submission_is_in_every_log_unless_it_was_cancelled() -> None:
     assert outcomes["in flight"] == {"submitted"}
 
 
+@pytest.mark.long
 async def test_submit_queued_behind_another_can_be_cancelled() -> None:
     async def begin_another(harness: Harness) -> None:
         harness.nursery.start_soon(harness.alice.submit, limit(price=OTHERS))
@@ -223,6 +224,7 @@ async def cancel_one_of_many(step_count: int) -> Attempt[list[gb.Receipt]]:
     return attempt
 
 
+@pytest.mark.long
 async def test_cancelling_one_queued_submit_does_not_affect_the_others() -> None:
     """The submissions would share an entry, which is written without the cancelled one."""
     situations = set()

@@ -287,6 +287,7 @@ async def test_slowly_sent_frame_closes_link(
         await victim.logged(f"{NAME} broke a rule: a frame that came more slowly than 2,048")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("frame", [b"\xff", bytes(262_145)], ids=["no message", "too long"])
 async def test_violations_reduce_connection_rate_limit_of_source(
     attacked: Attack, frame: bytes

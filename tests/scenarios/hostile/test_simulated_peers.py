@@ -138,6 +138,7 @@ OFFENCES: dict[str, Callable[[Harness], Message | bytes]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("offence", OFFENCES)
 def test_protocol_violation_disconnects_only_its_sender(offence: str) -> None:
     harness = Harness()
@@ -194,6 +195,7 @@ def test_seal_without_matching_vote_is_not_retained() -> None:
     harness.check_honest_peers_unaffected()
 
 
+@pytest.mark.long
 def test_leader_that_proposes_nonexistent_logs_is_skipped() -> None:
     harness = Harness()
     while harness.consensus.voting.leader(0) != harness.cluster.peers[BYZANTINE].peer_id:
@@ -255,6 +257,7 @@ def test_vote_flood_uses_bounded_memory() -> None:
     harness.check_honest_peers_unaffected()
 
 
+@pytest.mark.long
 def test_large_fabricated_seals_do_not_disconnect_correct_witnesses() -> None:
     """Witnesses relay all known votes and seals, and must stay within the frame size limit."""
     harness = Harness()

@@ -180,6 +180,7 @@ def test_plain_first_seal_is_refused(adversary: int, claims_readiness: bool) -> 
     assert len(cluster.peers[MEMBER].ledger("ONE", 0)) == 1
 
 
+@pytest.mark.long
 def test_first_seal_is_the_upgrade_seal_after_many_failed_views() -> None:
     cluster = Cluster(GENESIS, peers=4, witnesses=4)
     cluster.run_for(1)
@@ -495,6 +496,7 @@ def test_request_for_totals_from_before_their_restart_is_ignored() -> None:
     assert not cluster.sent[0, "SumsPart"]
 
 
+@pytest.mark.long
 def test_catching_up_waits_five_seconds_for_missing_positions() -> None:
     cluster = LateCluster()
     newcomer = cluster.peers[cluster.join()]

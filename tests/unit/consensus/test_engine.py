@@ -73,6 +73,7 @@ def test_nonexistent_dependency_of_an_entry_is_not_fetched_repeatedly() -> None:
         assert peer.statistics().gossip.sent_count.get("GetEntries", 0) < 10
 
 
+@pytest.mark.long
 def test_witness_that_lost_its_votes_still_abstains_after_another_restart() -> None:
     """By the second restart, the witness's store holds other authors' entries, so the loss can no
     longer be inferred from an empty store.

@@ -85,6 +85,7 @@ def test_loop_of_orders_advances_virtual_time():
     assert sum(place(cluster) for _ in range(10)) >= 10 * 0.002
 
 
+@pytest.mark.long
 def test_seals_stay_within_the_vote_limit_of_a_witness_that_needs_it():
     cluster = members(link=LAN, store_delay=(0, 0))
     cluster.peers[3].running._peering.announce(Capability.FAST_SEALS, False, at_once=True)

@@ -47,6 +47,7 @@ def test_losing_two_of_five_witness_stores_is_reported_as_unrecoverable() -> Non
         assert (stalled.present, stalled.needed) == (5, 4)
 
 
+@pytest.mark.long
 def test_finality_recovers_after_one_of_five_witnesses_loses_its_store() -> None:
     cluster = cluster_of(5, witnesses=5, settled_s=3)
     trade(cluster, 10, at=[0, 1, 2, 3, 4])

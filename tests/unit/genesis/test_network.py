@@ -118,6 +118,7 @@ sizes = st.builds(
 )
 
 
+@pytest.mark.long
 @given(sizes, st.integers(1, MOST))
 @settings(max_examples=200)
 def test_ticks_and_prices_round_trip_exactly(size, ticks) -> None:

@@ -126,6 +126,7 @@ def test_period_needs_no_block_of_the_next_period():
     assert read(snapshot, holed, start=0, before=time_at(175)) == trades[:18]
 
 
+@pytest.mark.long
 @given(st.integers(0, 20), numbers, times, times)
 def test_reading_knows_whether_its_cursor_passed_a_trade(count, start, after, before):
     snapshot, blocks, trades = ledger(count)

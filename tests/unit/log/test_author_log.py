@@ -359,6 +359,7 @@ def test_fork_in_pruned_history_voids_only_unsealed_entries() -> None:
     assert log.run_to(6, UNIVERSE[5].id) is not None, "a seal may still cover them"
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from(make_universe()), max_size=30), st.data())
 def test_size_from_is_the_sum_of_the_entry_sizes(entries: list[Entry], data: st.DataObject) -> None:
     log = new_log(TestAuthor(1), has_witnesses=True)

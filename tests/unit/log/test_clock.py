@@ -42,6 +42,7 @@ def test_two_clocks_meet_in_the_middle_and_neither_moves_by_more_than_half_a_sec
     assert abs(left_us) == pytest.approx(max(0, abs(apart_us) - 1_000_000), abs=1)
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(-1_000, 1_000)), st.data())
 def test_byzantine_clocks_without_majority_shift_clock_by_at_most_half_a_second(
     honest: list[int], data: st.DataObject

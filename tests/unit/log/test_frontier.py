@@ -121,6 +121,7 @@ def test_empty_log_without_a_fork_is_omitted_from_the_frontier() -> None:
     assert frontier.get(AUTHORS[0]) == head(AUTHORS[0], 0)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from(AUTHORS), st.integers(0, 9))), st.integers(0, ALL_PARTS))
 def test_partitions_split_heads_by_first_byte_of_author(
     changes: list[tuple[PeerId, int]], parts: int

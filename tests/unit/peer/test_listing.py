@@ -86,6 +86,7 @@ async def test_custom_store_supports_a_market_listing_and_can_be_reopened(tmp_pa
         assert peer.orders() == [result.order]
 
 
+@pytest.mark.long
 async def test_listing_a_market_preserves_links_cursors_and_the_network_id() -> None:
     async with linked_peers(5, genesis=CLUB) as peers, peers[4].events() as events:
         cursor = peers[4].final_position("TEA")

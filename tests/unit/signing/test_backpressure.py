@@ -86,6 +86,7 @@ def test_backpressure_lifts_when_quorum_is_lost(index, within_s):
     assert waiting.receipts
 
 
+@pytest.mark.long
 def test_backpressure_lifts_if_seals_keep_omitting_authors_entries():
     cluster = cluster_of(5, witnesses=4, config=TIGHT, settled_s=4)
     author = cluster.peers[OTHER]

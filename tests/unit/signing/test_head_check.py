@@ -83,6 +83,7 @@ def test_false_claim_delays_first_signature_once_by_twenty_seconds(afterwards):
     club.peers[TRADER].place(ORDER, deadline=2)
 
 
+@pytest.mark.long
 def test_claim_that_its_link_denies_ends_at_once_and_cannot_be_renewed():
     club = running_club()
     club.lie(LIAR, YourHead, overstated)
@@ -177,6 +178,7 @@ def test_claim_that_is_proven_by_its_last_entry_never_expires():
     assert club.peers[author].replica.head(club.peers[author].peer_id).length == 41
 
 
+@pytest.mark.long
 def test_plain_members_that_report_a_second_process_do_not_stop_votes():
     club = Club(8, witnesses=4)
     club.run_for(2)
@@ -272,6 +274,7 @@ def test_time_of_a_claim_does_not_run_during_reports_of_a_second_process():
     check_author_waits_for_slow_holder(club, 18)
 
 
+@pytest.mark.long
 def test_new_address_lets_claims_delay_votes_for_another_five_seconds():
     club = running_club()
     club.lie(LIAR, YourHead, overstated)

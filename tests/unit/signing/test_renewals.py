@@ -108,6 +108,7 @@ def test_new_market_can_be_revised_before_it_is_listed(witnesses):
 # ---------------------------------------------------------------- the same term
 
 
+@pytest.mark.long
 def test_witness_whose_change_loses_is_told_and_does_not_renew_it():
     cluster = cluster_of(4)
     approve(cluster, [0], funding(1, gb.Funds(5, 700)))

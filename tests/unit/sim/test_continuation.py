@@ -68,6 +68,7 @@ def test_last_word_and_continuation_require_a_stopped_peer() -> None:
         cluster.continue_network(0)
 
 
+@pytest.mark.long
 def test_witness_never_votes_again_after_signing_its_last_word() -> None:
     """A change of witnesses lets a witness vote again if it had lost its votes, but not if it has
     signed its last word.

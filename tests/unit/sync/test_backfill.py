@@ -74,6 +74,7 @@ def test_ledger_read_succeeds_if_one_linked_peer_is_honest(forge):
     assert newcomer.ledger("ONE") == trades
 
 
+@pytest.mark.long
 def test_unavailable_ledger_block_is_reported_quickly_and_fetched_later():
     cluster, trades = traded()
     cluster.crash(1)

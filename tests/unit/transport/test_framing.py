@@ -18,6 +18,7 @@ def test_framed_prefixes_each_frame_with_its_length() -> None:
     )
 
 
+@pytest.mark.long
 @given(FRAMES, st.lists(st.integers(1, 60), min_size=1), st.booleans())
 def test_frames_round_trip_for_any_chunking(
     frames: list[bytes], sizes: list[int], one_by_one: bool

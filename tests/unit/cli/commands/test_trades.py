@@ -86,6 +86,7 @@ async def run_in_thread(*arguments: object) -> Result:
 # ------------------------------------------------------------------ the output
 
 
+@pytest.mark.long
 def test_csv_has_every_final_trade_and_changes_no_file(store: Path, trades: list[gb.Trade]) -> None:
     before = contents(store.parent)
     result = run("trades", store)
@@ -367,6 +368,7 @@ async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> N
     assert running == stopped
 
 
+@pytest.mark.long
 @needs_sockets
 @real_time
 async def test_export_omits_trades_finalized_after_it_began(store: Path) -> None:

@@ -237,6 +237,7 @@ def test_blocked_revision_is_retried_at_the_next_checkpoint():
     assert cluster.genesis.markets == (FINER,)
 
 
+@pytest.mark.long
 def test_approval_above_the_pending_limit_is_refused_unless_forced():
     cluster, markets = cluster_of(), [gb.Market(f"H{hour}") for hour in range(MAX_PENDING + 1)]
     for market in markets[:-1]:
@@ -250,6 +251,7 @@ def test_approval_above_the_pending_limit_is_refused_unless_forced():
     assert [listing.market for listing in cluster.peers[1].listings] == markets[1:]
 
 
+@pytest.mark.long
 def test_removing_a_witness_drops_its_approvals_and_may_complete_a_quorum():
     cluster, jam = cluster_of(5, witnesses=5), gb.Market("JAM")
     approve(cluster, SOL, (0, 1, 2))

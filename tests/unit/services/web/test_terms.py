@@ -104,6 +104,7 @@ async def test_api_returns_market_terms_and_each_members_available_funds() -> No
         assert (unlimited["quantity"], unlimited["cash"]) == (None, None)
 
 
+@pytest.mark.long
 @real_time
 async def test_rejections_cite_insufficient_funds_or_a_closed_market() -> None:
     async with gb.open_peer(network_of(FUNDED), KEYS[0]) as alice, client_of(alice) as client:

@@ -115,6 +115,7 @@ def test_repair_keeps_every_archived_row(store: Path) -> None:
     assert recorded(store) == ([1] * 60, "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("table", ["peers", "proofs", "authors"])
 def test_repair_of_a_malformed_file_keeps_the_archive(store: Path, table: str) -> None:
     begin = load(store).begins[KEY.peer_id].length
