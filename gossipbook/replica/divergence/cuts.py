@@ -67,6 +67,8 @@ class Cuts:
         """Return up to ``count`` latest cuts that are old enough to compare, ascending."""
         newest = local_ms // 1000 - self._settings.cut_delay_s
         if newest != self._scrubbed_second:  # not ">": the clock may step back
+            if self._scrubbed_second == newest - 2:  # a jittered timer can skip a second
+                self._scrub()
             self._scrubbed_second = newest
             self._scrub()
         self._record(newest, count)

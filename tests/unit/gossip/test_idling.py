@@ -9,6 +9,7 @@ from support.repetition import repeated
 import gossipbook as gb
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.flow_control import is_congested
+from gossipbook.replica.divergence.cuts import Cuts
 
 pytestmark = pytest.mark.long
 
@@ -18,10 +19,10 @@ LINK = gb.Link(latency=(0.01, 0.01))
 SEEDS = repeated(range(1, 7), in_ci=2)
 
 
-def idle_star(*, peers=3, witnesses=1, seed=1):
+def idle_star(*, peers=3, witnesses=1, seed=1, link=LINK):
     """Return an idle network in which only peer 0 can be dialled."""
     cluster = gb.sim.Cluster(
-        GENESIS, peers=peers, witnesses=witnesses, seed=seed, link=LINK, dialable=[0]
+        GENESIS, peers=peers, witnesses=witnesses, seed=seed, link=link, dialable=[0]
     )
     cluster.run_for(3)
     cluster.submit(1, ORDER)
@@ -87,10 +88,13 @@ def test_resting_link_is_neither_stale_nor_congested():
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize(("has_load", "within_s"), [(False, 15), (True, 5)])
-def test_dead_link_is_closed_in_time_after_a_long_rest(seed, has_load, within_s):
-    cluster = idle_star(peers=2, seed=seed)
-    cluster.run_for(300)
+@pytest.mark.parametrize(
+    ("latency_s", "has_load", "within_s"),
+    [(0.01, False, 15), (0.01, True, 5), (0.45, False, 15), (0.45, True, 6)],
+)
+def test_dead_link_is_closed_in_time_after_a_long_rest(seed, latency_s, has_load, within_s):
+    cluster = idle_star(peers=2, seed=seed, link=gb.Link(latency=(latency_s, latency_s)))
+    cluster.run_for(1_000)
     await_pong(cluster, 0, 1)
     cluster.partition([1])
     if has_load:
@@ -118,6 +122,13 @@ def test_corruption_is_repaired_as_soon_as_when_awake(seed, witnesses, monkeypat
     monkeypatch.setattr("gossipbook.gossip.idling.REST_US", 0)
     awake.run_for(10)
     assert idle_s <= repair_s(awake) + 1.25  # the phase of the rounds differs
+
+
+def test_idle_peer_scrubs_its_books_once_for_every_second(monkeypatch):
+    cluster, scrubbed = idle_star(), []
+    monkeypatch.setattr(Cuts, "_scrub", lambda cuts: scrubbed.append(cuts))
+    cluster.run_for(200)
+    assert abs(len(scrubbed) / len(cluster.peers) - 200) <= 2
 
 
 def test_peer_that_never_rests_affects_only_its_own_link():
