@@ -243,9 +243,13 @@ async def _submit_commands(peer: Peer, commands: Sequence[Command]) -> None:
 
 
 def _depends_on_time(peer: Peer) -> bool:
-    """Return whether a peer cannot sign yet, or has a market with hours or expiring orders."""
+    """Return whether a peer cannot sign yet, awaits a checkpoint's certificate, or has a market
+    with hours or expiring orders.
+    """
+    if not peer.can_submit or peer.running.checkpoints.number < peer.replica.checkpoints[-1].number:
+        return True
     markets = [peer.replica.market(market.symbol) for market in peer.genesis.markets]
-    return not peer.can_submit or any(market.awaits_expiries for market in markets)
+    return any(market.awaits_expiries for market in markets)
 
 
 def _target_of(command: object) -> Target | None:

@@ -79,6 +79,18 @@ def test_grace_ends_early_only_if_no_program_runs_and_no_order_expires(runs_s, e
     testing.run_programs(schedule_of(peers=1), GENESIS, {0: program}, check=check, grace=3)
 
 
+def test_grace_lasts_until_the_latest_checkpoint_is_certified():
+    async def program(peer):
+        for _ in range(3):
+            await peer.submit([gb.LimitOrder("ONE", "sell", price=10, quantity=1)] * 100)
+
+    genesis = gb.Genesis("often", [gb.Market("ONE")], checkpoint_every=256)
+    schedule = testing.Schedule(peers=4, witnesses=1, link=gb.Link((0.01, 0.01)))
+    testing.run_programs(
+        schedule, genesis, {0: program}, check=lambda peers: all(peer.checkpoint for peer in peers)
+    )
+
+
 def test_peers_converge_with_a_program_that_never_stops_trading():
     async def trader(peer):
         while True:
