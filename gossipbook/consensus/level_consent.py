@@ -8,10 +8,10 @@ from gossipbook.errors import UsageError
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.peering import Peering
-from gossipbook.identity import PeerId, short
+from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.log.seal import LEVEL
-from gossipbook.replica.listing import CONSENT, Upgrade, encode_upgrade
+from gossipbook.replica.listing import CONSENT
 
 FOUNDING_SEALS = 2
 """A new network needs no approval for this many seals. The first may precede the pings."""
@@ -54,17 +54,10 @@ class LevelConsent(Component):
                     history.has_consented = True
             self._read_length = log.length
         if history.has_consented:
-            # An outdated witness would ban us for the proposal.
-            return set(sealed.membership.witnesses).isdisjoint(self.outdated())
-        if self._is_founding:
-            is_new = sealed.number < FOUNDING_SEALS or self._outbox.now_us < self._founding_ends_us
-            self._is_founding = is_new and not self.outdated()
+            return True
+        if sealed.number >= FOUNDING_SEALS and self._outbox.now_us >= self._founding_ends_us:
+            self._is_founding = False
         return self._is_founding
-
-    def outdated(self) -> tuple[PeerId, ...]:
-        """Return the linked peers whose release lacks the level."""
-        links = [link for link in self._peering.by_peer.values() if link.flags is not None]
-        return tuple(link.peer_id for link in links if not link.has(Capability.KNOWS_LEVEL))
 
     def witnesses(self) -> tuple[PeerId, ...]:
         """Return the witnesses that consent, of this one and the linked ones."""
@@ -89,13 +82,3 @@ class LevelConsent(Component):
             if self.is_given:
                 remedy = "try again once a quorum of witnesses is linked and consents to it"
             raise UsageError(f"this change needs protocol level {level}; {remedy}")
-
-    def approval_of(self, upgrade: Upgrade, *, force: bool) -> bytes:
-        """Return the payload that records the operator's consent. Raises UsageError."""
-        payload, outdated = encode_upgrade(upgrade), self.outdated()
-        if upgrade.level > self._replica.table.level and outdated and not force:
-            raise UsageError(
-                f"level {upgrade.level} would cut off {', '.join(map(short, outdated))}; upgrade "
-                "their peers first, or add `force`"
-            )
-        return payload

@@ -80,8 +80,7 @@ class SealPush(Component):
         fallen_back = [
             link
             for link in links
-            if link.has(Capability.KNOWS_LEVEL)  # release 0.5 never announces the flag
-            and not link.has(Capability.DIRECT_SEALS | Capability.ONE_LINK)
+            if link.has_pinged and not link.has(Capability.DIRECT_SEALS | Capability.ONE_LINK)
         ]
         is_busy = self._outbox.now_us < self._pushed_us + SHED_US
         self._pushed_us = self._outbox.now_us

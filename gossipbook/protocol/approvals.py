@@ -24,7 +24,7 @@ from gossipbook.replica.approvals.stating import (
     succession_approval,
 )
 from gossipbook.replica.levels import Withdrawal, level_of
-from gossipbook.replica.listing import ListMarket, Upgrade
+from gossipbook.replica.listing import ListMarket, Upgrade, encode_upgrade
 from gossipbook.replica.membership import (
     Admit,
     MemberChange,
@@ -47,7 +47,7 @@ def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool
         market = market_to_list(protocol, change, force=force)
         data = approval_of(market, replica)
     elif isinstance(change, Upgrade):
-        data = protocol.activation.consent.approval_of(change, force=force)
+        data = encode_upgrade(change)
     elif isinstance(change, Withdrawal):
         if isinstance(symbol := change.subject, str) and not protocol.renewals.expected(symbol):
             protocol.genesis.market(symbol)  # raises UnknownMarket

@@ -26,7 +26,7 @@ from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.checkpoints import StateVotes
-from gossipbook.sync.legacy_totals import GetSums, GetSumVotes, SumsPart, SumVotes
+from gossipbook.sync.legacy_totals import GetSums, SumsPart
 from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers
 
 KINDS: tuple[Any, ...] = (
@@ -51,8 +51,8 @@ KINDS: tuple[Any, ...] = (
     Handovers,
     GetChunk,
     Chunk,
-    GetSumVotes,
-    SumVotes,
+    None,
+    None,
     GetSums,
     SumsPart,
     KeyInUse,
@@ -63,17 +63,16 @@ KINDS: tuple[Any, ...] = (
     TunnelCall,
 )
 """All message classes. The index of a class is its number on the wire, so the order is fixed for a
-version of the link protocol. ``GetBlock`` and later classes are sent only to peers that announce
-support for them.
+version of the link protocol. None reserves a number that an older release has used.
 """
 
-_NUMBERS = {kind: number for number, kind in enumerate(KINDS)}
+NUMBERS = {kind: number for number, kind in enumerate(KINDS) if kind is not None}
 
 
 def encode_message(message: Message) -> bytes:
     """Return the frame for ``message``."""
     fields = message.fields() if hasattr(message, "fields") else message
-    return encode([_NUMBERS[type(message)], *fields])
+    return encode([NUMBERS[type(message)], *fields])
 
 
 def decode_message(data: bytes, *, max_size: int) -> Message:
@@ -82,7 +81,7 @@ def decode_message(data: bytes, *, max_size: int) -> Message:
     if not isinstance(fields, list) or not fields or not isinstance(fields[0], int):
         raise ProtocolViolation("expected a message: an array that starts with its kind")
     number = fields[0]
-    if not 0 <= number < len(KINDS):
+    if not 0 <= number < len(KINDS) or KINDS[number] is None:
         raise ProtocolViolation(f"unknown message kind {number}")
     kind, items = KINDS[number], fields[1:]
     try:

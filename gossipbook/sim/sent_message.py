@@ -50,4 +50,5 @@ class SentMessage:
         start = _ARRAY_HEAD_BYTES.get(self.data[:1], 1)
         first, second = (self.data[start : start + 2] + b"\xff\xff")[:2]
         number = second if first == 0x18 else first
-        return KINDS[number].__name__ if number < len(KINDS) else ""
+        kind = KINDS[number] if number < len(KINDS) else None
+        return "" if kind is None else str(kind.__name__)

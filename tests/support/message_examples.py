@@ -55,7 +55,7 @@ from gossipbook.replica.membership import Admit, encode_change
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.legacy_totals import GetSums, GetSumVotes, SumsPart, SumVotes
+from gossipbook.sync.legacy_totals import GetSums, SumsPart
 
 ALICE, BOB = TestAuthor(1), TestAuthor(2)
 BOB.write(sell(6_400_001, 200), hlc=at(1_000))
@@ -162,12 +162,6 @@ SUMS = TradeTotals(
     ({ALICE.author: (500, 0, 3_200_000, 0), BOB.author: (0, 500, 0, 3_200_000)},),
 ).encode()
 SUMS_DIGEST = digest_of(SEALED, 1, SUMS)
-SUM_VOTE = bytes.fromhex(  # as release 0.4 signs it
-    "0000000000000001000000000000000071de2016c18a12b6e292f5492b7c0c5427e746f0"
-    "9a42c3da380deb73789d27688a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121b"
-    "f3748801b40f6f5c3c0604d1d071f42ce9f19da04729c61cc662bea5a1184d5c0e9cbad3"
-    "796c2e22faaf4a313531132f0910f2cefd7c8873fdf3acfa5797a5bfceb1421335e1d00e"
-)
 
 
 SECOND_S = START_MS // 1000 + 3
@@ -201,8 +195,6 @@ EXAMPLES: tuple[Message, ...] = (
     ),
     GetChunk(1, 1),
     Chunk(1, 1, CHECKPOINT.parts[1]),
-    GetSumVotes(1),
-    SumVotes(SUM_VOTE),
     GetSums(1, SUMS_DIGEST, 0),
     SumsPart(SUMS_DIGEST, 0, 1, SUMS),
     KeyInUse(),

@@ -97,4 +97,4 @@ def sent_messages(outputs: list[Output], kind: type, link: LinkId | None = None)
 
 def ping(counter: int = 1) -> Ping:
     """Return a ping with the capability that every link requires."""
-    return Ping(ping_token(Capability.LEDGER, counter), 0)
+    return Ping(ping_token(Capability.KNOWS_LEVEL, counter), 0)

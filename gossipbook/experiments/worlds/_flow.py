@@ -17,15 +17,7 @@ POISSON_SUBMITS = 20
 PURPOSES = {
     "heads": ("News",),
     "requests": ("GetEntries",),
-    "consensus": (
-        "Votes",
-        "Seals",
-        "GetSeals",
-        "CannotVote",
-        "StateVotes",
-        "SumVotes",
-        "GetSumVotes",
-    ),
+    "consensus": ("Votes", "Seals", "GetSeals", "CannotVote", "StateVotes"),
     "anti_entropy": ("Compare", "AllHeads", "GetHeads", "GetIds", "Ids"),
 }
 """The message kinds of each traffic category; all other kinds count as "upkeep"."""

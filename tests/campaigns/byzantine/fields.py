@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple, get_args, get_origin, get_type_hints
 from campaigns.byzantine.forms import FORMS, Approval, Commands, Entry
 
 from gossipbook.identity import PeerId
-from gossipbook.protocol.messages import KINDS
+from gossipbook.protocol.messages import NUMBERS
 
 SIGNED_ROOTS = (Entry, Commands, Approval)
 
@@ -56,18 +56,14 @@ def _scalar_shape(hint):
     return shapes.get(getattr(hint, "__supertype__", hint))
 
 
-FIELDS = {kind.__name__: Field("message", False) for kind in KINDS} | {
+FIELDS = {kind.__name__: Field("message", False) for kind in NUMBERS} | {
     path: field
-    for kind in (*KINDS, *SIGNED_ROOTS)
+    for kind in (*NUMBERS, *SIGNED_ROOTS)
     for path, field in fields_of(kind, kind.__name__)
 }
 
 EXEMPT = {
     "Votes.seals.*.id": "not sent: the receiver computes it from the other fields",
     "Seals.seals.*.0.id": "not sent: the receiver computes it from the other fields",
-    **dict.fromkeys(
-        ["GetSumVotes", "GetSumVotes.number", "SumVotes", "SumVotes.votes"],
-        "never sent, and ignored on receipt",
-    ),
 }
 """The fields that no run has to change, each with the reason."""

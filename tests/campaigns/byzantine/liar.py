@@ -9,7 +9,7 @@ from campaigns.byzantine.mutations import Mutator
 from campaigns.byzantine.rewriter import Rewriter
 
 from gossipbook.log.entry import sign_entry
-from gossipbook.protocol.messages import KINDS, encode_message
+from gossipbook.protocol.messages import KINDS, NUMBERS, encode_message
 
 TRICKLE_GAP_S = 15
 """Just below the longest time for which a peer waits for the next part of a download."""
@@ -31,7 +31,7 @@ class Liar:
         self._trickle_until_s = {}  # by link
         # A message without fields needs no example.
         self._overheard = {
-            kind.__name__: encode_message(kind()) for kind in KINDS if not kind._fields
+            kind.__name__: encode_message(kind()) for kind in NUMBERS if not kind._fields
         }
 
     def adopt(self, rule):

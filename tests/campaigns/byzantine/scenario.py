@@ -320,13 +320,8 @@ class Scenario:
         self._sign_approvals(change, WITNESSES)
         if self.world.outage:
             self._crash_in_upgrade_seal()
-        self._await("level", LEVEL_S, self._is_upgrade_decided)
-        self.cluster.tally["changes of level" if self.level == 2 else "delayed upgrades"] += 1
-
-    def _is_upgrade_decided(self):
-        """A witness that poses as outdated delays the upgrade for as long as it is linked."""
-        outdated = [key for index in WITNESSES[:3] for key in self.peers[index].upgrade.outdated]
-        return self.level == 2 or self.peers[WITNESSES[3]].peer_id in outdated
+        self._await("level", LEVEL_S, lambda: self.level == 2)
+        self.cluster.tally["changes of level"] += 1
 
     def _crash_in_upgrade_seal(self):
         # No second witness may lose its votes.
@@ -335,7 +330,7 @@ class Scenario:
         def has_voted():
             return any(getattr(seal, "level", 0) == 2 for seal in peer.store.seals)
 
-        self._await("level", LEVEL_S, lambda: has_voted() or self._is_upgrade_decided(), ARRIVAL_S)
+        self._await("level", LEVEL_S, lambda: has_voted() or self.level == 2, ARRIVAL_S)
         store = self.world.outage
         if has_voted() and peer.protocol_level < 2:
             self.cluster.tally[f"crashes in the upgrade seal, store {store}"] += 1

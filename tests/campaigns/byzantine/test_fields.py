@@ -15,7 +15,7 @@ from gossipbook import Keypair
 from gossipbook.book.payload import BUY, Placement, decode_payload, encode_payload
 from gossipbook.gossip.forks import GetIds
 from gossipbook.log.seal import ACCEPT, NO_SEAL, Seal, Vote
-from gossipbook.protocol.messages import KINDS, Block, Votes, encode_message
+from gossipbook.protocol.messages import NUMBERS, Block, Votes, encode_message
 
 NETWORK_ID = bytes(32)
 LIAR, OTHER = (Keypair.from_seed(bytes([n]) * 32) for n in (1, 2))
@@ -38,7 +38,7 @@ def test_each_field_is_in_the_sweep_or_exempt_with_a_reason():
     swept = [path for paths in field_shards().values() for path in paths]
     assert sorted([*swept, *EXEMPT]) == sorted(FIELDS)
     assert all(EXEMPT.values())
-    for kind in KINDS:
+    for kind in NUMBERS:
         for name in kind._fields:
             assert any(f"{path}.".startswith(f"{kind.__name__}.{name}.") for path in FIELDS)
 

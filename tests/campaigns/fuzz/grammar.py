@@ -11,7 +11,7 @@ from itertools import starmap
 from typing import Any, TypeVar
 
 from campaigns.fuzz.draws import Draws
-from campaigns.fuzz.harness import CAPABILITY_SHIFT, LEDGER_BIT, Side
+from campaigns.fuzz.harness import CAPABILITY_SHIFT, LEVEL_BIT, Side
 from campaigns.fuzz.pool import NOW_MS, Pool
 from reference.authors import fresh
 
@@ -38,16 +38,16 @@ from gossipbook.replica.checkpoint import Vouched
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.seal_builder import SealBuilder
 from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.legacy_totals import GetSums, GetSumVotes, SumsPart, SumVotes
+from gossipbook.sync.legacy_totals import GetSums, SumsPart
 
 HIGHEST = (1 << 63) - 1
 ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")
 
 T = TypeVar("T")
 
-LEVEL_BIT = int(Capability.KNOWS_LEVEL) << CAPABILITY_SHIFT
+LEDGER_BIT = int(Capability.LEDGER) << CAPABILITY_SHIFT
 REQUIRED_BITS = LEDGER_BIT | LEVEL_BIT
-"""A peer at level 2 closes a link whose ping lacks one of these."""
+"""A peer closes a link whose ping lacks the flag of the level."""
 
 
 class Grammar:
@@ -100,8 +100,8 @@ class Grammar:
             lambda: messages.Handovers(self._contents(), some(self._certificate, least=1, most=3)),
             lambda: messages.GetChunk(number(), self._small()),
             lambda: messages.Chunk(number(), self._small(), self._bytes(self.random.below(60))),
-            lambda: self.random.choice([GetSumVotes, CannotVote])(number()),
-            lambda: SumVotes(self._bytes(self.random.below(60))),
+            lambda: self.random.choice([messages.GetHandovers, CannotVote])(number()),
+            lambda: SumsPart(bytes(32), 0, 1, self._bytes(self.random.below(60))),
             lambda: GetSums(number(), self._bytes(32), self._small()),
             lambda: SumsPart(
                 self._bytes(32), self._small(), 1 << 40, self._bytes(self.random.below(60))

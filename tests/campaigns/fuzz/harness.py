@@ -48,8 +48,8 @@ RECENT_MESSAGES = 8
 """The number of recent messages that an attacker can reply to."""
 
 CAPABILITY_SHIFT = 44
-LEDGER_BIT = 1 << CAPABILITY_SHIFT
-"""The bit of a ping's ``token`` field that announces ledger support (docs/reference/wire.md)."""
+LEVEL_BIT = 1024 << CAPABILITY_SHIFT
+"""The bit of a ping's ``token`` field that every link requires (docs/reference/wire.md)."""
 
 MAX_PIPE_FRAMES = 64
 """A full pipe drops further frames, as a slow link does."""
@@ -464,7 +464,7 @@ class Side(PeerView):
         elif isinstance(message, Block):
             self._check_served(message, remote)
         elif isinstance(message, Pong):
-            assert message.token & LEDGER_BIT, "a ping without the ledger capability is answered"
+            assert message.token & LEVEL_BIT, "a ping without the level capability is answered"
         if remote.pipe is None:
             remote.received.append(message)
         else:

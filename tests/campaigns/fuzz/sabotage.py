@@ -199,8 +199,8 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "not equal after 40 s: .* [1-9] submits",
     ),
     "capabilities are ignored": (
-        replaced(Link, "has", lambda _, capability: capability is Capability.LEDGER),
-        "without the ledger capability",
+        replaced(Link, "has", lambda _, capability: capability is Capability.KNOWS_LEVEL),
+        "without the level capability",
     ),
     "blocks are read without limit": (
         replaced(block_exchange, "MAX_READS_PER_LINK", 1_000),

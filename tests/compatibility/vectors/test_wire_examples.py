@@ -37,7 +37,7 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.log.frontier import Frontier, Head, pack_heads, unpack_heads
 from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree
-from gossipbook.protocol.messages import KINDS, decode_message, encode_message
+from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 from gossipbook.replica.checkpoint import Checkpoint, Contents
 from gossipbook.replica.listing import SignedListing, decode_listing
 from gossipbook.replica.membership import Admit, decode_change, encode_change
@@ -51,7 +51,7 @@ NETWORK = BLOCKS["network-id"]
 
 
 def test_every_hex_block_is_parsed() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 104
+    assert len(BLOCKS) == PAGE.count("```hex ") == 102
 
 
 def test_example_keys_derive_from_their_seeds() -> None:
@@ -337,11 +337,11 @@ def test_signature_of_seeking_message_excludes_the_address() -> None:
     assert bindings.crypto_sign_open(signature + signed, ALICE) == signed
 
 
-@pytest.mark.parametrize("kind", range(len(KINDS)))
+@pytest.mark.parametrize("kind", NUMBERS.values())
 def test_message_round_trips(kind: int) -> None:
     data = BLOCKS[KINDS[kind].__name__]
     message = decode_message(data, max_size=1 << 20)
-    assert message == examples.EXAMPLES[kind]
+    assert type(message) is KINDS[kind] and message in examples.EXAMPLES
     assert encode_message(message) == data
     head = bytes([kind]) if kind < 24 else bytes([0x18, kind])
     assert data[1:].startswith(head) and 0x80 <= data[0] < 0x98

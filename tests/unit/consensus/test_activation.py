@@ -154,16 +154,16 @@ def test_new_network_activates_upgrade_with_its_first_seal() -> None:
     assert kinds == [True, False]
 
 
-def test_member_that_poses_as_release_0_3_is_refused_and_delays_nothing() -> None:
+def test_member_that_poses_as_release_0_5_is_refused_and_delays_nothing() -> None:
     cluster = Cluster(GENESIS, peers=5, witnesses=4)
     witness, poser = cluster.peers[0], cluster.peers[MEMBER]
-    poser.running._peering.announce(Capability.LEDGER, False, at_once=False)
+    poser.running._peering.announce(Capability.KNOWS_LEVEL, False, at_once=False)
     cluster.run_for(10)
     witness.place([limit("buy"), limit("sell"), *FILLER])
     assert witness.ledger("ONE").first == 0 and witness.upgrade.is_active
     refusals = [event for event in witness.events if isinstance(event, gb.DialRefused)]
     assert len(refusals) == len(set(refusals)) > 0, "each address is reported once"
-    assert "to 0.4 first, or a quorum of the witnesses" in refusals[0].reason
+    assert "only to 0.6 or newer. Upgrade that peer" in refusals[0].reason
     assert poser.finality.seal == 0
 
 

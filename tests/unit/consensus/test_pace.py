@@ -7,7 +7,6 @@ from support.repetition import repeated
 from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import Capability
 
 INSTANT = gb.Link((0, 0))
 LAN = gb.Link((0.0005, 0.0005))
@@ -83,15 +82,6 @@ def test_authors_that_wait_for_each_seal_wait_for_no_timer(authors):
 def test_loop_of_orders_advances_virtual_time():
     cluster = members(1, store_delay=(0, 0))
     assert sum(place(cluster) for _ in range(10)) >= 10 * 0.002
-
-
-@pytest.mark.long
-def test_seals_stay_within_the_vote_limit_of_a_witness_that_needs_it():
-    cluster = members(link=LAN, store_delay=(0, 0))
-    cluster.peers[3].running._peering.announce(Capability.FAST_SEALS, False, at_once=True)
-    cluster.run_for(0.1)
-    seals, _ = closed_loop(cluster, [0], 0.2)
-    assert 12 < seals <= 0.2 * 100
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
 from gossipbook.errors import ProtocolViolation
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.capabilities import Capability, ping_token
+from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, ping_token
 from gossipbook.gossip.interface import (
     Dial,
     DialFailed,
@@ -49,7 +49,7 @@ class Witness(Peer):
 
     def link_to_relay(self):
         self.handle(LinkUp(RELAY_LINK, RELAY, b"relay", dialled=True))
-        flags = Capability.LEDGER | Capability.SEEKING | Capability.RELAY
+        flags = ALWAYS_SENT | Capability.RELAY
         self.receive(RELAY_LINK, Ping(ping_token(flags, 1), 0))
 
     def receive_seeking(self, *, signer):

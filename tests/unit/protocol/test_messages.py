@@ -11,6 +11,7 @@ from support.message_examples import ALICE_HEAD, EXAMPLES
 from gossipbook.errors import EncodingError, ProtocolViolation, RemoteError
 from gossipbook.protocol.messages import (
     KINDS,
+    NUMBERS,
     GetEntries,
     GetIds,
     News,
@@ -23,12 +24,13 @@ A, B = b"a" * 32, b"b" * 32
 VOTE = (1).to_bytes(8) + bytes(4) + b"\x00" + A + B + bytes(64)  # view 0: accept seal A, by B
 STATE = VOTE[:12] + b"\x03" + VOTE[13:]  # checkpoint 1 has root A
 CERTIFICATE = cbor2.dumps([1, B, A, STATE])
-kinds = pytest.mark.parametrize("kind", range(len(EXAMPLES)))
+EXAMPLE_OF = {NUMBERS[type(message)]: message for message in EXAMPLES}
+kinds = pytest.mark.parametrize("kind", [*range(21), *range(23, 31)])
 
 
 @kinds
 def test_every_message_kind_round_trips(kind: int) -> None:
-    message = EXAMPLES[kind]
+    message = EXAMPLE_OF[kind]
     data = encode_message(message)
     assert cbor2.loads(data)[0] == kind
     assert decode_message(data, max_size=LIMIT) == message
@@ -36,13 +38,18 @@ def test_every_message_kind_round_trips(kind: int) -> None:
 
 
 def test_every_message_kind_has_an_example() -> None:
-    assert len(KINDS) == len(EXAMPLES)
-    assert len({type(message) for message in EXAMPLES}) == len(KINDS)
+    assert [type(message) for message in EXAMPLES] == list(NUMBERS)
+
+
+@pytest.mark.parametrize("fields", [[21, 1], [22, b""]])
+def test_reserved_number_is_an_unknown_kind(fields: list[object]) -> None:
+    with pytest.raises(ProtocolViolation, match=f"unknown message kind {fields[0]}"):
+        decode_message(cbor2.dumps(fields), max_size=LIMIT)
 
 
 @kinds
 def test_truncated_or_padded_message_is_rejected(kind: int) -> None:
-    data = encode_message(EXAMPLES[kind])
+    data = encode_message(EXAMPLE_OF[kind])
     for size in range(len(data)):
         with pytest.raises(RemoteError):
             decode_message(data[:size], max_size=LIMIT)
@@ -52,13 +59,13 @@ def test_truncated_or_padded_message_is_rejected(kind: int) -> None:
 
 @kinds
 def test_oversized_frame_is_rejected_before_decoding(kind: int) -> None:
-    data = encode_message(EXAMPLES[kind])
+    data = encode_message(EXAMPLE_OF[kind])
     with pytest.raises(EncodingError, match="at most"):
         decode_message(data, max_size=len(data) - 1)
 
 
 def fields(kind: int) -> list[Any]:
-    return list(cbor2.loads(encode_message(EXAMPLES[kind])))
+    return list(cbor2.loads(encode_message(EXAMPLE_OF[kind])))
 
 
 @kinds

@@ -153,7 +153,7 @@ def test_download_starts_over_only_for_other_trade_totals() -> None:
     for digest in (first, first, second):
         seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, digest)
         assert not club.peers[1].running.totals_download.obtain(seal)
-        club.send(0, legacy_totals.GetSumVotes(0))  # any input makes the peer arm its timer
+        club.send(0, legacy_totals.GetSums(0, bytes(32), 0))  # any input arms the timer
         club.run_for(0.1)
     assert requested == [first, second]
 
