@@ -37,6 +37,7 @@ from gossipbook.sim.scheduler import (
     CONNECTED_LATE,
     DIAL_FAILED,
     FRAME,
+    INPUT,
     LEDGER,
     SUBMIT,
     TIMER,
@@ -135,7 +136,9 @@ class Driver:
         else:
             peer = self._cluster.peers[index]
             is_current = peer.incarnation == incarnation and peer.protocol is not None
-            if is_current and kind == FRAME:
+            if is_current and peer.asleep_since_us is not None:
+                self._miss(peer, kind, payload)
+            elif is_current and kind == FRAME:
                 sender, link, data = payload
                 self._receive(peer, sender, link, data)
             elif is_current:
@@ -188,10 +191,15 @@ class Driver:
             self.give(peer, gossip.LinkDown(payload))
         elif kind == CLOSED and self.relays.carries(peer, payload):
             self.relays.on_closed(peer, payload)
+        elif kind == INPUT:
+            self.give(peer, payload)
 
     def give(self, peer: SimulatedPeer, event: gossip.Input) -> None:
         """Pass one input to a running peer, and execute the outputs."""
-        self.execute(peer, peer.running.handle(event, peer.now(self.scheduler.now_us)))
+        if peer.asleep_since_us is None:
+            self.execute(peer, peer.running.handle(event, peer.now(self.scheduler.now_us)))
+        else:
+            self._miss(peer, INPUT, event)
 
     # ================================================================ outputs
 
@@ -206,7 +214,7 @@ class Driver:
             case gossip.Send():
                 self._cluster._transmit(peer, output)
             case gossip.SetTimer(at_us):
-                peer.timer_us = max(at_us, self.scheduler.now_us)
+                peer.timer_us = max(at_us + peer.slept_us, self.scheduler.now_us)
                 self.scheduler.schedule(peer.timer_us, TIMER, peer)
             case gossip.Verify():
                 self._verify(peer, output)
@@ -333,6 +341,40 @@ class Driver:
         if self.arrivals is not None:
             self.arrivals.on_persisted(peer.index, submitted.entry_id, self._cluster.now)
 
+    # ================================================================ sleep
+
+    def sleep(self, peer: SimulatedPeer) -> None:
+        """Stop a running peer's monotonic clock, and hold its events back."""
+        peer.asleep_since_us = self.scheduler.now_us
+
+    def _miss(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
+        if kind == FRAME and self.network.partition.cuts(payload[0], peer.index):
+            self._cluster.counters.messages_cut += 1
+        elif kind == CLOSED:
+            peer.missed_closes.add(payload)
+        elif kind != TIMER:
+            peer.missed_events.append((kind, payload))
+
+    def wake(self, peer: SimulatedPeer) -> None:
+        """Resume a sleeping peer. Its timer is postponed by the time that it has slept.
+
+        As with TCP, a frame arrives late if its sender has kept the connection open, and the peer
+        learns of a closed connection only when it sends on it, or by its own timeout.
+        """
+        assert peer.asleep_since_us is not None
+        now_us = self.scheduler.now_us
+        slept_us, peer.asleep_since_us = now_us - peer.asleep_since_us, None
+        peer.slept_us += slept_us
+        if peer.timer_us >= 0:
+            peer.timer_us += slept_us
+            self.scheduler.schedule(peer.timer_us, TIMER, peer)
+        for kind, payload in peer.missed_events:
+            if kind == FRAME and payload[1] in peer.missed_closes:
+                self._cluster.counters.messages_cut += 1
+            else:
+                self.scheduler.schedule(now_us, kind, peer, payload)
+        peer.missed_events.clear()
+
     # ================================================================ stopping peers
 
     def leave(self, peer: SimulatedPeer) -> None:
@@ -344,6 +386,8 @@ class Driver:
 
     def crash(self, peer: SimulatedPeer) -> None:
         """Stop a running peer at once, and discard its pending writes."""
+        if peer.asleep_since_us is not None:
+            self.wake(peer)  # its missed events are then dropped with its incarnation
         self._cluster.counters.crashes += 1
         self._cluster.counters.unpersisted_entries_lost += peer.store.crash()
         self._stop(peer, orderly=False)
@@ -355,5 +399,6 @@ class Driver:
         peer.incarnation += 1
         peer.connections.clear()
         peer.slow_dials.clear()
+        peer.missed_closes.clear()
         for key in [key for key in self._pending if key[0] == peer.index]:
             del self._pending[key]

@@ -39,6 +39,7 @@ __all__ = [
     "LinkQuality",
     "MarketListing",
     "Partition",
+    "Sleep",
     "Undialable",
 ]
 
@@ -158,6 +159,23 @@ class Leave(Fault):
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
+class Sleep(Fault):
+    """The peer's machine is suspended: its monotonic clock stands while its wall clock runs on, and
+    its links fall silent. It wakes when the fault ends.
+    """
+
+    words = ("{who} falls asleep", "{who} wakes up")
+    peer: int
+
+    def begin(self, cluster: Cluster) -> None:
+        cluster.sleep(self.peer)
+
+    def end(self, cluster: Cluster) -> None:
+        cluster.wake(self.peer)
+
+
+@plain_arguments
+@dataclass(frozen=True, slots=True)
 class Absence(Fault):
     """The peer leaves, and returns only after the other peers have pruned the entries that it
     missed.
@@ -173,7 +191,8 @@ class Absence(Fault):
         cluster.leave(self.peer)
 
     def end(self, cluster: Cluster) -> None:
-        author = next((peer for peer in cluster.correct_peers if peer.can_submit), None)
+        awake = [peer for peer in cluster.correct_peers if peer._is_awake]
+        author = next((peer for peer in awake if peer.can_submit), None)
         if author is not None and author.genesis.witnesses:
             for _ in range(filler.ROUNDS):
                 with suppress(GossipbookError):  # the author is affected by another fault

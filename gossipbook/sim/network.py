@@ -93,12 +93,14 @@ class Network:
                 )
 
     def is_cut_either_way(self, peer: SimulatedPeer, other: SimulatedPeer) -> bool:
-        """Return whether the partition blocks at least one direction between two peers."""
+        """Return whether a partition or a sleep blocks at least one direction between two peers."""
+        if peer.asleep_since_us is not None or other.asleep_since_us is not None:
+            return True
         cuts = self.partition.cuts
         return cuts(peer.index, other.index) or cuts(other.index, peer.index)
 
     def can_dial(self, peer: SimulatedPeer, target: SimulatedPeer) -> bool:
-        """Return whether a peer can dial ``target``, given NAT and the current partition."""
+        """Return whether a peer can dial ``target``, given NAT, the partition and sleep."""
         return target.dialable and not self.is_cut_either_way(peer, target)
 
     # ---------------------------------------------------------------- frames
@@ -131,16 +133,19 @@ class Network:
         if not arrivals:
             counters.messages_lost += 1
             return ()
-        if self.partition.cuts(peer.index, other.peer):
+        if self._is_unheard(peer, other):
             counters.messages_cut += 1
             return ()
         receiver = self._peers[other.peer]
-        if receiver.incarnation != other.incarnation:
-            if receiver.alive:  # it has restarted, and answers the stale connection with a reset
+        if receiver.incarnation != other.incarnation or send.link in peer.missed_closes:
+            if receiver._is_awake:  # it answers the stale connection with a reset
                 self._scheduler.schedule(arrivals[0], CLOSED, peer, send.link)
             counters.messages_cut += 1
             return ()
         return arrivals
+
+    def _is_unheard(self, peer: SimulatedPeer, other: End) -> bool:
+        return peer.asleep_since_us is not None or self.partition.cuts(peer.index, other.peer)
 
     # ---------------------------------------------------------------- dials
 
@@ -222,7 +227,7 @@ class Network:
         connection.open = False
         other, model = connection.other_end(peer.index)
         arrivals = model.arrivals(CLOSE_BYTES, self._scheduler.now_us)
-        if arrivals and not self.partition.cuts(peer.index, other.peer):
+        if arrivals and not self._is_unheard(peer, other):
             self._scheduler.push(arrivals[0], CLOSED, other.peer, other.incarnation, other.link)
 
     def _model(self, sender: int, receiver: int) -> LinkModel:

@@ -65,7 +65,7 @@ class StepPlayer:
             case SubmitNowait(peer, intents):
                 self._submit(peer, intents, wait=False)
             case SubmitAtCounterparty(number, intents):
-                if up := [peer.index for peer in self.cluster.correct_peers]:
+                if up := [peer.index for peer in self.cluster.correct_peers if peer._is_awake]:
                     self._submit(up[number % len(up)], intents, wait=False)
             case TradeWithProgram() | RaceProgram():
                 pass  # simulated peers run no programs
@@ -84,7 +84,7 @@ class StepPlayer:
 
     def _submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
         peer = self.cluster.peers[index]
-        if not peer.alive:
+        if not peer._is_awake:
             return
         self._record_orders()
         placed = [order for order in self.placed.get(index, []) if order.author == peer.peer_id]

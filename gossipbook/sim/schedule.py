@@ -30,6 +30,7 @@ from gossipbook.sim.faults import (
     Join,
     KeyLoss,
     Leave,
+    Sleep,
 )
 from gossipbook.sim.filler import never_placed
 from gossipbook.transport.link_model import Link
@@ -292,7 +293,9 @@ class FaultState:
 
     @property
     def up(self) -> list[int]:
-        return [peer for peer in range(self.count) if peer not in self.down]
+        """The peers that are neither down nor asleep."""
+        running = [peer for peer in range(self.count) if peer not in self.down]
+        return [peer for peer in running if not self.has(Sleep, peer)]
 
     @property
     def honest(self) -> list[int]:

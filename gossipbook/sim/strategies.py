@@ -49,6 +49,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Sleep,
     Undialable,
 )
 from gossipbook.sim.runner import ScheduleRun, StepPlayer, run_schedule
@@ -101,6 +102,7 @@ __all__ = [
     "RunFor",
     "Schedule",
     "ScheduleRun",
+    "Sleep",
     "Step",
     "Submit",
     "SubmitAtCounterparty",
@@ -275,13 +277,15 @@ def fault_schedules(
     ticks: tuple[int, int] = TICKS,
     lots: tuple[int, int] = LOTS,
     dialable: Collection[int] | None = None,
+    sleep: bool = False,
 ) -> Schedule:
     """Draw schedules with at least ``min_orders`` orders and ``min_faults`` simultaneous faults.
 
     ``genesis``: the network in which the orders are placed, by default ``make_genesis(markets)``.
     ``ticks`` and ``lots`` are as for ``orders``. ``dialable``: the peers that can be dialled; all
     others stay behind NAT. The first dialable peer is never Byzantine, since it may be the only
-    route between the other peers.
+    route between the other peers. ``sleep``: whether peers also sleep, for half a second to eight
+    hours, and submit as soon as they wake.
 
     The faults are: loss of up to 50 %, duplication, reordering, low bandwidth, round trips of up to
     2.2 s, undialable peers, one-way and two-way partitions, joins, leaves, crashes with submissions
@@ -299,14 +303,14 @@ def fault_schedules(
     steps: list[Step] = []
     ordered = peak = 0
     while ordered < min_orders or peak < min_faults:
-        kind = draw(st.sampled_from(_STEP_KINDS))
+        kind = draw(st.sampled_from((*_STEP_KINDS, "sleep") if sleep else _STEP_KINDS))
         if peak < min_faults and (3 * ordered >= min_orders or not state.up):
             kind = "begin"
         elif kind == "end" and (peak < min_faults or not state.open_faults):
             kind = "submit"
         if kind == "begin" and state.begun >= 3 * min_faults + 3 and peak >= min_faults:
             kind = "submit"
-        if not state.up and kind in ("submit", "nowait"):
+        if not state.up and kind in ("submit", "nowait", "sleep"):
             kind = "end"
         match kind:
             case "submit" | "nowait":
@@ -321,6 +325,8 @@ def fault_schedules(
                 number = draw(st.sampled_from(list(state.open_faults)))
                 state.end(number)
                 steps.append(End(number))
+            case "sleep":
+                steps += draw_sleep(draw, state, lambda peer: SubmitNowait(peer, (draw(intent),)))
             case _:
                 fault = _draw_fault(draw, state, genesis, public)
                 if isinstance(fault, Crash) and (in_flight_count := draw(st.integers(0, 2))):
@@ -330,6 +336,28 @@ def fault_schedules(
                 steps.append(Begin(fault))
                 peak = max(peak, len(state.open_faults))
     return Schedule(peers, link, store_delay, verify_delay, tuple(steps), dialable=public)
+
+
+def draw_sleep(draw: st.DrawFn, state: FaultState, on_waking: Callable[[int], Step]) -> list[Step]:
+    """Draw the steps of a whole sleep. Hours pass only while all peers sleep, which costs nothing.
+    They then wake one by one, so the first has no links that answer.
+    """
+    duration_ms = draw(st.sampled_from(_SLEEPS_MS))
+    sleepers = draw(st.permutations(state.up))
+    if duration_ms <= _LONGEST_NAP_MS:
+        sleepers = sleepers[:1]
+    numbers = range(state.begun, state.begun + len(sleepers))
+    state.begun += len(sleepers)
+    steps: list[Step] = [*(Begin(Sleep(peer)) for peer in sleepers), RunFor(duration_ms)]
+    for number, peer in zip(numbers, sleepers, strict=True):
+        steps += End(number), on_waking(peer), RunFor(draw(st.sampled_from(_WAKING_GAPS_MS)))
+    return steps
+
+
+_LONGEST_NAP_MS = 90_000
+_SLEEPS_MS = (500, 1_500, 3_000, 10_000, _LONGEST_NAP_MS, 3_600_000, 8 * 3_600_000)
+"""Below and above the thresholds of a clock jump, a link's timeout and the clock correction."""
+_WAKING_GAPS_MS = (10, 500, 3_000)
 
 
 def _draw_fault(
@@ -387,7 +415,7 @@ def _next_steps(draw: st.DrawFn) -> Step | Calm:
     """Draw the next step for the running ``ClusterMachine``."""
     machine: ClusterMachine = draw(st.runner())
     peers, in_force = machine.cluster.peers, machine._player.world.open_faults
-    up = [peer.index for peer in peers if peer.alive and peer.index not in machine.bot_peers]
+    up = [peer.index for peer in peers if peer._is_awake and peer.index not in machine.bot_peers]
     kind = draw(_MACHINE_STEP_KINDS)
     if kind == "calm" and any(peer.alive and peer.replica.trade_count() for peer in peers):
         return Calm()

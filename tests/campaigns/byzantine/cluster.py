@@ -39,7 +39,7 @@ class ByzantineDriver(Driver):
         self._verifying = {}  # the frame that led to each signature check
 
     def give(self, peer, event):
-        if peer.correct:
+        if peer.correct or peer.asleep_since_us is not None:
             self._cause = self._cause_of(peer, event)
             super().give(peer, event)
             return
