@@ -19,6 +19,7 @@ from gossipbook.identity import Keypair
 from gossipbook.peer.opening import open_peer
 from gossipbook.peer.peer import Peer
 from gossipbook.replica.stored import NEVER
+from gossipbook.signing.first_state import FolderEvidence, FolderState
 from gossipbook.storage.environment import condition_of
 from gossipbook.storage.offline_peer import open_ledger
 from gossipbook.util.disk import sync_folder
@@ -105,7 +106,8 @@ class Founder:
         """Run the peer as ``gossipbook.open_peer`` does, and keep the folder up to date."""
         options.update(alone=self.alone, rejoin=self.rejoin)
         if self.advice:
-            store.recover_to = Watermark.read(self.folder).log_length
+            log_length = Watermark.read(self.folder).log_length
+            store.folder_evidence = FolderEvidence(FolderState.COPIED, log_length)
         try:
             async with (
                 open_peer(genesis, keypair, store=store, **options) as peer,

@@ -15,7 +15,7 @@ import trio
 from gossipbook.errors import WriteRolledBack
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
-from gossipbook.replica.stored import NEVER
+from gossipbook.signing.first_state import FolderEvidence
 from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
 
 
@@ -26,10 +26,8 @@ class HeldStore(SqliteStore):
         self, path: str, *, keep: Literal["recent", "all"], checkpoint: str | None
     ) -> None:
         super().__init__(path, keep=keep, checkpoint=checkpoint)
-        self.recover_to: int | None = None
-        """If set, the store may be out of date. Its peer then recovers its votes as after a loss,
-        and signs nothing until its own log has this length.
-        """
+        self.folder_evidence: FolderEvidence | None = None
+        """What the member's folder shows about this store; ``open_peer`` reads it."""
         self._decided = trio.Event()
         self._has_started = False
 
@@ -37,9 +35,6 @@ class HeldStore(SqliteStore):
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenSqliteStore]:
         async with super().open(genesis, peer_id) as opened:
             opened.before_write = self._wait_for_start
-            if self.recover_to is not None:
-                opened.stored.own_length = max(opened.stored.own_length, self.recover_to)
-                opened.stored.votes_from = NEVER
             yield opened
 
     def on_start(self, has_started: bool) -> None:

@@ -19,7 +19,7 @@ from gossipbook.errors import NotAMember, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.scopes import Scopes
-from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.legacy_stores import ends_at_legacy_listing, follow_legacy_listing
@@ -30,7 +30,7 @@ from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.replica.market import ReplicaSettings
-from gossipbook.replica.stored import StoredState
+from gossipbook.signing.first_state import FirstState, Start
 from gossipbook.storage.interface import LedgerStore, Store
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.storage.memory_ledger import MemoryLedger
@@ -112,11 +112,13 @@ async def open_peer(
             '`start_blocking_portal("trio")`. See docs/guides/asyncio.md'
         )
     _check_types(genesis, keypair)
-    if alone and rejoin:
-        raise UsageError(
-            "both alone (--alone) and rejoin (--rejoin) are set; use alone only at the first "
-            "start of a network, and rejoin after a lost store"
-        )
+    backend = _store(store, keep, checkpoint)
+    start = Start(
+        alone=alone,
+        rejoin=rejoin,
+        folder=getattr(backend, "folder_evidence", None),
+        has_store_file=_is_file(backend),
+    )
     if not (genesis.is_member(keypair.peer_id) or genesis.witnesses):
         raise NotAMember(
             f"{short(keypair.peer_id)} is not a member of {genesis.name!r}; open the peer with a "
@@ -125,17 +127,12 @@ async def open_peer(
     addresses, keep_trades_ms = parse_addresses(transport, bootstrap), _retention_ms(keep_trades)
     failure: BaseException | None = None
     async with AsyncExitStack() as stack:
-        backend = _store(store, keep, checkpoint)
         opened = await stack.enter_async_context(backend.open(genesis.origin, keypair.peer_id))
         if (held := getattr(opened, "genesis", genesis)).network_id != genesis.network_id:
             genesis = held.named_like(genesis)  # the store has moved on to a continuation
         ledger = getattr(opened, "ledger", None)
         if not isinstance(ledger, LedgerStore):
             ledger = MemoryLedger()
-        if alone is None and _may_have_lost_own_log(
-            keypair.peer_id, genesis, opened.stored, backend
-        ):
-            alone = False
         if ends_at_legacy_listing(genesis, opened.stored, keypair.peer_id):
             genesis, checkpoint = (
                 await follow_legacy_listing(genesis, opened, keypair.peer_id),
@@ -150,8 +147,7 @@ async def open_peer(
             random=SeededRandom(secrets.token_bytes(32) if seed is None else seed),
             bootstrap=addresses,
             stored=opened.stored,
-            alone=alone,
-            rejoin=rejoin,
+            start=start,
             config=config,
             settings=settings,
             trusted=None if checkpoint is None else parse_checkpoint(checkpoint),
@@ -180,7 +176,7 @@ async def open_peer(
             if checkpoint is not None and protocol.is_trust_unchecked:
                 driver.log.trust_unchecked(checkpoint)
             try:
-                if alone is None:
+                if protocol.first_state is FirstState.NEW:
                     await check_reused_key(driver, keypair)
                 with recording_use(protocol.replica, keypair.peer_id):
                     yield peer
@@ -229,16 +225,8 @@ def _traits_of(endpoint: Endpoint | None) -> TransportTraits:
     return traits._replace(scopes=Scopes(**rules))
 
 
-def _may_have_lost_own_log(
-    peer_id: PeerId, genesis: Genesis, stored: StoredState, store: Store
-) -> bool:
-    """Return whether this peer may have lost its own log, as after a disk replacement.
-
-    That is the case if the network has other members and the store file has no entries signed by
-    this peer. An in-memory store always starts empty, which indicates no loss.
-    """
-    has_others = any(member != peer_id for member in genesis.members or ())
-    if stored.own_length or not has_others or isinstance(store, MemoryStore):
+def _is_file(store: Store) -> bool:
+    if isinstance(store, MemoryStore):
         return False
     from gossipbook.storage.sqlite.store import SqliteStore  # lazy: slow to import
 

@@ -3,7 +3,8 @@
 Modules, in reading order::
 
     batch, sign, persist, send  own_log.py, signer.py
-    whether signing is safe     guard.py, head_check.py, length_claims.py, duplicate_reports.py
+    whether signing is safe     first_state.py, guard.py
+    the double-sign check       head_check.py, length_claims.py, duplicate_reports.py
     retries and overload        idempotency.py, pruned_orders.py, backpressure.py
     a witness's approvals       approval_requests.py, renewals.py, roster_repeater.py
     stores of older releases    legacy_approvals.py

@@ -23,6 +23,7 @@ from gossipbook.log.clock import Instant
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.messages import Message, decode_message, encode_message
 from gossipbook.randomness import SeededRandom
+from gossipbook.signing.first_state import Start
 
 CONFIG = GossipConfig()
 FRAME_BYTES = CONFIG.max_frame_bytes
@@ -44,7 +45,7 @@ class Peer:
             key(1),
             random=SeededRandom(1),
             bootstrap=bootstrap,
-            alone=alone,
+            start=Start(alone=alone),
             config=config,
         )
         self.outputs = self.protocol.start(self.now())

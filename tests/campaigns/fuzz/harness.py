@@ -39,6 +39,7 @@ from gossipbook.protocol.messages import encode_message as encoded
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.first_state import Start
 from gossipbook.sim.simulated_peer import SimulatedStore
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.util.limits import drop_oldest
@@ -222,7 +223,7 @@ class Side(PeerView):
             random=SeededRandom(self.seed),
             bootstrap=self.contacts,
             stored=stored,
-            alone=self.alone,
+            start=Start(alone=self.alone),
             config=self.harness.config,
         )
         self.readers: dict[str, Reader] = {}

@@ -42,6 +42,7 @@ from gossipbook.log.verification import Verifier
 from gossipbook.protocol.machine import GossipProtocol, StoredState
 from gossipbook.protocol.messages import News, encode_message
 from gossipbook.randomness import SeededRandom
+from gossipbook.signing.first_state import Start
 
 OWN = TestAuthor(1)
 OTHER_PEER = (TestAuthor(2).author, Address(b"somebody:7000"))
@@ -66,7 +67,7 @@ class Peer:
             OWN.keypair,
             random=SeededRandom(1),
             stored=stored,
-            alone=alone,
+            start=Start(alone=alone),
             bootstrap=[Address(address) for address in bootstrap],
         )
         self.out: list[Output] = self.protocol.start(self._now())

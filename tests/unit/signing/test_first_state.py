@@ -1,0 +1,138 @@
+"""Every row of the table of first states, at a real peer, and the recovery page's copy of it."""
+
+import re
+from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
+
+import pytest
+from support.scenario import GENESIS, limit
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.folder.held_store import HeldStore
+from gossipbook.replica.stored import NEVER
+from gossipbook.signing.first_state import (
+    CONFLICTS_WITH_ALONE,
+    TABLE,
+    Fact,
+    FirstState,
+    FolderEvidence,
+    FolderState,
+)
+
+PAGE = Path(__file__).parents[3] / "docs/operations/recovery.md"
+KEY = keypair(1)
+CLUB = GENESIS.changed(members=[KEY.peer_id, keypair(2).peer_id], witnesses=[KEY.peer_id])
+
+WORDS = {
+    Fact.ALONE: "`alone=True`",
+    Fact.NOT_ALONE: "`alone=False`",
+    Fact.REJOIN: "`rejoin=True`",
+    Fact.INCOMPLETE_STORE: "an incomplete store",
+    Fact.ADDRESSES: "a bootstrap address, or a store that records other peers",
+    Fact.UNUSED_FILE: "a store file without own entries, if the genesis lists other members",
+    FolderState.NEW: "a folder that has just been admitted",
+    FolderState.UNMARKED: "a folder that needs no watermark",
+    FolderState.UNTOUCHED: "an untouched folder",
+    FolderState.COPIED: "a copied folder",
+    FolderState.LOST: "a folder with a lost store",
+}
+
+# What each state means for a sole witness that no member answers: (signs, has its votes).
+EXPECTED = {
+    FirstState.ALONE: (True, True),
+    FirstState.NEW: (True, True),
+    FirstState.CHECK: (False, True),
+    FirstState.JOIN: (False, True),
+    FirstState.REJOIN: (False, True),
+    FirstState.RECOVER: (False, False),
+}
+
+
+async def opening(facts, path):
+    """Return an ``open_peer`` for which exactly these facts hold."""
+    if Fact.UNUSED_FILE not in facts:
+        async with gb.open_peer(CLUB, KEY, store=path, alone=True) as peer:
+            await peer.submit(limit())
+    else:
+        async with gb.open_peer(CLUB, KEY, store=path, alone=True):
+            pass
+    store = HeldStore(str(path), keep="recent", checkpoint=None)
+    store.on_start(True)
+    for state in facts & {*FolderState}:
+        store.folder_evidence = FolderEvidence(state)
+    options = {"rejoin": Fact.REJOIN in facts, "transport": gb.MemoryNetwork().transport()}
+    if facts & {Fact.ALONE, Fact.NOT_ALONE}:
+        options["alone"] = Fact.ALONE in facts
+    if Fact.ADDRESSES in facts:
+        options["bootstrap"] = ["absent"]
+    return gb.open_peer(CLUB, KEY, store=store, **options)
+
+
+@pytest.fixture
+def make_incomplete(monkeypatch):
+    return lambda: monkeypatch.setattr(
+        "gossipbook.replica.stored.StoredState.own_suspect",
+        property(lambda _: True, lambda _, __: None),
+    )
+
+
+def name_of(row):
+    return "+".join(sorted(fact.name for fact in row.facts)) or "otherwise"
+
+
+@virtual_time
+@pytest.mark.parametrize("row", TABLE, ids=name_of)
+async def test_each_row_decides_a_real_start(row, tmp_path, make_incomplete):
+    context = await opening(row.facts, tmp_path / "me.db")
+    if Fact.INCOMPLETE_STORE in row.facts:
+        make_incomplete()
+    async with context as peer:
+        assert peer.running.first_state is row.state
+        with suppress(gb.OwnHeadUnconfirmed):
+            await peer.submit(limit(), client_id=1)
+        has_signed = peer.running.own.calls.find(1) is not None
+        has_votes = peer.running.consensus.voting.votes_from != NEVER
+        assert (has_signed, has_votes) == EXPECTED[row.state]
+
+
+def test_no_row_is_hidden_by_an_earlier_one():
+    for number, row in enumerate(TABLE):
+        assert not any(earlier.facts <= row.facts for earlier in TABLE[:number]), row
+
+
+@virtual_time
+@pytest.mark.parametrize("fact", CONFLICTS_WITH_ALONE, ids=str)
+async def test_alone_is_refused_where_it_could_fork_the_log(fact, tmp_path):
+    with pytest.raises(gb.UsageError, match="--alone"):
+        async with await opening({Fact.ALONE, fact}, tmp_path / "me.db"):
+            pass
+
+
+@virtual_time
+async def test_recovery_lasts_until_the_log_has_the_length_of_the_watermark(tmp_path):
+    network = gb.MemoryNetwork()
+    store = HeldStore(str(tmp_path / "me.db"), keep="recent", checkpoint=None)
+    store.on_start(True)
+    store.folder_evidence = FolderEvidence(FolderState.LOST, log_length=1)
+    async with (
+        gb.open_peer(CLUB, KEY, store=store, transport=network.transport("ann")) as ann,
+        gb.open_peer(CLUB, keypair(2), transport=network.transport(), bootstrap=["ann"]),
+    ):
+        with pytest.raises(gb.OwnHeadUnconfirmed):
+            await ann.submit(limit())
+        assert ann.peers()
+
+
+def test_recovery_page_states_the_same_table():
+    text = PAGE.read_text("utf-8")
+    lines = text[text.index("| the start has |") :].splitlines()[2:]
+    stated = [re.findall(r"\| ([^|]+) (?=\|)", line) for line in takewhile(bool, lines)]
+    refused = ", or ".join(WORDS[fact] for fact in CONFLICTS_WITH_ALONE)
+    expected = [[f"{WORDS[Fact.ALONE]} and {refused}", "`UsageError`"]]
+    for row in TABLE:
+        words = [WORDS[fact] for fact in WORDS if fact in row.facts]
+        expected.append([" and ".join(words) or "none of these", row.state.name.lower()])
+    assert stated == expected
