@@ -7,7 +7,7 @@ so in its pings, which only prompt a leader to propose the upgrade seal. The vot
 from gossipbook.errors import UsageError
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.component import Component, Context
-from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.pings import Pings
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.log.seal import LEVEL
@@ -22,9 +22,9 @@ FOUNDING_US = 60_000_000
 class LevelConsent(Component):
     """One peer's view of the witnesses' consent to ``LEVEL``."""
 
-    def __init__(self, context: Context, *, peering: Peering) -> None:
+    def __init__(self, context: Context, *, pings: Pings) -> None:
         super().__init__(context)
-        self._peering = peering
+        self._pings = pings
         self.is_given = False
         """Whether this witness would now vote for a seal that raises the level."""
         replica = context.replica
@@ -42,7 +42,7 @@ class LevelConsent(Component):
         is_given = self._replica.table.level < LEVEL and self._evaluate()
         if is_given != self.is_given:
             self.is_given = is_given
-            self._peering.announce(Capability.WANTS_LEVEL, is_given, at_once=is_given)
+            self._pings.announce(Capability.WANTS_LEVEL, is_given, at_once=is_given)
 
     def _evaluate(self) -> bool:
         sealed, history = self._replica.sealed, self._replica.pruned_history
@@ -62,7 +62,7 @@ class LevelConsent(Component):
     def witnesses(self) -> tuple[PeerId, ...]:
         """Return the witnesses that consent, of this one and the linked ones."""
         is_raised = self._replica.table.level == LEVEL
-        return () if is_raised else self._peering.witnesses_with(Capability.WANTS_LEVEL)
+        return () if is_raised else self._pings.witnesses_with(Capability.WANTS_LEVEL)
 
     @property
     def has_quorum(self) -> bool:

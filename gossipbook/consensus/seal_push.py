@@ -16,6 +16,7 @@ from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.pings import Pings
 from gossipbook.log.seal import Seal
 
 LATE_US = 40_000
@@ -33,16 +34,19 @@ SHED_US = 500_000
 class SealPush(Component):
     """Chooses the receivers of each new seal, and announces whether we need forwarded ones."""
 
-    def __init__(self, context: Context, *, peering: Peering, exchange: SealExchange) -> None:
+    def __init__(
+        self, context: Context, *, peering: Peering, pings: Pings, exchange: SealExchange
+    ) -> None:
         super().__init__(context)
         self._exchange = exchange
         self._peering = peering
+        self._pings = pings
         self._direct_since_ms: int | None = None
         self._fallback_ends_us = 0
         self._pushed_us = -SHED_US
         self._shed_links: list[Link] = []
         self._outbox.add_timer("shed seals", self._serve_shed)
-        peering.round_callbacks.append(self._announce)
+        pings.round_callbacks.append(self._announce)
         peering.link_lost_callbacks.append(lambda _: self._announce())
 
     def push(self, seal: Seal) -> None:
@@ -115,4 +119,4 @@ class SealPush(Component):
         )
         if is_direct != (self._direct_since_ms is not None) and not peering.has_left:
             self._direct_since_ms = self._outbox.local_ms if is_direct else None
-            peering.announce(Capability.DIRECT_SEALS, is_direct, at_once=not is_direct)
+            self._pings.announce(Capability.DIRECT_SEALS, is_direct, at_once=not is_direct)

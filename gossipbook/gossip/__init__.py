@@ -9,7 +9,8 @@ Modules, in reading order::
     push                  push.py, mesh.py
     pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py, departure.py
     detecting faults      forks.py, divergence.py, claims.py, duplicate_key.py, exclusion.py
-    the overlay           peering.py, dialling.py, link.py, capabilities.py, idling.py
+    the overlay           peering.py, access.py, dialling.py, link.py
+    liveness              pings.py, capabilities.py, idling.py
     time                  clock_sync.py
     addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py
     shared by components  component.py, config.py, decoding.py, write_queue.py, apply_scheduler.py

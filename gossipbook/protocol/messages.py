@@ -21,7 +21,8 @@ from gossipbook.gossip.decoding import read_int
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.gossip.outbox import Message
-from gossipbook.gossip.peering import Goodbye, KeyInUse, Peers, Ping, Pong
+from gossipbook.gossip.peering import Goodbye, KeyInUse, Peers
+from gossipbook.gossip.pings import Ping, Pong
 from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock

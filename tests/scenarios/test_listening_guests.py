@@ -111,7 +111,7 @@ async def test_relay_cannot_pass_off_an_unreachable_member_as_a_candidate(lie, m
         await group.tasks.close("home2")
         await trio.sleep(13 if lie == "late" else 0)
         seeking = held[-1]._replace(time_ms=held[-1].time_ms + (lie == "forged"))
-        ann._peering.ping_callbacks.append(lambda link: ann._outbox.send(link.id, seeking))
+        ann._peering.pings.ping_callbacks.append(lambda link: ann._outbox.send(link.id, seeking))
         await trio.sleep(2)
         with pytest.raises(gb.UsageError, match="would stall"):
             await promote(group, "home2", "home1")

@@ -17,7 +17,7 @@ from gossipbook.gossip.interface import (
     Submit,
     TimerFired,
 )
-from gossipbook.gossip.peering import Ping
+from gossipbook.gossip.pings import Ping
 from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant
 from gossipbook.protocol.machine import GossipProtocol

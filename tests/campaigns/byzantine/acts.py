@@ -279,7 +279,7 @@ class Usurp(Brief):
         for liar in cluster.liars:
             liar.running.activation.upgraded = upgraded
             liar.running.activation.accepts = lambda *_: True
-            liar.running._peering.announce(Capability.WANTS_LEVEL, True, at_once=True)
+            liar.running._peering.pings.announce(Capability.WANTS_LEVEL, True, at_once=True)
         return 0
 
 

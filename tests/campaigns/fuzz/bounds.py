@@ -109,7 +109,7 @@ def check_exclusion(protocol: GossipProtocol) -> None:
     assert not (peering.links and protocol.own.guard.is_excluded()), "a linked peer is excluded"
     at_most("refusing addresses", len(exclusion._first_refused_us), MAX_ADDRESSES)
     assert exclusion._refusing <= exclusion._first_refused_us.keys()
-    if peering._just_removed and not peering.has_left:
+    if protocol._access._just_removed and not peering.has_left:
         assert "drop removed" in protocol._outbox._due_us, "a removed member stays linked"
 
 

@@ -26,7 +26,8 @@ from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, LinkId
-from gossipbook.gossip.peering import MAX_ADDRESS_BYTES, Pong
+from gossipbook.gossip.peering import MAX_ADDRESS_BYTES
+from gossipbook.gossip.pings import Pong
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant

@@ -10,7 +10,7 @@ import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.peering import Ping
+from gossipbook.gossip.pings import Ping
 
 pytestmark = pytest.mark.long
 

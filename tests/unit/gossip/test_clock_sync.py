@@ -8,7 +8,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.gossip.peering import Peering, Pong
+from gossipbook.gossip.pings import Pings, Pong
 
 HOURS = 3_600
 LINK = gb.Link(latency=(0.02, 0.02))
@@ -130,14 +130,14 @@ def test_peer_follows_its_last_link_without_waiting_for_a_regular_ping():
 
 def lie(monkeypatch, cluster, index, by_s):
     """Make a peer answer every ping with a false time, which it claims to be corrected."""
-    honest = Peering._pong
+    honest = Pings._pong
 
-    def pong(peering, link, token):
-        if peering._own_id != cluster.peers[index].peer_id:
-            return honest(peering, link, token)
+    def pong(pings, link, token):
+        if pings._own_id != cluster.peers[index].peer_id:
+            return honest(pings, link, token)
         return Pong(token | 8192 << 44, cluster.epoch_us + cluster.now_us + by_s * 10**6)
 
-    monkeypatch.setattr(Peering, "_pong", pong)
+    monkeypatch.setattr(Pings, "_pong", pong)
 
 
 @pytest.mark.parametrize(("by_s", "moved_s"), [(59, 59), (HOURS, 60), (-HOURS, -60)])

@@ -149,7 +149,7 @@ def test_download_is_accompanied_by_pings():
 def test_changed_flag_is_announced_in_the_next_round():
     cluster = idle_star()
     await_pong(cluster, 1, 0)
-    cluster.peers[1].running._peering.announce(Capability.RELAY, False, at_once=False)
+    cluster.peers[1].running._peering.pings.announce(Capability.RELAY, False, at_once=False)
     assert 0 < seconds_until(cluster, lambda: not link_of(cluster, 0, 1).has(Capability.RELAY)) < 2
 
 

@@ -6,7 +6,8 @@ from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 from gossipbook.gossip.capabilities import Capability, flags_in
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import DropLink, Learn
-from gossipbook.gossip.peering import Peers, Ping
+from gossipbook.gossip.peering import Peers
+from gossipbook.gossip.pings import Ping
 
 LOWER, HIGHER = 2, 3  # the numbers of keys that sort before and after the peer's own
 

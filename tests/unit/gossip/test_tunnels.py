@@ -18,7 +18,7 @@ from gossipbook.gossip.interface import (
     TimerFired,
     TunnelFailed,
 )
-from gossipbook.gossip.peering import Ping
+from gossipbook.gossip.pings import Ping
 from gossipbook.gossip.tunnels import (
     HIGHER_KEY_WAITS_US,
     LONGEST_RETRY_US,

@@ -5,7 +5,7 @@ from support.scenario import GENESIS, limit
 
 import gossipbook as gb
 from gossipbook.gossip.junction import BURST_US, WAIT_US
-from gossipbook.gossip.peering import Pong
+from gossipbook.gossip.pings import Pong
 from gossipbook.peer import dialer
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.membership import Remove

@@ -1,0 +1,86 @@
+"""Access rules: which keys may link to this peer, and which may read from it.
+
+Members may do both. Three kinds of key get less, for a limited time::
+
+    key                                          may link   may fetch   its word counts
+    a removed witness that may still sign        yes        yes         yes
+    a member that has just been removed          stays      yes         no
+    an unknown key, while we are catching up     yes        no          no
+"""
+
+from collections.abc import Callable, Iterable
+
+from gossipbook.gossip.component import Component, Context
+from gossipbook.identity import PeerId
+
+REMOVAL_GRACE_US = 2_000_000
+"""How long a removed member stays linked, so that it can commit the seal that removes it."""
+
+
+class Access(Component):
+    """Decides what each key may do at this peer. ``Peering`` closes the links that it forbids."""
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        self.is_catching_up = True
+        """Whether this peer has yet to catch up, so that its member list may be outdated."""
+        self.change_callbacks: list[Callable[[], None]] = []
+        """Called when a linked key may have lost its permission."""
+        self._accepts_unknown_keys = False
+        self._outgoing_witnesses: tuple[PeerId, ...] = ()
+        self._just_removed: set[PeerId] = set()  # within ``REMOVAL_GRACE_US``
+        self._outbox.add_timer("drop removed", self._end_grace)
+
+    def may_read(self, peer_id: PeerId) -> bool:
+        """Return whether a peer may fetch entries from us. Members may, and so may a removed
+        witness whose signature could still be needed.
+        """
+        return self._replica.may_write(peer_id) or peer_id in self._outgoing_witnesses
+
+    def may_fetch(self, peer_id: PeerId) -> bool:
+        """Return whether a peer may read, or may need entries to commit its own removal."""
+        return self.may_read(peer_id) or peer_id in self._just_removed
+
+    def may_link(self, peer_id: PeerId, *, dialled: bool) -> bool:
+        """Return whether a link to this peer is permitted. While we are catching up, we also accept
+        a non-member that we dialled, because a seal that we lack may have made it a member.
+        """
+        may_be_member = self.is_catching_up and self._replica.members_may_change
+        may_be_member &= not self._replica.is_closed(peer_id)
+        return self.may_read(peer_id) or (may_be_member and (dialled or self._accepts_unknown_keys))
+
+    def may_stay(self, peer_id: PeerId, *, dialled: bool) -> bool:
+        """Return whether an open link to this peer may stay open."""
+        return self.may_link(peer_id, dialled=dialled) or peer_id in self._just_removed
+
+    def accept_unknown_keys(self) -> None:
+        """Also accept inbound links from non-members, until this peer has caught up once. After a
+        lost store, the only peers that can reach us may be members of whom we have no record.
+        """
+        self._accepts_unknown_keys = True
+
+    def retain_witnesses(self, witnesses: Iterable[PeerId]) -> None:
+        """Permit links to these witnesses, even if they have been removed from the network."""
+        self._outgoing_witnesses = tuple(dict.fromkeys(witnesses))
+
+    def set_caught_up(self, has_caught_up: bool) -> None:
+        """Record whether this peer has caught up."""
+        if self.is_catching_up == has_caught_up:
+            self.is_catching_up = not has_caught_up
+            self._accepts_unknown_keys = False
+            self._notify()
+
+    def on_members_changed(self, linked_before: Iterable[PeerId]) -> None:
+        """Apply a new membership. ``linked_before`` are the linked keys that were members."""
+        if removed := {key for key in linked_before if not self.may_read(key)}:
+            self._just_removed |= removed
+            self._outbox.after("drop removed", REMOVAL_GRACE_US)
+        self._notify()
+
+    def _end_grace(self) -> None:
+        self._just_removed.clear()
+        self._notify()
+
+    def _notify(self) -> None:
+        for callback in self.change_callbacks:
+            callback()
