@@ -62,7 +62,7 @@ class SealPush(Component):
         if self._own_id not in deciders:
             skipped = [link for link in others if link.has(Capability.DIRECT_SEALS)]
         else:
-            skipped = self._shed(others) if len(deciders) == 1 else []
+            skipped = self._shed(others) if self._sole_witness.decided_latest_seal else []
         for link in skipped:
             self._exchange.skip_latest(link)
         for link in sorted(links, key=lambda link: link.peer_id not in authors):
@@ -105,7 +105,7 @@ class SealPush(Component):
             return
         trips_us = [link.clock.round_trip_us for link in self._peering.witness_links()]
         age_us = (self._outbox.local_ms - seal.time_ms) * 1_000
-        trips = 1 if len(self._replica.sealed.deciders) == 1 else 3
+        trips = 1 if self._sole_witness.decided_latest_seal else 3
         if age_us > LATE_US + trips * min(trips_us, default=0):
             self._fallback_ends_us = self._outbox.now_us + FALLBACK_US
         self._announce()

@@ -11,6 +11,7 @@ Modules, in reading order::
     detecting faults      forks.py, divergence.py, claims.py, duplicate_key.py, exclusion.py
     the overlay           peering.py, access.py, dialling.py, link.py
     liveness              pings.py, capabilities.py, idling.py
+    one witness           sole_witness.py
     time                  clock_sync.py
     addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py
     shared by components  component.py, config.py, decoding.py, write_queue.py, apply_scheduler.py

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
@@ -33,3 +34,4 @@ class Component:
         self._config = context.config
         self._outbox = context.outbox
         self._random = context.random
+        self._sole_witness = SoleWitness(context.own_id, context.replica)

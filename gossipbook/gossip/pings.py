@@ -176,9 +176,8 @@ class Pings(Component):
         self._outbox.send(link.id, self._pong(link, ping.token))
 
     def _pong(self, link: Link, token: int) -> Pong:
-        wall_us, witnesses = self._outbox.now.wall_us, self._replica.sealed.membership.witnesses
-        is_only = len(witnesses) == 1 and self._own_id in witnesses
-        if link.has(Capability.ONE_LINK) and self._clock_sync.may_lead(is_only_witness=is_only):
+        wall_us = self._outbox.now.wall_us
+        if link.has(Capability.ONE_LINK) and self._clock_sync.may_lead():
             return Pong(token | _CORRECTED_BIT, max(0, wall_us + self._outbox.clock.correction_us))
         return Pong(token, wall_us)
 

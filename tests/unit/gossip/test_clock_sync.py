@@ -161,5 +161,5 @@ def test_unrequested_corrected_time_does_not_stop_a_hub_from_leading(monkeypatch
 def test_followed_time_is_not_passed_on():
     cluster = synchronized([0] * 3, [(0, 1), (1, 2)], witnesses=1)
     follower, hub, _ = (peer.running._peering._clock_sync for peer in cluster.peers)
-    assert hub.may_lead(is_only_witness=False)
-    assert not follower.may_lead(is_only_witness=True)
+    assert hub.may_lead()
+    assert not follower.may_lead()

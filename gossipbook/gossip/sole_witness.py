@@ -1,0 +1,86 @@
+"""The sole witness: what changes if a network has exactly one, as after ``gossipbook start``.
+
+Every entry has to pass her, and her vote alone decides. So the overlay becomes a star, and no rule
+can rely on a second witness to outvote her or to back her. The other members are often strangers,
+so no single one of them may stop her. Components ask the questions below, and do not count the
+witnesses themselves. All answers follow the present membership.
+"""
+
+from dataclasses import dataclass
+
+from gossipbook.identity import PeerId
+from gossipbook.replica.replica import Replica
+
+MAX_HUB_MEMBERS = 32
+"""Up to this many members all stay linked to a sole witness: a class, on an ordinary uplink."""
+
+
+@dataclass(frozen=True, slots=True)
+class SoleWitness:
+    """One peer's view of the sole witness, who may be that peer itself."""
+
+    _own_id: PeerId
+    _replica: Replica
+
+    @property
+    def key(self) -> PeerId | None:
+        """The sole witness; None if there are none or several."""
+        witnesses = self._replica.sealed.membership.witnesses
+        return witnesses[0] if len(witnesses) == 1 else None
+
+    @property
+    def is_this_peer(self) -> bool:
+        return self.key == self._own_id
+
+    # ---------------------------------------------------------------- links and pushes
+
+    @property
+    def hub(self) -> PeerId | None:
+        """The peer that pushes each entry to all its links, which then need not forward it."""
+        return self.key
+
+    @property
+    def needs_our_link(self) -> bool:
+        """Whether this peer is one of the few members that all stay linked to a sole witness."""
+        members = self._replica.sealed.membership.members
+        is_small = members is not None and len(members) <= MAX_HUB_MEMBERS
+        return is_small and self.key is not None and not self.is_this_peer
+
+    @property
+    def expects_no_links(self) -> bool:
+        """Whether this peer is the sole witness of a market that she founded. All running members
+        link to her, and she needs none of them.
+        """
+        return self.is_this_peer and self._replica.genesis.members == (self._own_id,)
+
+    # ---------------------------------------------------------------- seals
+
+    @property
+    def decided_latest_seal(self) -> bool:
+        """Whether one witness decided the latest seal. It then needed no round of votes, and all
+        its copies leave by her uplink.
+        """
+        return len(self._replica.sealed.deciders) == 1
+
+    @property
+    def makes_all_seals(self) -> bool:
+        """Whether only this peer's key can have made a later seal than ours. A complete store then
+        needs no catching up, and after a lost one only plain members can report her seals.
+        """
+        return self.is_this_peer
+
+    # ---------------------------------------------------------------- clocks
+
+    @property
+    def leads_clocks(self) -> bool:
+        """Whether this peer's clock dates all seals, so that it prevails over any one link's."""
+        return self.is_this_peer
+
+    # ---------------------------------------------------------------- the double-sign check
+
+    @property
+    def signs_unasked_despite_links(self) -> bool:
+        """Whether this peer signs its renewals without asking its present links. Plain members must
+        not stop a sole witness, and two processes with her key would both vote anyway.
+        """
+        return self.is_this_peer
