@@ -11,7 +11,7 @@ Steps and faults are shared with the simulator. This package needs Hypothesis (e
 Modules, in reading order::
 
     drawing and running schedules  strategies.py, runner.py, player.py, determinism.py
-    peers and their faults         cluster.py, host.py, disk.py
+    peers and their faults         cluster.py, host.py, disk.py, sleep.py
     trading with the programs      counterparties.py, opposing.py
     the report of a failure        timeline.py, trading_trace.py, examples.py
     programs that test nothing     activity.py, watchdog.py
@@ -29,6 +29,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Sleep,
     Undialable,
 )
 from gossipbook.sim.schedule import (
@@ -73,6 +74,7 @@ __all__ = [
     "ReplaceNth",
     "RunFor",
     "Schedule",
+    "Sleep",
     "Submit",
     "SubmitAtCounterparty",
     "SubmitNowait",

@@ -80,9 +80,9 @@ class Counterparties:
         self._immediate_orders: dict[tuple[str, Side], LimitOrder | MarketOrder] = {}
 
     async def submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
-        """Submit at the peer with this index, unless it is down or runs a program."""
+        """Submit at the peer with this index, unless it is down, asleep or runs a program."""
         cluster = self._cluster
-        if cluster.runs_program(index) or not cluster._host(index).is_up:
+        if cluster.runs_program(index) or not cluster._host(index).is_awake:
             return
         peer = cluster.peers[index]
         if wait and peer.can_submit:
@@ -154,7 +154,7 @@ class Counterparties:
 
     async def _retry(self) -> None:
         while self._pending:
-            await trio.sleep(POLL_S)
+            await self._cluster._pause(POLL_S)
             self._play_pending()
 
     def _play_pending(self) -> None:
@@ -199,7 +199,8 @@ class Counterparties:
         """Yield the counterparties that would sign at once, beginning with number ``first``."""
         members, programs = self._cluster.members, self._program_peers
         for peer in _rotated([peer for peer in self._cluster.peers if peer not in programs], first):
-            if peer in members and peer not in self._busy and peer.can_submit:
+            is_free = peer in members and peer not in self._busy and self._host_of(peer).is_awake
+            if is_free and peer.can_submit:
                 yield peer
 
     def _start_submit(

@@ -19,7 +19,9 @@ from gossipbook.gossip.events import DialRefused, PeerDown, PeerUp
 from gossipbook.identity import Keypair
 from gossipbook.peer.peer import Peer
 from gossipbook.testing.activity import current_program
+from gossipbook.testing.determinism import with_descendants
 from gossipbook.testing.disk import Disk
+from gossipbook.testing.sleep import Suspension
 from gossipbook.testing.timeline import Timeline, current_peer
 from gossipbook.testing.trading_trace import OrderTrace, trace_submits
 
@@ -65,6 +67,11 @@ class Host:
         self._test_failed = test_failed  # shared by all hosts, and set when a program raises
         self._process: _Process
         self._exited = trio.Event()
+        self._suspension: Suspension | None = None
+
+    @property
+    def is_awake(self) -> bool:
+        return self.is_up and self._suspension is None
 
     @property
     def peer(self) -> Peer:
@@ -106,8 +113,20 @@ class Host:
 
         self._process.nursery.start_soon(task)
 
+    def sleep(self) -> None:
+        """Suspend the running peer, its program and all their tasks until ``wake``."""
+        tasks = with_descendants(self._process.nursery.parent_task)
+        self._suspension = Suspension(self.peer._driver, tasks)
+
+    def wake(self) -> None:
+        """End the sleep, if there is one."""
+        if self._suspension is not None:
+            self._suspension.end()
+            self._suspension = None
+
     def kill(self) -> None:
         """Cut the power: nothing more is sent or stored, and all tasks are cancelled."""
+        self.wake()
         self.is_up = False
         self._process.is_killed = True
         if self._order_trace is not None:

@@ -29,6 +29,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Sleep,
     Undialable,
 )
 from gossipbook.sim.schedule import (
@@ -58,6 +59,7 @@ _PLAYABLE = (
     LinkQuality,
     MarketListing,
     Partition,
+    Sleep,
     Undialable,
 )
 """The faults of real peers. The others need access to the memory of a simulated peer."""
@@ -136,9 +138,9 @@ class Player:
         """Advance the running peers past enough checkpoints to prune all history so far."""
         cluster = self._cluster
         authors = [
-            peer
-            for index, peer in enumerate(cluster.peers)
-            if peer in cluster.members and peer.can_submit and not cluster.runs_program(index)
+            host.peer
+            for host in cluster._member_hosts
+            if host.is_awake and host.peer.can_submit and host.program is None
         ]
         if not (authors and cluster.genesis.witnesses):
             return
@@ -165,6 +167,8 @@ class _ClusterAdapter:
         self.set_dialable = cluster.set_dialable
         self.set_clock_offset = cluster.set_clock_offset
         self.set_store_failing = cluster.set_store_failing
+        self.sleep = cluster.sleep
+        self.wake = cluster.wake
         self.propose = cluster.propose
         self.join = partial(self._defer, cluster.join)
         self.leave = partial(self._defer, cluster.leave)

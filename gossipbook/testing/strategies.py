@@ -51,6 +51,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Sleep,
     Undialable,
 )
 from gossipbook.sim.schedule import (
@@ -85,11 +86,12 @@ FAULT_KINDS = (
     "nat",
     "bandwidth",
     "latency",
+    "sleep",
 )
 """The kinds of faults that ``schedules`` can draw."""
 
-DEFAULT_FAULTS = FAULT_KINDS
-"""The kinds that ``schedules`` draws by default: all of them."""
+DEFAULT_FAULTS = tuple(kind for kind in FAULT_KINDS if kind != "sleep")
+"""The kinds that ``schedules`` draws by default: all but "sleep", in which hours can pass."""
 
 _NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership", "nat", "bandwidth", "latency")
 _NEED_WITNESSES = ("absence", "membership", "listing")
@@ -122,6 +124,9 @@ limit.
 _QUOTED_LEVELS = 3
 """The number of a program's orders on each side of one market that counterparties reach."""
 _OFFSETS_S = (1, -1, 10, -10, 45, -45, 90, -90)
+_LONGEST_NAP_MS = 10_000
+_SLEEPS_MS = (500, 2_500, _LONGEST_NAP_MS, 90_000, 3_600_000, 8 * 3_600_000)
+"""All peers take part in a sleep that is longer than a nap, so that it costs nothing."""
 _LINKS = (Link(), Link(latency=(0.0001, 0.0005)), Link(latency=(0.05, 0.15)))
 _LOSSY_LINKS = (
     Link(loss=0.2),
@@ -247,7 +252,14 @@ class _Listing(NamedTuple):
     divisors: tuple[int, int]
 
 
-_Drawn: TypeAlias = Fault | _Listing
+class _Sleeping(NamedTuple):
+    """A drawn sleep. It lasts this long, and then for the pauses within it."""
+
+    peers: tuple[int, ...]
+    milliseconds: int
+
+
+_Drawn: TypeAlias = Fault | _Listing | _Sleeping
 
 
 class _Inner(NamedTuple):
@@ -304,6 +316,9 @@ class _Network:
             case "nat":  # usually all peers but one, which becomes their relay
                 most = self._groups(max(1, self.peers - 1), *range(1, self.peers + 1))
                 return most.map(lambda indices: [Undialable(index) for index in indices])
+            case "sleep":
+                sleeping = st.builds(_Sleeping, group, st.sampled_from(_SLEEPS_MS))
+                return sleeping.map(lambda drawn: [drawn])
             case "bandwidth":
                 single = st.builds(LinkQuality, st.sampled_from(_NARROW_LINKS))
             case "latency":
@@ -483,6 +498,9 @@ class _Builder:
         """Begin the faults that are allowed now. Return their numbers, for ``End`` steps."""
         numbers = []
         for drawn in faults:
+            if isinstance(drawn, _Sleeping):
+                numbers += self._fall_asleep(drawn)
+                continue
             fault = self._list(drawn) if isinstance(drawn, _Listing) else drawn
             if isinstance(fault, Admission):
                 fault = Admission(self._state.count, fault.witness)
@@ -491,6 +509,13 @@ class _Builder:
                 numbers.append(self._state.begun)
                 self._state.begin(fault)
                 self.steps.append(Begin(fault))
+        return numbers
+
+    def _fall_asleep(self, sleeping: _Sleeping) -> list[int]:
+        peers, milliseconds = sleeping
+        is_nap = milliseconds <= _LONGEST_NAP_MS
+        numbers = self._begin(Sleep(peer) for peer in self._state.up if peer in peers or not is_nap)
+        self._pause(_Pause(milliseconds, ()))
         return numbers
 
     def _end(self, numbers: Iterable[int]) -> None:
