@@ -10,7 +10,7 @@ Modules, in reading order::
     workloads        order_flow.py, filler.py
     faults           faults.py, adversaries.py, corruption.py
     property tests   schedule.py, strategies.py, runner.py, checkers.py
-    observing a run  counters.py, arrivals.py, sent_message.py, explain.py
+    observing a run  counters.py, arrivals.py, sent_message.py, wakings.py, explain.py
 """
 
 from gossipbook.sim import adversaries, checkers

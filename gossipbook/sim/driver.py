@@ -46,6 +46,7 @@ from gossipbook.sim.scheduler import (
     Scheduler,
 )
 from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.sim.wakings import Waking
 from gossipbook.transport.link_model import Links, RandomStreams
 
 
@@ -74,6 +75,7 @@ class DrivenCluster(Protocol):
     peers: list[SimulatedPeer]
     counters: ClusterCounters
     receipts: list[Receipt]
+    epoch_us: int
 
     @property
     def now(self) -> float: ...
@@ -259,6 +261,8 @@ class Driver:
         delay_us = self._chances.of(peer.index, "disk").between(*self._store_delay_us)
         store.last_completion_us = max(store.last_completion_us, self.scheduler.now_us + delay_us)
         store.pending.append(persist)
+        if peer.wakings:
+            peer.wakings[-1].note(persist.write, peer.running)
         self.scheduler.schedule(store.last_completion_us, WRITE_DONE, peer, persist.token)
 
     def _complete_write(self, peer: SimulatedPeer) -> None:
@@ -365,6 +369,9 @@ class Driver:
         now_us = self.scheduler.now_us
         slept_us, peer.asleep_since_us = now_us - peer.asleep_since_us, None
         peer.slept_us += slept_us
+        seals = [seal for other in self._cluster.peers for seal in other.store.all_seals]
+        at_ms = (self._cluster.epoch_us + now_us) // 1_000
+        peer.wakings.append(Waking(at_ms, slept_us, frozenset(seal.id for seal in seals)))
         if peer.timer_us >= 0:
             peer.timer_us += slept_us
             self.scheduler.schedule(peer.timer_us, TIMER, peer)

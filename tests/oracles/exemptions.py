@@ -62,6 +62,11 @@ SAMPLED = Exemption(
     ("arrival order", "books", "outcomes", "ledger", "positions"),
     lambda cluster, peer: peer in cluster.correct_peers[1:-1],
 )
+MISLED = Exemption(
+    "A peer whose only link lies about the time follows it, unless it is the sole witness.",
+    ("dated after waking",),
+    lambda _, peer: peer.membership.witnesses != (peer.peer_id,),
+)
 
 CONTINUED = Exemption(
     "The reference model starts from empty books, and receipts name entries of the old network.",

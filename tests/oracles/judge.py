@@ -10,6 +10,7 @@ from oracles import against_reference as reference
 from oracles.certificates import check_certificates
 from oracles.exemptions import AUTOMATIC, Exemption
 from oracles.receipts import check_receipts
+from oracles.wakings import check_wakings
 
 from gossipbook.sim import Cluster, checkers
 
@@ -33,6 +34,7 @@ CLUSTER_CHECKS = {
     "equal ledgers": checkers.check_ledger,
     "no false forks": checkers.check_no_false_forks,
     "receipts": check_receipts,
+    "dated after waking": check_wakings,
     "consistent books": checkers.check_books,
     "funds": checkers.check_funds,
     "arrival order": checkers.check_replay,

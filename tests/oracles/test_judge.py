@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 from oracles import exemptions
 from oracles.judge import CLUSTER_CHECKS, REFERENCE_CHECKS, judge
+from oracles.wakings import early_dates
 from support.scenario import cluster_of, limit, trade
 
 
@@ -48,3 +49,19 @@ def test_fault_is_reported_unless_exempt(fault, message, exemption):
 def test_exemptions_name_existing_checks():
     rows = [row for row in vars(exemptions).values() if isinstance(row, exemptions.Exemption)]
     assert {name for row in rows for name in row.waives} <= {*CLUSTER_CHECKS, *REFERENCE_CHECKS}
+
+
+def test_dates_before_waking_are_reported_unless_the_run_has_set_the_clock_back():
+    cluster = cluster_of(1, witnesses=1)
+    sleeper = cluster.peers[0]
+    cluster.sleep(0)
+    cluster.run_for(60)
+    cluster.wake(0)
+    sleeper.clock_offset_us = -60_000_000  # as if its wall clock had stood, too
+    sleeper.place(limit())
+    judge(cluster)
+    sleeper.clock_offset_us = 0
+    entry, seal = early_dates(sleeper.wakings, 500)
+    assert entry.startswith("dated entry") and seal.startswith("dated seal")
+    with pytest.raises(AssertionError, match="60000 ms before it woke"):
+        judge(cluster)

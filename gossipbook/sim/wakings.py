@@ -1,0 +1,35 @@
+"""A record of what a simulated peer dates after a sleep, for checks that it used the present."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from gossipbook.log.clock import hlc_milliseconds
+from gossipbook.log.seal import ACCEPT
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.replica.stored import Write
+
+
+@dataclass(slots=True)
+class Waking:
+    """The end of one sleep, and the peer's signatures from then until it next woke."""
+
+    at_ms: int
+    """The true time, since 1970."""
+    slept_us: int
+    older_seals: frozenset[bytes]
+    """The ids of the seals that existed by then. A leader may have to propose one again."""
+    dates_ms: dict[str, int] = field(default_factory=dict)
+    """The date of each new entry and proposal, by its description."""
+
+    def note(self, write: Write, protocol: GossipProtocol) -> None:
+        """Record the entry or the proposal in a write that the peer has just begun."""
+        for entry in write.entries if write.signed else ():
+            self.dates_ms[f"entry {entry.seq}"] = hlc_milliseconds(entry.hlc)
+        voting = protocol.consensus.voting
+        for seal in write.seals:
+            if seal.number == voting.number and seal.id not in self.older_seals:
+                for vote in write.votes:
+                    is_own = (vote.witness, vote.value) == (protocol.own_id, seal.id)
+                    if is_own and vote.kind == ACCEPT and voting.leader(vote.view) == vote.witness:
+                        self.dates_ms[f"seal {seal.number} in view {vote.view}"] = seal.time_ms
