@@ -2,7 +2,8 @@
 
 Only a seal proves a removal. A peer that was offline never receives that seal, and has only its
 refused dials as evidence. A refusal is not authenticated, and its sender may lag or lie. So
-refusals count only while the peer has no link, and a working link erases them.
+refusals count only while the peer has no link, and a working link erases them. The refusal of one
+plain member is never enough: after the loss of its store, it refuses every key admitted later.
 """
 
 from gossipbook.gossip.component import Component, Context
@@ -31,7 +32,8 @@ class Exclusion(Component):
 
     def is_excluded(self) -> bool:
         """Return whether we have no link, and cannot expect one: a seal has removed our key, or
-        more witnesses refuse it than a quorum can leave out, or all trusted addresses do.
+        more witnesses refuse it than a quorum can leave out, or all trusted addresses do, unless
+        that is only one plain member's word.
         """
         if self._peering.links or not self._replica.members_may_change:
             return False
@@ -42,7 +44,21 @@ class Exclusion(Component):
             return False
         witness_count = len(self._refusing & self._peering.witness_addresses())
         tolerated = len(membership.witnesses) - membership.quorum
-        return witness_count > tolerated or self._refusing >= self._trusted_addresses()
+        if witness_count > tolerated:
+            return True
+        is_unanimous = self._refusing >= self._trusted_addresses()
+        return is_unanimous and (witness_count > 0 or self._is_corroborated())
+
+    def _is_corroborated(self) -> bool:
+        """Return whether refusals count although none comes from a known address of a witness.
+
+        A peer that has lost its store cannot tell who refuses it. But even an empty store knows the
+        members of the genesis, so no honest peer refuses such a key unless it has been removed.
+        """
+        remembered = self._peering.remembered_addresses()
+        if len(self._refusing & remembered) > 1:
+            return True
+        return not self._refusing <= remembered and self._replica.genesis.is_member(self._own_id)
 
     def on_not_admitted(self, refusal: NotAdmitted) -> None:
         address, now_us = refusal.address, self._outbox.now_us

@@ -139,3 +139,55 @@ async def test_refused_key_keeps_waiting_for_its_admission():
         assert "approved its admission" in guest.submit_obstacle
         await witness.approve(gb.Admit(guest.peer_id, witness=False))
         await until(lambda: guest.can_submit, "the guest is admitted", within_s=60)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("contact", ["has lost its store", "lies"])
+async def test_refusals_of_one_plain_member_end_no_wait(contact):
+    """The guest knows no address of the witness."""
+    genesis = club(2 if contact == "has lost its store" else 3)
+    at = partial(at_address, gb.MemoryNetwork(), genesis=genesis)
+    async with at(3, "guest", "contact") as guest, trio.open_nursery() as nursery:
+        async with at(2, "contact"), at(1, None, "contact", alone=True) as witness:
+            if not genesis.is_member(guest.peer_id):
+                await witness.approve(gb.Admit(guest.peer_id, witness=False))
+            witness._driver.endpoint.admits = lambda key, dialled: key != guest.peer_id
+            await until(lambda: guest.can_submit, "the guest is admitted", within_s=60)
+            await guest.place(limit())
+        async with at(2, "contact") as member:
+            if contact == "lies":
+                refuse(member, guest)
+            nursery.start_soon(partial(guest.place, limit(), client_id=1, retry=True))
+            await trio.sleep(100)
+            assert guest.peers() == [] and guest._driver.dialer.refusals
+            assert not guest.running.own.guard.is_excluded()
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.long
+async def test_refusals_of_all_contacts_count_if_they_are_two():
+    at = partial(at_address, gb.MemoryNetwork(), genesis=club(4))
+    async with at(4, "guest", "one", "two") as guest:
+        async with at(2, "one"), at(3, "two"):
+            await until(lambda: len(guest.peers()) == 2, "both are linked")
+        async with at(2, "one") as one, at(3, "two") as two:
+            refuse(one, guest)
+            refuse(two, guest)
+            with trio.fail_after(100), pytest.raises(gb.NotAMember, match="probably been removed"):
+                await guest.place(limit(), client_id=1, retry=True)
+
+
+@pytest.mark.long
+async def test_sole_witness_with_a_lost_store_is_named_as_a_cause_and_rejoin_ends_it():
+    at = partial(at_address, gb.MemoryNetwork(), genesis=club(1))
+    async with at(2, "guest", "witness") as guest:
+        async with at(1, "witness", alone=True) as witness:
+            await witness.approve(gb.Admit(guest.peer_id, witness=False))
+            await until(lambda: guest.can_submit, "the guest is admitted", within_s=60)
+        async with at(1, "witness", alone=False):
+            with trio.fail_after(100), pytest.raises(gb.NotAMember, match="--rejoin"):
+                await guest.place(limit(), client_id=1)
+        async with at(1, "witness", rejoin=True):
+            await until(guest.peers, "the witness accepts the guest", within_s=60)
+            with trio.fail_after(60):
+                await guest.place(limit(), client_id=1, retry=True)
