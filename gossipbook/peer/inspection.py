@@ -241,6 +241,11 @@ def ledger_status(peer: PeerView) -> LedgerStatus:
     return LedgerStatus(backfill.is_running, backfill.missing_count, unwritten, blocks.is_failing)
 
 
+def contradicted_checkpoint(peer: PeerView) -> int | None:
+    """Return the latest certified checkpoint that contradicted this peer's replay of the logs."""
+    return peer.running.checkpoints.contradicted
+
+
 def ledger_snapshots(peer: PeerView, *symbols: str) -> list[Snapshot]:
     """Return the ledgers of these markets, all as of the same seal."""
     return [*map(peer._current_replica().queries.ledger, symbols)]

@@ -2,7 +2,7 @@
 
 Modules, in reading order::
 
-    certification and pruning  checkpoints.py
+    certification and pruning  checkpoints.py, checkpoint_audit.py
     installing a checkpoint    state_sync.py, chunk_download.py, retention.py
     catching up                progress.py
     replicating the ledger     local_blocks.py, block_exchange.py, backfill.py

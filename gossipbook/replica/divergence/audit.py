@@ -90,6 +90,12 @@ class Audit:
         """Whether a checkpoint has replaced the market's initial state since the audit began."""
         return self._begin is not self.market.begin
 
+    @property
+    def has_same_trades(self) -> bool:
+        """Whether the replay's trades have the same count, lots and value as the market's."""
+        ours, right = self._suspect.totals, self.engine.totals
+        return (ours.trades, ours.lots, ours.notional) == (right.trades, right.lots, right.notional)
+
     def damage(self) -> Damage | None:
         """Return the first difference from the replayed state, or None."""
         ours, right = self._suspect, self.engine.digest()

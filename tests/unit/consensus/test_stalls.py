@@ -201,3 +201,44 @@ def test_witness_is_reported_offline_after_a_failed_redial():
     cluster.run_for(15)
     for member in cluster.peers[1:]:
         assert [witness.absence for witness in member.witnesses] == ["offline"]
+
+
+def stall_of(problems, needed, **evidence):
+    statuses = [gb.WitnessStatus(bytes([n]) * 32, problem) for n, problem in enumerate(problems)]
+    return diagnose(Evidence(tuple(statuses), needed, len(statuses), **evidence))
+
+
+LOST, LAST = "lost votes", "last word"
+
+
+@pytest.mark.parametrize(
+    ("problems", "needed", "can_recover"),
+    [
+        ([LOST], 1, True),
+        ([LAST], 1, False),
+        ([LOST, None], 2, True),
+        ([LOST, LOST], 2, True),
+        ([LOST, LAST], 2, False),
+        ([LOST, LOST, None], 3, True),
+        ([LOST, None, "disk"], 2, True),
+        ([LOST, LOST, None], 2, False),
+        ([LOST, None, None, "disk"], 3, True),
+        ([LOST, LOST, None, None], 3, False),
+        ([LOST, LAST, None, None], 3, False),
+        ([LOST, LOST, None, None, None], 3, True),
+    ],
+)
+def test_last_resort_is_advised_only_if_no_quorum_can_recover(problems, needed, can_recover):
+    stall = stall_of(problems, needed)
+    assert stall.can_recover == can_recover == ("Waiting cannot help" not in stall.remedy)
+    is_unanimous = needed == len(problems)
+    assert ("restart it once with --alone" in stall.remedy) == (not is_unanimous)
+
+
+def test_peer_that_is_behind_does_not_advise_the_last_resort():
+    stall = stall_of([LOST, LOST, None, None], 3, is_behind=True)
+    assert stall.cause == "behind" and stall.can_recover and stall.remedy.startswith("Wait;")
+
+
+def test_sole_witness_with_a_lost_store_is_advised_to_wait_for_the_members():
+    assert stall_of([LOST], 1).remedy.startswith("Start the other members, and wait")

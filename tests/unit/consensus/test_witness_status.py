@@ -3,9 +3,11 @@
 from datetime import timedelta
 
 import pytest
+from support.lies import ORDER, Club
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
+from gossipbook.consensus.messages import Seals, Votes
 from gossipbook.consensus.witness_status import WIRE_PROBLEMS, CannotVote
 from gossipbook.genesis import EPOCH
 from gossipbook.gossip.events import LAST_RESORT, can_recover
@@ -136,3 +138,21 @@ def test_reported_problem_expires_after_three_ping_intervals(reason: int, proble
     for delay_us, expected in (2_999_999, problem), (1, None):
         monitor._outbox.now_us += delay_us
         assert [witness.problem for witness in monitor.witnesses()] == [expected]
+
+
+def test_witness_that_only_lags_behind_its_first_vote_does_not_report_lost_votes() -> None:
+    """With one more lost store, the others would advise ending the network."""
+    club = Club(4, witnesses=4)
+    club.run_for(2)
+    club.peers[0].place(ORDER)
+    club.partition({3})
+    lagging = club.peers[3].running.consensus
+    lagging.voting.votes_from = lagging.voting.number + 2
+    assert problems(club, 3)[3] == "lost votes"
+    for _ in range(3):
+        club.peers[0].place(ORDER)
+    for index in range(3):
+        club.withhold(index, Seals, Votes)
+    club.heal()
+    club.run_for(6)
+    assert not lagging.voting.may_vote and problems(club, 0) == [None] * 4

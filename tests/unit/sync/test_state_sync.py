@@ -214,7 +214,7 @@ def test_false_claims_of_pruning_cannot_block_fetching_of_entries() -> None:
 
 
 @pytest.mark.parametrize("held", ["before the offer", "after the offer", "never"])
-def test_slow_download_is_given_up_only_for_a_link_that_never_held_it(held: str) -> None:
+def test_download_is_given_up_if_it_stalls_or_for_a_link_that_never_held_it(held: str) -> None:
     peer = Newcomer()
     peer.handle(LinkUp(2, WITNESSES[1].author, None, dialled=False))
     holds = Received(2, encode_message(HAS_PRUNED_SEAL_1))
@@ -225,9 +225,14 @@ def test_slow_download_is_given_up_only_for_a_link_that_never_held_it(held: str)
     if held == "after the offer":
         peer.handle(holds)
     sent: list[Message] = []
-    for _ in range(6):
+    for second in range(6):
         sent += peer.wait(1) + peer.handle(has_pruned)
+        if second == 2:
+            peer.receive(CHUNKS[0])
     assert any(isinstance(message, GetHandovers) for message in sent) == (held == "never")
+    for _ in range(3):  # then 5 s have passed without a chunk
+        sent += peer.wait(1) + peer.handle(has_pruned)
+    assert any(isinstance(message, GetHandovers) for message in sent)
     assert not peer.drop_reason
 
 
