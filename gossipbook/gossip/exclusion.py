@@ -39,9 +39,9 @@ class Exclusion(Component):
             return False
         if not self._replica.may_write(self._own_id):
             return self._replica.is_closed(self._own_id)  # otherwise it awaits its admission
-        membership = self._replica.sealed.membership
-        if not self._refusing or membership.witnesses == (self._own_id,):
+        if not self._refusing or self._sole_witness.ignores_refusals:
             return False
+        membership = self._replica.sealed.membership
         witness_count = len(self._refusing & self._peering.witness_addresses())
         tolerated = len(membership.witnesses) - membership.quorum
         if witness_count > tolerated:

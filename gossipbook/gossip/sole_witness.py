@@ -9,6 +9,7 @@ witnesses themselves. All answers follow the present membership.
 from dataclasses import dataclass
 
 from gossipbook.identity import PeerId
+from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
 
 MAX_HUB_MEMBERS = 32
@@ -53,6 +54,11 @@ class SoleWitness:
         """
         return self.is_this_peer and self._replica.genesis.members == (self._own_id,)
 
+    @property
+    def ignores_refusals(self) -> bool:
+        """Whether refused dials cannot mean a removal: only this peer could have sealed one."""
+        return self.is_this_peer
+
     # ---------------------------------------------------------------- seals
 
     @property
@@ -67,6 +73,19 @@ class SoleWitness:
         """Whether only this peer's key can have made a later seal than ours. A complete store then
         needs no catching up, and after a lost one only plain members can report her seals.
         """
+        return self.is_this_peer
+
+    # ---------------------------------------------------------------- checkpoints
+
+    def certifies_alone(self, checkpoint: Checkpoint) -> bool:
+        """Return whether this peer's vote alone certifies a checkpoint, as it does her handover.
+        Nobody could outvote her corrupt memory, so she must audit the checkpoint first.
+        """
+        return checkpoint.signers == (self._own_id,)
+
+    @property
+    def audits_next_checkpoint(self) -> bool:
+        """Whether this peer will certify the next checkpoint alone."""
         return self.is_this_peer
 
     # ---------------------------------------------------------------- clocks

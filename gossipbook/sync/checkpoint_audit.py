@@ -79,7 +79,7 @@ class CheckpointAudit(Component):
         self._replayed = max(self._replayed, ours.number)
         if not replay.is_equal:
             self._repair(ours)
-        elif ours.witnesses == (self._own_id,):
+        elif self._sole_witness.audits_next_checkpoint:
             replay.prune()
             self._replay = replay
 
