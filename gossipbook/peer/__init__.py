@@ -8,7 +8,7 @@ Modules, in reading order::
     the driver's disk tasks     writer.py, ledger_io.py
     notifying the program       subscriptions.py, seal_waiters.py, event_log.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, approvals.py
-    for cli and services        inspection.py
+    for cli and services        inspection.py, member_lookup.py
     keys without their stores   reused_keys.py
     stores of older releases    legacy_stores.py
 """

@@ -7,12 +7,12 @@ import click
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.prompt.arguments import Command, converter, read_duration
-from gossipbook.cli.prompt.members import find_key
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer import inspection
 from gossipbook.peer.invitation import ANY_NAME, Invitation
 from gossipbook.peer.invitation_table import Issued
+from gossipbook.peer.member_lookup import find_key
 from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
 

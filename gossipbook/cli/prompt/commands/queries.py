@@ -27,13 +27,12 @@ from gossipbook.cli.prompt.arguments import (
 )
 from gossipbook.cli.prompt.ledger_page import answer_ledger
 from gossipbook.cli.prompt.members import (
-    find_key,
-    known_keys,
     require_not_retired,
 )
 from gossipbook.cli.prompt.positions import answer_fills, answer_position
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
+from gossipbook.peer.member_lookup import find_key, known_keys
 from gossipbook.services.json_fields import market_fields, pick
 
 optional_market = click.argument(

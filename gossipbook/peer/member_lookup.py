@@ -1,0 +1,32 @@
+"""Resolves what a user calls a member to its key, for the inviter and the prompt."""
+
+from gossipbook.errors import UsageError
+from gossipbook.identity import PeerId
+from gossipbook.peer_view import PeerView
+from gossipbook.replica.membership import new_key
+from gossipbook.replica.names.directory import find_member
+
+
+def find_key(peer: PeerView, text: str) -> PeerId:
+    """Resolve a member's name, a prefix (8 or more digits) of a known key, or any full key.
+
+    A name that this peer has overridden still works, because other witnesses' commands contain it.
+    """
+    keys = [*known_keys(peer), *peer.replica.logs]
+    try:
+        return find_member(text, names=peer.all_names, keys_of=peer.keys_of, known_keys=keys)
+    except UsageError:
+        common_names = peer.replica.roster.directory.names(peer.genesis.names)
+        if text in peer.all_names.values() or text not in common_names.values():
+            raise
+    return find_member(text, names=common_names, keys_of=peer.keys_of)
+
+
+def known_keys(peer: PeerView) -> list[PeerId]:
+    """Return all members and witnesses, and the keys that pending changes would add."""
+    membership = peer.membership
+    writers = membership.members
+    if writers is None:
+        writers = tuple(key for key in peer.replica.logs if not peer.replica.is_closed(key))
+    new = {key for change, _, _ in membership.proposals if (key := new_key(change))}
+    return sorted({*writers, *membership.witnesses, *new})
