@@ -85,6 +85,7 @@ async def terms_and_ledgers(peer: Any) -> dict[str, Any]:
     return {
         "markets": markets,
         "is_active": is_active,
+        "level": peer.protocol_level,
         "listings": plain(peer.listings),
         "names": plain(sorted(peer.all_names.items())),
         "keys": [plain(peer.keys_of(key)) for key in members],

@@ -29,6 +29,7 @@ from compatibility.released.write_continued import write_continued_stores
 from compatibility.released.write_exports import write_backups, write_cursors
 from compatibility.released.write_folders import write_member_folders
 from compatibility.released.write_ledgers import write_ledger_stores
+from compatibility.released.write_levels import write_level_stores
 from compatibility.released.write_pickles import write_pickles
 
 import gossipbook as gb
@@ -42,7 +43,8 @@ def freeze(folder: Path) -> None:
             "gossipbook was imported from this checkout: put the release on PYTHONPATH"
         )
     folder.mkdir()
-    write_each(folder, write_stores, write_continued_stores, write_ledger_stores, write_pickles)
+    write_each(folder, write_pickles, write_stores, write_continued_stores)
+    write_each(folder, write_ledger_stores, write_level_stores)
     write_networks(folder)  # also describes the network files of the continued stores
     write_key(folder)
     write_each(folder, write_cursors, write_backups, write_member_folders)

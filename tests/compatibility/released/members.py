@@ -51,9 +51,9 @@ class Members(ExitStack):
         member.process.stdout.readline()
         return first["invitation"]
 
-    def fail(self, name: str, *words: str) -> str:
+    def fail(self, name: str, *words: str, software: Path = IMPORTED) -> str:
         """Run a command that must fail, and return its message."""
-        member = self.run(name, *words)
+        member = self.run(name, *words, software=software)
         member.process.communicate(timeout=TIMEOUT_S)
         del self.running[name]
         assert member.process.returncode, member.logged()
@@ -75,11 +75,14 @@ class Members(ExitStack):
         self._until_all(lambda member: len(member.ask("ledger")["trades"]) == final_count)
 
     def _until_all(self, condition: Callable[[Member], bool]) -> None:
-        deadline_s = time.monotonic() + TIMEOUT_S
         for member in self.running.values():
-            while not condition(member):
-                assert time.monotonic() < deadline_s, f"{member.name}: {member.logged()}"
-                time.sleep(0.05)
+            self.until(member, condition)
+
+    def until(self, member: Member, condition: Callable[[Member], bool]) -> None:
+        deadline_s = time.monotonic() + TIMEOUT_S
+        while not condition(member):
+            assert time.monotonic() < deadline_s, f"{member.name}: {member.logged()}"
+            time.sleep(0.05)
 
     def positions(self, name: str) -> dict[str, int]:
         """Return the net quantities by member that this member's store exports."""

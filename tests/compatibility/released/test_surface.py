@@ -14,6 +14,8 @@ from compatibility.released.printed import lost, printed
 from compatibility.released.surface import broken, surface
 
 HERE = Path(__file__).parent
+RESERVED_KINDS = {"GetSumVotes", "SumVotes"}
+"""The messages that only release 0.4 sends. No series can have them any more."""
 
 current_surface = cache(surface)
 current_printed = cache(printed)
@@ -66,7 +68,7 @@ def test_metrics_keep_their_names_types_and_labels(path: Path) -> None:
         current = current_metrics()[name]
         assert (current["type"], current["labels"]) == (released["type"], released["labels"]), name
         for label, values in released["values"].items():
-            missing = set(values) - set(current["values"][label])
+            missing = set(values) - set(current["values"][label]) - RESERVED_KINDS
             assert not missing, f"{name} no longer has {label} = {missing}"
 
 

@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import Any, NamedTuple, get_args
 
 import trio
@@ -36,6 +37,7 @@ from compatibility.released.write import (
     write_packed,
 )
 from compatibility.released.write_ledgers import AUCTION, LOTS, PENDING_MARKET, REVISIONS
+from compatibility.released.write_levels import CAPPED, GUILD
 from support.trio_peers import drain_events
 
 import gossipbook as gb
@@ -71,6 +73,9 @@ def write_pickles(folder: Path, scratch: Path) -> None:
     folder = folder / "pickles"
     folder.mkdir()
     recording = run(record, scratch)
+    while not any(map(busts_a_trade, recording.updates)):  # the trade has won the race to a seal
+        scratch = Path(mkdtemp(dir=scratch))
+        recording = run(record, scratch)
     terms = GENESIS.changed(members=GENESIS.witnesses)  # without Mallory, who has forked
     continued = gb.continue_network(scratch / "alice.db", scratch / "next.network", terms)
     groups = {
@@ -121,6 +126,10 @@ def definitions() -> dict[str, Any]:
         "revisions": REVISIONS,
         "upgrade": gb.Upgrade(),
         "name": gb.Name(IDS["dave"], "Dávid"),
+        "upgrade to level 2": gb.Upgrade(level=2),
+        "demote": gb.Demote(IDS["bob"]),
+        "market with a cap": CAPPED,
+        "genesis with a cap": GUILD,
     }
 
 
@@ -221,13 +230,16 @@ async def results_of(peer: gb.Peer) -> dict[str, Any]:
 
 
 async def results_with_terms() -> dict[str, Any]:
-    """Return the results that concern the ledger, funds and hours, and the diagnosis of a stall."""
-    genesis = gb.Genesis("terms", [LOTS], {name: IDS[name] for name in ("alice", "bob")})
+    """Return the results that concern the ledger, market terms, approvals and a stall."""
+    genesis = gb.Genesis("terms", [LOTS, CAPPED], {name: IDS[name] for name in ("alice", "bob")})
     async with gb.open_peers(genesis, 2, keypairs=[KEYS["alice"], KEYS["bob"]]) as (alice, bob):
         for peer, side in ((alice, "sell"), (bob, "buy")):
             await peer.place(gb.LimitOrder("LOTS", side, price=90, quantity=2))
         results = {
             "rejection": await bob.place(gb.LimitOrder("LOTS", "sell", price=90, quantity=3)),
+            "rejection by a cap": await bob.place(
+                [gb.LimitOrder("CAPPED", "sell", price=9, quantity=1)] * 3
+            ),
             "available": bob.available("LOTS"),
             "book with terms": bob.book("LOTS"),
             "ledger": await bob.ledger("LOTS"),
@@ -236,6 +248,14 @@ async def results_with_terms() -> dict[str, Any]:
             "reachability": alice.reachability,
             "sync_progress": gb.SyncProgress(12, received_bytes=1_000, total_bytes=4_000),
         }
+        async with bob.events() as events:
+            await alice.approve(gb.Demote(bob.peer_id))
+            await trio.sleep(1)
+            results["request for approval"] = next(
+                event
+                for event in await drain_events(events)
+                if isinstance(event, gb.ApprovalRequested)
+            )
     async with gb.open_peer(genesis, KEYS["alice"], alone=True) as alice:
         await trio.sleep(15)
         results["stall"] = alice.stall
