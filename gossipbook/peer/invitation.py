@@ -106,3 +106,8 @@ def _lan_host() -> str:
     addresses = [ip_address(host) for host in hosts if isinstance(host, str)]
     ranked = sorted(addresses, key=lambda address: (address.is_loopback, address.is_link_local))
     return str(ranked[0]) if ranked else "127.0.0.1"
+
+
+def lost_key_request(name: str) -> str:
+    """Return how a witness invites a member's new key, at the prompt and in Python."""
+    return f"`invite {name} lost-key` (Peer.invite(name={name!r}, lost_key=True))"

@@ -24,8 +24,9 @@ from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.peer.approvals import name_to_admit, pending_guest, wait_until_sealed
 from gossipbook.peer.driver import Driver
-from gossipbook.peer.invitation import Invitation, address_for_guests
+from gossipbook.peer.invitation import ANY_NAME, Invitation, address_for_guests, lost_key_request
 from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
+from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.membership import (
     MAX_APPROVALS,
@@ -41,7 +42,6 @@ from gossipbook.replica.names.statements import Kind, decode_statements
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import (
     PIN_BYTES,
-    OutdatedRequest,
     Refusal,
     Reply,
     Request,
@@ -84,19 +84,20 @@ class Inviter:
         *,
         uses: int = 1,
         name: str | None = None,
-        replaces: PeerId | None = None,
+        lost_key: bool = False,
     ) -> tuple[Issued, Invitation]:
         """Issue an invitation. Raises UsageError if no guest could use it."""
         self.require_able()
         _check_limits(uses, lifetime)
-        if replaces is not None:
+        _check_guest(name, uses=uses, lost_key=lost_key)
+        replaces = None
+        if name is not None and lost_key:
+            replaces = find_key(self._peer, name)
             self._require_replaceable(replaces)
-        elif name is not None and self._is_taken(name, None):
-            self._require_not_pending(name)
-            raise UsageError(
-                f"{name} is a member's name; choose another, or write `invite {name} lost-key` to "
-                "replace that member's key"
-            )
+            name = self._peer.all_names.get(replaces)
+        elif name is not None:
+            name = normalized_name(name)
+            self._require_free(name)
         address, now = address_for_guests(parse(self._address)), self._now
         issued, secret = self._table.issue(
             uses=uses, expires=now + lifetime, now=now, name=name, replaces=replaces
@@ -154,6 +155,14 @@ class Inviter:
     def open_invitations(self) -> list[Issued]:
         return self._table.open(self._now)
 
+    def _require_free(self, name: str) -> None:
+        if self._is_taken(name, None):
+            self._require_not_pending(name)
+            raise UsageError(
+                f"{name} is a member's name; choose another, or write {lost_key_request(name)} to "
+                "replace that member's key"
+            )
+
     def _require_not_pending(self, name: str) -> None:
         if pending_guest(self._peer, name) is not None:
             raise UsageError(
@@ -198,12 +207,6 @@ class Inviter:
                 "the invitation is to another market than the one that you have joined under this "
                 "name; use another name or directory"
             )
-        level = peer.running.activation.consent.expected_level
-        if isinstance(request, OutdatedRequest) and level > 1:
-            raise UsageError(
-                "this market needs gossipbook 0.6 or newer (protocol level 2); upgrade gossipbook, "
-                "and repeat the command"
-            )
         if peer.replica.is_closed(key):
             raise UsageError(self._describe_retired(key))
         if self._table.replaces(request.secret, key, self._now):
@@ -237,7 +240,7 @@ class Inviter:
             self._require_not_pending(name)
             raise UsageError(
                 f"the name {name} is taken; choose another. If it is yours, use the folder with "
-                f"which you first joined, or ask for `invite {name} lost-key`"
+                f"which you first joined, or ask for {lost_key_request(name)}"
             )
         elif issued.name is None and re.fullmatch("[0-9a-f]{8,}", name_key(name)):
             raise UsageError(f"the name {name} could be taken for a key; choose another")
@@ -266,7 +269,7 @@ class Inviter:
             )
         return (
             f"{RETIRED}: a newer one has replaced it, so use the folder that has that key. If it "
-            f"is lost, move this one away, and ask for `invite {self._name_of(latest)} lost-key`"
+            f"is lost, move this one away, and ask for {lost_key_request(self._name_of(latest))}"
         )
 
     def _describe_pending(self, key: PeerId) -> str:
@@ -313,6 +316,22 @@ class Inviter:
                 if kind.held is Kind.NAME:
                     names.append((key, claim.value.decode()))
         return any(key != guest and name_key(known) == name_key(name) for key, known in names)
+
+
+def _check_guest(name: object, *, uses: int, lost_key: object) -> None:
+    if type(lost_key) is not bool:
+        raise UsageError(
+            f"invalid lost_key={lost_key!r:.40}: give True or False, and the member as `name`"
+        )
+    if name is None:
+        if lost_key:
+            raise UsageError('lost_key=True needs the member whose key is lost, as in name="eve"')
+    elif not isinstance(name, str):
+        raise UsageError(f"invalid name={name!r:.40}: give a string; for a key, give key.hex()")
+    elif name == ANY_NAME:
+        raise UsageError(f"{ANY_NAME} is a placeholder; write a person's name, such as fay")
+    elif uses != 1:
+        raise UsageError(f"an invitation with a name is for one guest; omit `name` or uses={uses}")
 
 
 def _check_limits(uses: object, lifetime: object) -> None:

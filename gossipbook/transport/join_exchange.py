@@ -3,7 +3,6 @@
 The connection ends with the reply, and never becomes a link.
 """
 
-from dataclasses import astuple
 from secrets import token_bytes
 from ssl import SSLError
 from typing import Protocol
@@ -24,7 +23,7 @@ from gossipbook.transport.join_frames import (
     WRONG_PIN,
     Identity,
     Knock,
-    OutdatedRequest,
+    Refusal,
     Reply,
     Request,
     decode_frame,
@@ -34,6 +33,10 @@ from gossipbook.transport.tls_stream import TlsStream, connect, next_frame, send
 
 TIMEOUT_S = 20.0
 """The guest's timeout for one exchange. It exceeds that of the inviter's side."""
+
+GUEST_TOO_OLD = Refusal(
+    "this market needs gossipbook 0.6 or newer; upgrade gossipbook, and repeat the command"
+)
 
 
 class GuestHandler(Protocol):
@@ -107,6 +110,6 @@ async def answer_guest(
     if not isinstance(request := decode_frame(await next_frame(tls, reader)), Request):
         raise ProtocolViolation("the guest's second frame is not a request")
     transcript.check(GUEST, request.key, request.signature)
-    if not first.nonce.startswith(LEVEL_MARK):
-        request = OutdatedRequest(*astuple(request))
-    await send_frames(tls, encode_frame(await handler.answer(request, source)))
+    is_current = first.nonce.startswith(LEVEL_MARK)
+    reply = await handler.answer(request, source) if is_current else GUEST_TOO_OLD
+    await send_frames(tls, encode_frame(reply))

@@ -34,7 +34,7 @@ INVITER: Final = b"\x03"
 WRONG_PIN: Final = encode([4])
 
 LEVEL_MARK: Final = b"level 2"
-"""The beginning of a guest's nonce. Inviters of release 0.5 would refuse a further field."""
+"""The beginning of a guest's nonce. Guests of release 0.5 lack it, and are refused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +63,6 @@ class Request:
     name: str
     network_id: bytes
     signature: bytes
-
-
-class OutdatedRequest(Request):
-    """The request of a guest whose knock lacked ``LEVEL_MARK``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -62,6 +62,9 @@ def test_asyncio_program_starts_invites_revokes_and_joins():
             invitation = await ann.invite(uses=2)
             async with aio.join_market(invitation, "bob") as bob:
                 assert (await bob.place(BUY)).state == "open"
+            for_bob = await ann.invite(name="bob", lost_key=True)
+            async with aio.join_market(for_bob, "new", name="bob") as heir:
+                assert await ann.keys_of(bob.peer_id) == (heir.peer_id, bob.peer_id)
             for _ in range(2):
                 await ann.revoke(invitation)
             with pytest.raises(gb.UsageError, match="revoked"):
@@ -70,7 +73,7 @@ def test_asyncio_program_starts_invites_revokes_and_joins():
             await key_of(start())
 
     asyncio.run(main())
-    assert sorted(os.listdir()) == ["ann", "bob"]
+    assert sorted(os.listdir()) == ["ann", "bob", "new"]
 
 
 @pytest.mark.long

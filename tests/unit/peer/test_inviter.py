@@ -135,6 +135,56 @@ async def test_lost_key_invitation_passes_name_and_funds_once(autojump_clock):
 
 
 @pytest.mark.trio
+async def test_python_invites_a_named_guest_and_a_lost_key(autojump_clock):
+    async with door() as ann:
+        secret = Invitation.parse(ann.peer.invite(name="Jose\u0301")).secret
+        assert is_refused(await ann.ask(10, secret, "eve"), "José")
+        assert isinstance(await ann.ask(10, secret, "José"), Welcome)
+        taken = await ann.ask(11, await ann.invite(), "José")
+        assert is_refused(taken, "Peer.invite(name='José', lost_key=True)")
+        secret = Invitation.parse(ann.peer.invite(name="josé", lost_key=True)).secret
+        assert isinstance(await ann.ask(11, secret, "José"), Welcome)
+        assert ann.peer.keys_of(keypair(10).peer_id)[0] == keypair(11).peer_id
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ({"lost_key": True}, "needs the member"),
+        ({"lost_key": "bob"}, "give True or False"),
+        ({"name": "fay", "uses": 2}, "is for one guest"),
+        ({"name": "bob", "lost_key": True, "uses": 2}, "is for one guest"),
+        ({"name": BOB.peer_id, "lost_key": True}, "give key.hex"),
+        ({"name": "fay", "lost_key": True}, "unknown member"),
+        ({"name": "bob"}, "name='bob', lost_key=True"),
+        ({"name": "NAME"}, "placeholder"),
+        ({"name": ""}, "member name"),
+    ],
+)
+async def test_conflicting_arguments_issue_no_invitation(autojump_clock, arguments, error):
+    async with door() as ann:
+        with pytest.raises(gb.UsageError, match=error):
+            ann.peer.invite(**arguments)
+        assert await ann.desk.output("revoke") == ["no invitation is open"]
+
+
+@pytest.mark.trio
+async def test_prompt_shows_a_member_with_a_new_key_as_one_person(autojump_clock):
+    async with door() as ann:
+        await ann.desk.do("list TEA member bob cash 900")
+        await ann.ask(4, await ann.invite("bob lost-key"), "bob")
+        assert ann.desk.notice_texts("members") == [
+            "bob no longer uses the key 8139770e, whose open orders are cancelled",
+            "bob has the new key ca93ac17, and may trade from now on",
+        ]
+        assert "cash 900" in "".join(await ann.desk.output("terms TEA"))
+        await ann.desk.do("list TEA member bob cash 700")
+        (row,) = [line for line in await ann.desk.output("terms TEA") if "bob" in line]
+        assert row.endswith("cash 700")
+
+
+@pytest.mark.trio
 async def test_removal_warns_of_open_invitations(autojump_clock):
     async with door() as ann:
         assert await ann.desk.output("remove carol") == ["approved, and done"]

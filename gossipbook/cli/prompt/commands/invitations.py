@@ -8,11 +8,9 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.prompt.arguments import Command, converter, read_duration
 from gossipbook.cli.prompt.state import SessionState
-from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer import inspection
 from gossipbook.peer.invitation import ANY_NAME, Invitation
 from gossipbook.peer.invitation_table import Issued
-from gossipbook.peer.member_lookup import find_key
 from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
 
@@ -41,14 +39,10 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
     """
     peer = session.peer
     inspection.require_can_invite(peer)
-    if who == ANY_NAME or who.lower() == "lost-key":
+    if who.lower() == "lost-key":
         raise gb.UsageError("write a person's name, as in `invite fay` or `invite eve lost-key`")
-    if lost_key:
-        old = find_key(peer, who)
-        name = peer.all_names.get(old)
-        return describe_invitation(*inspection.invite(peer, lifetime, name=name, replaces=old))
-    if not who.isdecimal():
-        return describe_invitation(*inspection.invite(peer, lifetime, name=normalized_name(who)))
+    if lost_key or not who.isdecimal():
+        return describe_invitation(*inspection.invite(peer, lifetime, name=who, lost_key=lost_key))
     uses = int(who[:100])  # `int` has a limit
     return describe_invitation(*inspection.invite(peer, lifetime, uses=uses))
 
