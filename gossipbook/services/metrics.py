@@ -345,7 +345,7 @@ _READING_GAUGES = {
     "quorum_lacking": "1 if this peer is a witness and has lacked a quorum for 10 s, else 0.",
     "pending_listings": "Markets that witnesses have approved and that are not listed yet.",
     "upgrade_active": "1 if the network keeps a ledger and changes markets in-band, else 0.",
-    "outdated_peers": "Linked peers whose release lacks protocol level 2.",
+    "outdated_peers": "Linked peers whose release lacks protocol level 2: always 0.",
     "ledger_missing_trades": "Trades that neither this peer's ledger nor a linked peer has.",
     "ledger_unwritten_blocks": "Ledger blocks that wait for a signed checkpoint or for the disk.",
     "damage_reports": "Corruption found in the store and the ledger since the peer started.",

@@ -3,6 +3,6 @@
 from unittest.mock import patch
 
 
-def starting_at_level_1():
+def starting_at_level_1(package="gossipbook"):
     """Return a context in which witnesses consent to level 2 only after their operators."""
-    return patch("gossipbook.consensus.level_consent.FOUNDING_SEALS", 0)
+    return patch(f"{package}.consensus.level_consent.FOUNDING_SEALS", 0)

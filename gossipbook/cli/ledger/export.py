@@ -80,11 +80,6 @@ class Export:
 
     def _warnings_of_finality(self, before: datetime | None) -> Iterator[str]:
         state = self._source.state
-        if state.is_outdated:
-            yield (
-                "the peer runs release 0.4, which reports neither tentative trades nor replaced "
-                "keys; upgrade it, or stop it and export again"
-            )
         if state.is_behind:
             yield "the peer has not caught up; the export may lack the newest final trades"
         for symbol in self.readings:

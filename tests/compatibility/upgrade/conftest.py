@@ -12,6 +12,7 @@ from compatibility.upgrade.mixed_network import (
     RELEASE_0_3,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_6,
     import_release,
 )
 
@@ -19,7 +20,7 @@ from compatibility.upgrade.mixed_network import (
 @pytest.fixture(scope="session", autouse=True)
 def history() -> None:
     """Skip the tests if the releases cannot be extracted."""
-    for commit in (RELEASE_0_3, RELEASE_0_4, RELEASE_0_5):
+    for commit in (RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6):
         exists = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
         if not shutil.which("git") or subprocess.run(exists, cwd=TODAY, check=False).returncode:
             pytest.skip(f"the release {commit} needs git and the project's history")
@@ -35,3 +36,9 @@ def package_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Modu
 def old(request: pytest.FixtureRequest, package_of: Callable[[str], ModuleType]) -> ModuleType:
     """The package of the commit that the test's module names as its ``RELEASE``."""
     return package_of(request.module.RELEASE)
+
+
+@pytest.fixture(params=[1, 2], ids=["level 1", "level 2"])
+def level(request: pytest.FixtureRequest) -> int:
+    """The protocol level at which the network runs."""
+    return request.param

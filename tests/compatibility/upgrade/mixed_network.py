@@ -11,7 +11,7 @@ import re
 import sys
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from decimal import Decimal
 from pathlib import Path
 from types import ModuleType
@@ -20,6 +20,7 @@ from unittest.mock import patch
 
 import trio
 from campaigns.e2e.machines import source_of
+from support.levels import starting_at_level_1
 from support.trio_peers import PeerTasks, keypair, until
 
 import gossipbook as gb
@@ -29,6 +30,7 @@ from gossipbook.peer_view import have_equal_books
 RELEASE_0_3 = "0339918"
 RELEASE_0_4 = "9066402d"
 RELEASE_0_5 = "fc74fae8"
+RELEASE_0_6 = "17bd2131"
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}
 CHECKPOINT_EVERY = 32
@@ -42,7 +44,7 @@ def import_release(commit: str, folder: Path) -> ModuleType:
     package = f"gossipbook_{commit}"
     source = (source_of(commit, folder) / "gossipbook").rename(folder / package)
     imports = re.compile(r'\b(from |import |import_module\(f?")gossipbook\b')
-    for file in source.rglob("*.py"):
+    for file in source.rglob("*.py*"):
         file.write_text(imports.sub(rf"\1{package}", file.read_text()))
     sys.modules[f"{package}.errors"] = gossipbook.errors
     sys.path.append(str(folder))
@@ -217,22 +219,30 @@ class MixedNetwork:
 
 @asynccontextmanager
 async def mixed_network(
-    old: ModuleType, folder: Path, **options: Any
+    old: ModuleType, folder: Path, *, level: int = 2, **options: Any
 ) -> AsyncIterator[MixedNetwork]:
-    """Open a ``MixedNetwork`` with these options, and no running peers.
+    """Open a ``MixedNetwork`` with these options, and no running peers. With ``level=1``, witnesses
+    of 0.6 and later do not raise the level by themselves, as in a network that 0.5 has founded.
 
     On exit, asserts that no peer has reported a divergence or banned another, as it would for a
     message that it cannot decode.
     """
-    with _recording_bans(gb) as new_bans, _recording_bans(old) as old_bans:
+    with ExitStack() as stack:
+        new_bans, old_bans = (stack.enter_context(_recording_bans(it)) for it in (gb, old))
+        if level == 1:
+            stack.enter_context(starting_at_level_1())
+            stack.enter_context(starting_at_level_1(old.__name__))
         async with trio.open_nursery() as nursery:
             network = MixedNetwork(old, folder, nursery, **options)
             yield network
             await network.stop(*network.running)
     assert new_bans == []
-    assert old_bans == [] or RELEASE_0_3 in old.__name__  # a seal can overtake its refusal
-    events = [event for events in network.events.values() for event in events]
-    assert [event for event in events if isinstance(event, gb.Divergence | old.Divergence)] == []
+    assert old_bans == [] or RELEASE_0_6 not in old.__name__  # a seal can overtake its refusal
+    for name, events in network.events.items():
+        for event in events:
+            if isinstance(event, gb.Divergence | old.Divergence):
+                # A checkpoint, too, can reach 0.5 before its refusal.
+                assert "unknown protocol level 2" in event.detail, (name, event)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""A network of 0.3 is upgraded with the same stores: a quorum at once, or through 0.4."""
+"""A network of 0.3 is upgraded with the same stores: a quorum at once."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from compatibility.upgrade.mixed_network import (
     NAMES,
     RELEASE_0_3,
     RELEASE_0_4,
+    RELEASE_0_6,
     MixedNetwork,
     mixed_network,
 )
@@ -81,22 +82,6 @@ async def test_witness_that_missed_the_pruned_trades_takes_part_in_activation(
         assert await network.check_settlement() == 3
 
 
-async def test_witnesses_of_0_4_and_of_this_version_activate_together(
-    old: ModuleType, package_of, tmp_path: Path
-) -> None:
-    """A witness of 0.4 waits ten minutes, unless its operator approves the upgrade."""
-    async with mixed_network(old, tmp_path, loss=0.05) as network:
-        await begin_with_history(network, *WITNESSES)
-        await network.start(package_of(RELEASE_0_4), *WITNESSES)
-        await network.start(gb, *WITNESSES[:2], "erin")
-        await network.trade("carol", "dave")
-        await network.approve(QUORUM, lambda version: version.Upgrade())
-        await network.until_active()
-        await network.start(package_of(RELEASE_0_4), "frank")
-        await network.trade("frank", "erin")
-        assert await network.check_settlement() == 2
-
-
 async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
     old: ModuleType, tmp_path: Path
 ) -> None:
@@ -122,13 +107,13 @@ async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
 async def test_store_that_ends_at_a_listing_by_the_old_version_moves_to_the_next_network(
     old: ModuleType, package_of, tmp_path: Path
 ) -> None:
-    """The peers of this version receive the seal through Frank, who runs 0.4."""
+    """The seal reaches this version through Frank, who runs 0.4, and Erin, who runs 0.6."""
     async with mixed_network(old, tmp_path) as network:
         await begin_with_history(network, *WITNESSES)
         own_store = PickledStore(tmp_path / "erin.pickle")
         await network.start(package_of(RELEASE_0_4), "frank")
+        await network.start(package_of(RELEASE_0_6), "erin", store=own_store)
         await network.start(gb, "dave")
-        await network.start(gb, "erin", store=own_store)
         await network.trade("dave", "erin")
         await network.list_market(QUORUM, "JAM")
         await until(lambda: len(network["alice"].genesis.markets) == 3, "0.3 has continued")

@@ -2,15 +2,14 @@
 
 from itertools import pairwise, product
 from pathlib import Path
-from random import Random
 
 import pytest
 import trio
 from campaigns.e2e.club import LEDGER_PAGE, Club, open_club
-from campaigns.e2e.incidents import approve, units_refined
+from campaigns.e2e.incidents import approve
 from campaigns.e2e.machines import TODAY, Machine, source_of
 from compatibility.released.members import Members
-from compatibility.upgrade.mixed_network import RELEASE_0_3, RELEASE_0_5
+from compatibility.upgrade.mixed_network import RELEASE_0_5, RELEASE_0_6
 from support.trio_peers import until
 from support.virtual_time import real_time
 
@@ -24,19 +23,25 @@ pytestmark = pytest.mark.long
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The source folder of the previous release."""
+    return source_of(RELEASE_0_6, tmp_path_factory.mktemp("source") / RELEASE_0_6)
+
+
+@pytest.fixture(scope="module")
+def refused(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source folder of the release before it, whose networks are at level 1."""
     return source_of(RELEASE_0_5, tmp_path_factory.mktemp("source") / RELEASE_0_5)
 
 
 @real_time
-async def test_rolling_upgrade_from_0_5_keeps_trading_and_the_whole_ledger(
+async def test_rolling_upgrade_from_0_6_keeps_trading_and_the_whole_ledger(
     previous: Path, tmp_path: Path
 ) -> None:
     """Trades are final and pruned before, and each upgraded witness is needed for a quorum. The
-    witnesses then raise the level, and use one of its rules.
+    first then returns to 0.6.
     """
     async with open_club(tmp_path, previous, orders_per_s=4.0, checkpoint_every=32) as club:
         first = club.machines[0]
-        assert (await first.command("--version")).endswith(" 0.5.0")
+        assert (await first.command("--version")).endswith(" 0.6.0")
         await until_more_trades(club, first)
         await until(lambda: any(first.disk.glob("*.ledger")), "a checkpoint", within_s=60)
         await first.stop()
@@ -48,7 +53,10 @@ async def test_rolling_upgrade_from_0_5_keeps_trading_and_the_whole_ledger(
                 await following.stop()
             await until_more_trades(club, machine)
         assert (await first.command("--version")).endswith(f" {gb.__version__}")
-        await raise_level(club)
+        await first.stop()
+        first.software = previous
+        await club.start(first)
+        await club.until_healthy()
         await approve(club, "demote alice", about=first)
         await until_more_trades(club, first)
         for machine, symbol in product(club.machines, club.symbols):
@@ -59,10 +67,12 @@ async def test_rolling_upgrade_from_0_5_keeps_trading_and_the_whole_ledger(
 
 
 def test_each_version_admits_a_guest_of_the_other_and_resumes_its_folders(
-    previous: Path, tmp_path: Path
+    previous: Path, refused: Path, level: int, tmp_path: Path
 ) -> None:
     """Ann changes her version while no member is online, so only her folder vouches for her log."""
     with Members(tmp_path) as members:
+        if level == 1:
+            found_at_level_1(members, refused)
         first = members.host("ann", "--listen", "127.0.0.1:0", software=previous)
         listen = "--listen", first.partition("/")[0]
         members.run("bob", "join", first, software=TODAY)
@@ -80,20 +90,42 @@ def test_each_version_admits_a_guest_of_the_other_and_resumes_its_folders(
         members.trade("José", "bob", final_count=3)
         for name in members.running:
             assert members.positions(name) == {"ann": -2, "bob": 2, "José": 0}
+            assert members.running[name].ask("status")["upgrade"]["level"] == level
     check_no_bans(tmp_path)
 
 
+def test_guest_of_0_5_is_told_to_upgrade_and_is_not_admitted(refused: Path, tmp_path: Path) -> None:
+    with Members(tmp_path) as members:
+        found_at_level_1(members, refused)
+        invitation = members.host("ann", "--listen", "127.0.0.1:0", software=TODAY)
+        assert "upgrade gossipbook" in members.fail("bob", "join", invitation, software=refused)
+        assert len(members.running["ann"].ask("members")["members"]) == 1
+        members.run("bob", "join", invitation, software=TODAY)
+        members.trade("ann", "bob", final_count=1)
+
+
+def test_guest_of_an_inviter_on_0_5_gets_the_remedy(refused: Path, tmp_path: Path) -> None:
+    """The join exchange does not show an inviter's release, so it is the link that is refused."""
+    with Members(tmp_path) as members:
+        invitation = members.host("ann", "--listen", "127.0.0.1:0", software=refused)
+        bob = members.run("bob", "join", invitation, software=TODAY)
+        members.until(bob, lambda _: TOO_OLD in bob.logged())
+        members.stop("ann")
+        members.host("ann", "--listen", invitation.partition("/")[0], software=TODAY)
+        members.trade("ann", "bob", final_count=1)
+
+
 @real_time
-async def test_upgrade_from_0_3_begins_with_a_quorum_and_ends_with_equal_ledgers(
-    tmp_path: Path,
+async def test_network_of_0_5_refuses_its_last_old_peer_and_raises_the_level_with_0_6(
+    previous: Path, refused: Path, tmp_path: Path
 ) -> None:
-    software = source_of(RELEASE_0_3, tmp_path / RELEASE_0_3)
-    async with open_club(tmp_path, software, orders_per_s=1.0) as club:
+    """Four of the five witnesses are upgraded at once, two of them to each later release."""
+    async with open_club(tmp_path, refused, orders_per_s=2.0) as club:
         await until_traded(club, "TEA")
         *quorum, last = club.machines
-        for machine in quorum:
+        for machine, software in zip(quorum, [TODAY, previous] * 2, strict=True):
             await machine.stop()
-            machine.software = TODAY
+            machine.software = software
         for machine in quorum:
             await club.start(machine)
         await until(
@@ -104,16 +136,19 @@ async def test_upgrade_from_0_3_begins_with_a_quorum_and_ends_with_equal_ledgers
         await last.stop()
         last.software = TODAY
         await club.start(last)
-        await club.until_healthy()
-        with trio.fail_after(60):
-            while not (await club.machines[0].ask("status"))["upgrade"]["active"]:
-                await trio.sleep(0.25)
-
-        await approve(club, "list JAM")
-        club.symbols.append("JAM")
-        await units_refined(club, Random(0))
-        await until_traded(club, "JAM")
+        await raise_level(club)
+        await until_more_trades(club, last)
         await club.finish()
+    check_no_bans(tmp_path)
+
+
+def found_at_level_1(members: Members, software: Path) -> None:
+    """Leave Ann's folder with one seal of release 0.5."""
+    members.host("ann", "--listen", "127.0.0.1:0", software=software)
+    members.running["ann"].ask("sell 1 100 ioc")
+    members.running["ann"].ask("wait closed 1")
+    members.running["ann"].ask("wait seconds 1")
+    members.stop("ann")
 
 
 async def raise_level(club: Club) -> None:
@@ -122,6 +157,7 @@ async def raise_level(club: Club) -> None:
     async def levels() -> set[int]:
         return {(await machine.ask("status"))["upgrade"]["level"] for machine in club.machines}
 
+    await club.until_healthy()
     async with trio.open_nursery() as nursery:
         for machine in club.machines[:3]:
             nursery.start_soon(machine.ask, "upgrade 2")

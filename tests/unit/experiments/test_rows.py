@@ -30,7 +30,7 @@ follow = 1
 show = { x = "peers", y = ["all_s"] }
 """
 USED_ALL = {"unused": [], "unarchived": []}
-PREVIOUS_RELEASE = "fc74fae8"
+PREVIOUS_RELEASE = "17bd2131"
 HAS_HISTORY = (scenario.ROOT / ".git").exists()
 
 

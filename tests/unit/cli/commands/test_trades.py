@@ -426,20 +426,6 @@ async def test_export_is_incomplete_if_the_peer_stops_midway(
 
 
 @needs_sockets
-@real_time
-async def test_export_from_a_running_0_3_peer_fails_with_a_version_error(
-    store: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(control_socket, "PREFIX", "\0")  # 0.3 passes every line to its prompt
-    async with (
-        gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
-        control_socket.answer_clients(peer, str(store)),
-    ):
-        result = await run_in_thread("trades", store)
-    assert result.exit_code == 2 and "runs 0.3, which has no ledger" in result.stderr
-
-
-@needs_sockets
 def test_socket_left_by_a_killed_peer_is_ignored(store: Path) -> None:
     with (
         socket.socket(socket.AF_UNIX) as left,

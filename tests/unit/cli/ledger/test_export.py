@@ -386,17 +386,3 @@ def test_stall_of_a_running_peer_is_in_its_snapshot():
 async def test_stall_is_reported(store, monkeypatch):
     monkeypatch.setattr(gb.Peer, "stall", gb.FinalityStalled(1, 2, cause="offline"))
     assert "warning: no trade becomes final" in (await export_while_running(store)).stderr
-
-
-@needs_sockets
-@real_time
-async def test_export_says_what_a_running_0_4_peer_cannot_report(store, cursors, monkeypatch):
-    today = ledger_requests.snapshot_fields
-    monkeypatch.setattr(
-        ledger_requests,
-        "snapshot_fields",
-        lambda peer: {name: today(peer)[name] for name in ("markets", "authors")},
-    )
-    result = await export_while_running(store)
-    assert len(rows_of(result)) == 6 and "runs release 0.4" in result.stderr
-    assert (await export_while_running(store, "--cursors", cursors)).exit_code == 2
