@@ -3,7 +3,7 @@
 Modules, in reading order::
 
     the public API             opening.py
-    the two kinds of member    founder.py, guest.py, guest_transport.py
+    the two kinds of member    founding.py, joining.py, route_transport.py
     the files                  member_folder.py, saved_address.py
     an out-of-date store       watermark.py, held_store.py
 """

@@ -12,11 +12,11 @@ from typing import Any, Literal
 import trio
 
 from gossipbook.errors import IdentityForked, Unreachable, UsageError
-from gossipbook.folder.founder import DEFAULT_MARKET, Founder, found
-from gossipbook.folder.guest import IF_MOVED, RETURN_S, catch_up, present_invitation
-from gossipbook.folder.guest_transport import GuestTransport
+from gossipbook.folder.founding import DEFAULT_MARKET, Founder, found
 from gossipbook.folder.held_store import HeldStore
+from gossipbook.folder.joining import IF_MOVED, RETURN_S, catch_up, present_invitation
 from gossipbook.folder.member_folder import MemberFolder
+from gossipbook.folder.route_transport import RouteTransport
 from gossipbook.folder.saved_address import choose_address
 from gossipbook.genesis import Genesis, Market
 from gossipbook.genesis.member_names import name_key, normalized_name
@@ -123,7 +123,7 @@ async def join_market(
     """
     _check_call("join_market", peer_options, fixed={"store", "transport", "alone", "rejoin"})
     parsed, files = Invitation.parse(invitation), _member_folder(folder, name)
-    transport: TlsTransport = GuestTransport(files, parsed.address)
+    transport: TlsTransport = RouteTransport(files, parsed.address)
     if listen is not None:
         transport = TlsTransport(None if listen is False else listen)
     others = parse_addresses(transport, peer_options.get("bootstrap", ()))

@@ -13,9 +13,9 @@ from gossipbook.cli.commands.peer import run_with_options
 from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_options
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.common.start_failure import report_start_failure
-from gossipbook.folder.guest import IF_MOVED, catch_up, present_invitation
-from gossipbook.folder.guest_transport import GuestTransport
+from gossipbook.folder.joining import IF_MOVED, catch_up, present_invitation
 from gossipbook.folder.member_folder import MemberFolder
+from gossipbook.folder.route_transport import RouteTransport
 from gossipbook.peer.invitation import Invitation
 
 CATCH_UP_S = 60.0
@@ -58,7 +58,7 @@ def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
         key=str(folder.key),
         store=str(folder.store),
         greet=partial(greet, folder=folder),
-        transport=GuestTransport(folder, invitation.address) if is_default else None,
+        transport=RouteTransport(folder, invitation.address) if is_default else None,
     )
 
 

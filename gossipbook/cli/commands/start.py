@@ -18,7 +18,7 @@ from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_
 from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.cli.prompt.commands.invitations import describe_invitation
-from gossipbook.folder.founder import (
+from gossipbook.folder.founding import (
     DEFAULT_MARKET,
     LOT_SIZE,
     MAX_OPEN_ORDERS,

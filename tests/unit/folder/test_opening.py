@@ -14,7 +14,7 @@ from support.programs import run_python
 from support.trio_peers import until
 
 import gossipbook as gb
-from gossipbook.folder import guest, opening
+from gossipbook.folder import joining, opening
 
 KWH = gb.Market("KWH", funds=gb.Funds(quantity=10, cash=500))
 BUY, SELL = (gb.LimitOrder("KWH", side, price=50, quantity=3) for side in ("buy", "sell"))
@@ -193,7 +193,7 @@ async def test_member_follows_a_host_that_has_moved_with_a_new_invitation(monkey
         old = ann.invite()
         bob = await key_of(gb.join_market(old, "bob"))
     with monkeypatch.context() as patch:
-        patch.setattr(guest, "RETURN_S", 0.05)
+        patch.setattr(joining, "RETURN_S", 0.05)
         patch.setattr(opening, "UNLINKED_S", 1)
         for folder in "bob", "newcomer":
             with pytest.raises(gb.Unreachable, match="join with a new invitation"):
@@ -212,7 +212,7 @@ async def test_removed_member_is_told_so_by_the_inviter_or_a_witness(monkeypatch
         await until(lambda: len(ann.membership.members) == 1, "bob is removed")
         with pytest.raises(gb.NotAMember, match="have removed it"):
             await key_of(gb.join_market(invitation, "bob"))
-        monkeypatch.setattr(guest, "RETURN_S", 0.05)
+        monkeypatch.setattr(joining, "RETURN_S", 0.05)
         monkeypatch.setattr("gossipbook.gossip.exclusion.REFUSED_FOR_US", 0)
         with pytest.raises(gb.NotAMember):
             await key_of(gb.join_market(NOWHERE, "bob", bootstrap=[ann.address]))

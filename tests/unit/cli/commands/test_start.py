@@ -17,8 +17,8 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import join, start
 from gossipbook.cli.commands.start import make_market
-from gossipbook.folder import guest
-from gossipbook.folder.founder import COPIED, LOST, doubt_about, found
+from gossipbook.folder import joining
+from gossipbook.folder.founding import COPIED, LOST, doubt_about, found
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.watermark import Watermark
 from gossipbook.transport.join_frames import Waiting, Welcome
@@ -178,8 +178,8 @@ def test_guest_runs_its_peer_with_the_checkpoint_of_the_inviter(ann, monkeypatch
     async def ask_inviter(*_, **__):
         return replies.pop(0)
 
-    monkeypatch.setattr(guest, "ask_inviter", ask_inviter)
-    monkeypatch.setattr(guest, "FIRST_PAUSE_S", 0)
+    monkeypatch.setattr(joining, "ask_inviter", ask_inviter)
+    monkeypatch.setattr(joining, "FIRST_PAUSE_S", 0)
     monkeypatch.setattr(join, "run_with_options", lambda options, **_: started.append(options))
     assert error_of(f"join {INVITATION} --as bob", status=0) == r"waiting: ben\x1b[2J must approve"
     replies.append(Waiting("the first run ended before it had caught up"))

@@ -20,7 +20,7 @@ RESOLVE_S = 2.0
 """How long the inviter's host name may delay a start. It may resolve only while she is online."""
 
 
-class GuestTransport(TlsTransport):
+class RouteTransport(TlsTransport):
     """Listens at the local address that leads to the inviter, or without one at the last address.
     If the last port is taken, it takes any. If it cannot listen at all, it only dials.
     """

@@ -7,8 +7,8 @@ import trio
 from support.scenario import GENESIS
 from support.trio_peers import keypair
 
-from gossipbook.folder.guest_transport import GuestTransport
 from gossipbook.folder.member_folder import MemberFolder
+from gossipbook.folder.route_transport import RouteTransport
 from gossipbook.transport.address import HostPort, parse
 
 pytestmark = pytest.mark.trio
@@ -20,7 +20,7 @@ def folder(tmp_path):
 
 
 async def address_of(folder, inviter="127.0.0.1"):
-    async with GuestTransport(folder, HostPort(inviter, 1)).open(GENESIS, keypair(0)) as endpoint:
+    async with RouteTransport(folder, HostPort(inviter, 1)).open(GENESIS, keypair(0)) as endpoint:
         return endpoint.address and parse(endpoint.address.decode())
 
 
