@@ -54,6 +54,7 @@ from gossipbook.errors import WriteRolledBack as WriteRolledBack
 from gossipbook.errors import WriteUndecided as WriteUndecided
 from gossipbook.errors import WrongNetwork as WrongNetwork
 from gossipbook.folder.opening import join_market as join_market
+from gossipbook.folder.opening import open_folder as open_folder
 from gossipbook.folder.opening import start_market as start_market
 from gossipbook.genesis import HALTED as HALTED
 from gossipbook.genesis import Continued as Continued

@@ -1,9 +1,12 @@
 """Member folders: a market that is started, joined and resumed from one folder per member.
 
-Modules, in reading order::
+Founding and joining only create a folder. From then on, every folder is resumed in the same way,
+and its member's role follows from the present membership. Modules, in reading order::
 
     the public API             opening.py
-    the two kinds of member    founding.py, joining.py, route_transport.py
-    the files                  member_folder.py, saved_address.py
-    an out-of-date store       watermark.py, held_store.py
+    creating a folder          founding.py, joining.py
+    running its peer           resuming.py, readiness.py, held_store.py
+    an out-of-date store       watermark.py, recovery_advice.py
+    where the peer listens     saved_address.py, route_transport.py
+    the files                  member_folder.py
 """

@@ -1,17 +1,21 @@
 """The folder that holds one member's key, network file and store.
 
 It is filled in place, since it may be a link or a mount point. Each file appears atomically, so an
-interrupted first start can be completed by the next.
+interrupted first start can be completed by the next. Whatever syncs a file runs through
+``in_thread``, so that a slow disk does not stall the event loop.
 """
 
 import logging
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar, TypeVarTuple
+
+import trio
 
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis.member_names import name_key, normalized_name
@@ -19,6 +23,9 @@ from gossipbook.identity import Keypair
 from gossipbook.storage.environment import explain
 from gossipbook.storage.sqlite.files import absolute, lock, unlock
 from gossipbook.util.disk import sync_descriptor, sync_folder
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
 
 _BEFORE_KEY = (".gitignore", "me.db.lock", "me.key.new", "founding")
 """The files that a first start writes before the key."""
@@ -75,12 +82,12 @@ class MemberFolder:
 
     @property
     def address(self) -> Path:
-        """The address of a founder's latest start, at which the guests look for it."""
+        """The address at which the member last chose to listen; the others look for it there."""
         return self.path / "address"
 
     @property
     def guest_address(self) -> Path:
-        """The address at which a guest last listened by default."""
+        """The address at which a member that joined last listened by default."""
         return self.path / "guest-address"
 
     @property
@@ -106,15 +113,44 @@ class MemberFolder:
         except UsageError as error:
             raise UsageError(f"{error}. It is the folder's name; pass another as name=") from None
 
+    def require_complete(self) -> None:
+        """Raise UsageError unless this is the folder of a member. Nothing is created."""
+        if not self.key.exists():
+            self._require_no_lost_key(None)
+            problem = "is not a member's folder" if self.path.exists() else "does not exist"
+            raise UsageError(
+                f"{self.path} {problem}; check the path, or create it with start_market or "
+                "join_market"
+            )
+        self.require_not_founding()
+        if not self.network.exists():
+            raise UsageError(self.describe_missing_network())
+
+    def require_not_founding(self) -> None:
+        if self.founding.exists():
+            raise UsageError(
+                f"{self.path} is left from an attempt to start a market; complete that with "
+                "`gossipbook start` (start_market), or use another name or directory"
+            )
+
+    def describe_missing_network(self) -> str:
+        if self.store.exists():
+            return f"the network file {self.network} is missing; copy it from any member's folder"
+        return (
+            f"{self.path} is left from an attempt to join a market; complete that with "
+            "`gossipbook join` (join_market), or use another name or directory"
+        )
+
     @contextmanager
-    def preparing(self, *, if_key_is_lost: str) -> Iterator[None]:
+    def preparing(self, name: str | None) -> Iterator[None]:
         """Create the folder if necessary, and lock it against other peers. If the block leaves it
         without a key, remove what was created. Raises UsageError and StoreError.
         """
         with self.explaining_errors():
             existed = self.path.exists()
             if not self.key.exists():
-                self._require_unused(if_key_is_lost)
+                self._require_no_lost_key(name)
+                self._require_unused()
                 self._create()
             lock_file = lock(absolute(self.store))
             try:
@@ -122,10 +158,19 @@ class MemberFolder:
             finally:
                 unlock(lock_file)
                 if not self.key.exists():
-                    for name in _BEFORE_KEY:
-                        (self.path / name).unlink(missing_ok=True)
+                    for file in _BEFORE_KEY:
+                        (self.path / file).unlink(missing_ok=True)
                     if not existed:
                         self.path.rmdir()
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Keep other peers from opening the folder. Raises StoreError if one has it open."""
+        lock_file = lock(absolute(self.store))
+        try:
+            yield
+        finally:
+            unlock(lock_file)
 
     @contextmanager
     def explaining_errors(self) -> Iterator[None]:
@@ -138,6 +183,7 @@ class MemberFolder:
     def load_or_create_key(self) -> Keypair:
         """Return the member's key. Call it inside ``preparing``."""
         if not self.key.exists():
+            sync_folder(self.path.parent)
             new = self.path / "me.key.new"
             new.unlink(missing_ok=True)
             Keypair.generate().save(new)
@@ -150,7 +196,16 @@ class MemberFolder:
             sync_folder(self.path)
         return Keypair.load(self.key)
 
-    def _require_unused(self, if_key_is_lost: str) -> None:
+    def _require_no_lost_key(self, name: str | None) -> None:
+        """Raise UsageError if this path, which has no key, has a member's other files."""
+        if self.store.exists() or self.network.exists():
+            raise UsageError(
+                f"the key {self.key} is missing; restore it. If it is lost, ask a witness for "
+                f"`invite {name or self.path.name} lost-key`, and join with a new folder. If you "
+                "were the only witness, the members can go on with `gossipbook continue`"
+            )
+
+    def _require_unused(self) -> None:
         """Raise UsageError unless this path, which has no key, can become a member's folder."""
         path = self.path
         if sys.platform == "win32" and _WINDOWS_DEVICE.fullmatch(path.name):
@@ -158,10 +213,6 @@ class MemberFolder:
         if path.is_symlink() and not path.exists():
             raise UsageError(
                 f"{path} is a link to {path.readlink()}, which does not exist; mount or create that"
-            )
-        if self.store.exists() or self.network.exists():
-            raise UsageError(
-                f"the key {self.key} is missing; restore it. If it is lost, {if_key_is_lost}"
             )
         others = {file.name for file in path.glob("*")}.difference(_BEFORE_KEY)
         if path.is_file() or not all(map(_OF_THE_SYSTEM.fullmatch, others)):
@@ -172,7 +223,6 @@ class MemberFolder:
     def _create(self) -> None:
         """Create the folder, private to this user and ignored by git, since it will hold a key."""
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        sync_folder(self.path.parent)
         (self.path / ".gitignore").write_text("*\n")
         try:
             self.path.chmod(0o700)
@@ -183,6 +233,11 @@ class MemberFolder:
                 self.path,
                 error.strerror,
             )
+
+
+async def in_thread(function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    """Run a blocking call to its end. It does not queue behind the program's own threads."""
+    return await trio.to_thread.run_sync(function, *arguments, limiter=trio.CapacityLimiter(1))
 
 
 def write_atomically(path: Path, text: str) -> None:

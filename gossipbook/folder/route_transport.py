@@ -1,6 +1,5 @@
-"""A guest's default transport, which listens so that the members stay linked without the inviter.
-
-It keeps its port, since that is where the others look for it after a restart.
+"""The default transport of a member that joined, which listens so that the members stay linked
+without the inviter. It keeps its port, since that is where the others look for it after a restart.
 """
 
 import socket
@@ -10,10 +9,9 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import trio
 
 from gossipbook.errors import UsageError
-from gossipbook.folder.member_folder import MemberFolder, write_atomically
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair
-from gossipbook.transport.address import HostPort, host_of, parse
+from gossipbook.transport.address import HostPort, host_of
 from gossipbook.transport.tls import TlsEndpoint, TlsTransport
 
 RESOLVE_S = 2.0
@@ -21,31 +19,30 @@ RESOLVE_S = 2.0
 
 
 class RouteTransport(TlsTransport):
-    """Listens at the local address that leads to the inviter, or without one at the last address.
-    If the last port is taken, it takes any. If it cannot listen at all, it only dials.
+    """Listens at the local address that leads to another peer, or else at the last address. With
+    ``prefers_last``, the order is reversed. If the last port is taken, it takes any. If it cannot
+    listen at all, it only dials.
     """
 
-    def __init__(self, folder: MemberFolder, inviter: HostPort) -> None:
+    def __init__(
+        self, *, towards: HostPort | None, last: HostPort | None, prefers_last: bool = False
+    ) -> None:
         super().__init__()
-        self._file = folder.guest_address
-        self._inviter = inviter
+        self._towards = towards
+        self._last = last or HostPort("", 0)
+        self._prefers_last = prefers_last
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, keypair: Keypair) -> AsyncIterator[TlsEndpoint]:
-        last = HostPort("", 0)
-        with suppress(OSError, ValueError):
-            last = parse(self._file.read_text("utf-8").strip())
-        host = await _local_host_towards(self._inviter) or last.host
-        choices = [HostPort(host, last.port), HostPort(host, 0)] if host else []
+        route = None if self._towards is None else await _local_host_towards(self._towards)
+        hosts = [self._last.host, route] if self._prefers_last else [route, self._last.host]
+        choices = [HostPort(host, port) for host in hosts if host for port in (self._last.port, 0)]
         async with AsyncExitStack() as stack:
             for choice in *choices, None:
                 self.listen = choice
                 with suppress(UsageError):
                     endpoint = await stack.enter_async_context(super().open(genesis, keypair))
                     break
-            if endpoint.address is not None:
-                with suppress(OSError):  # a full disk must not stop the peer
-                    write_atomically(self._file, f"{endpoint.address.decode()}\n")
             yield endpoint
 
 

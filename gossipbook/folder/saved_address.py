@@ -1,44 +1,99 @@
-"""A founder's address, which her folder remembers so that members find her after a restart.
+"""A member's address, which its folder remembers so that the others find it after a restart.
 
-The file has the listening address, followed by the advertised one if there is one.
+The file ``address`` has a listening address that was chosen, followed by the advertised one if
+there is one. Without that file, ``guest-address`` has the one that a ``RouteTransport`` has found.
 """
 
 import socket
 from contextlib import suppress
+from enum import Enum, auto
+from pathlib import Path
+from typing import Literal
 
 from gossipbook.errors import UsageError
 from gossipbook.folder.member_folder import MemberFolder, write_atomically
+from gossipbook.folder.route_transport import RouteTransport
 from gossipbook.transport.address import HostPort, parse
 from gossipbook.transport.tls import TlsTransport
 
 DEFAULTS = [HostPort("0.0.0.0", port) for port in range(7000, 7020)]  # macOS itself uses the first
 
 
-def choose_address(
-    folder: MemberFolder, *, listen: str | None, advertise: str | None
-) -> tuple[str, str | None]:
-    """Return the addresses to listen at and to advertise. Without ``listen``, they default to those
-    of the last start. Port 0 becomes the last start's port if that is free. Raises UsageError.
+class Default(Enum):
+    """Where a peer listens if neither its caller nor its folder has an address."""
+
+    ALL_ADDRESSES = auto()
+    ROUTE = auto()
+    """At the address that leads to the inviter. It even overrides the folder of a member that was
+    never the sole witness, whom nobody depends on.
     """
-    if listen is None:
-        saved, advertised = _load(folder)
-        return str(saved or next(filter(_is_free, DEFAULTS), DEFAULTS[0])), advertise or advertised
-    host, port = parse(listen, port_zero=True)
-    with suppress(UsageError):
-        saved, _ = _load(folder)
-        if saved and not port and _is_free(HostPort(host, saved.port)):
-            port = saved.port
-    return str(HostPort(host, port)), advertise
+    NOWHERE = auto()
+
+
+def choose_transport(
+    folder: MemberFolder,
+    *,
+    listen: str | Literal[False] | None,
+    advertise: str | None,
+    default: Default,
+    towards: HostPort | None = None,
+    has_hosted: bool = True,
+) -> TlsTransport:
+    """Return a member's transport. Without ``listen``, its addresses are those of the last start.
+    Port 0 becomes the last start's port if that is free. Raises UsageError.
+
+    ``towards`` is the address of another peer. ``has_hosted`` means that the member is or was the
+    sole witness.
+    """
+    if listen is False:
+        return TlsTransport()
+    if listen is not None:
+        return TlsTransport(str(_with_last_port(folder, listen)), advertise=advertise)
+    found = _load_found(folder)
+    if default is Default.ROUTE and not has_hosted:
+        return RouteTransport(towards=towards, last=found)
+    chosen, advertised = _load_chosen(folder)
+    if chosen is not None:
+        return TlsTransport(str(chosen), advertise=advertise or advertised)
+    if advertise is None and (found or default is Default.ROUTE):
+        return RouteTransport(towards=towards, last=found, prefers_last=True)
+    if default is Default.NOWHERE:
+        return TlsTransport()
+    address = found or next(filter(_is_free, DEFAULTS), DEFAULTS[0])
+    return TlsTransport(str(address), advertise=advertise)
 
 
 def save_address(folder: MemberFolder, transport: TlsTransport, peer_address: str | None) -> None:
     """Record the addresses of a peer that listens, with the port that the system has chosen."""
-    text = f"{transport.listen} {transport.advertise}" if transport.advertise else peer_address
+    if peer_address is None:
+        return
     with suppress(OSError):  # a full disk must not stop the peer
-        write_atomically(folder.address, f"{text}\n")
+        if isinstance(transport, RouteTransport):
+            _write_if_changed(folder.guest_address, peer_address)
+            folder.address.unlink(missing_ok=True)
+        elif transport.advertise:
+            _write_if_changed(folder.address, f"{transport.listen} {transport.advertise}")
+        else:
+            _write_if_changed(folder.address, peer_address)
 
 
-def _load(folder: MemberFolder) -> tuple[HostPort | None, str | None]:
+def _write_if_changed(file: Path, line: str) -> None:
+    with suppress(FileNotFoundError, ValueError):
+        if file.read_text("utf-8").strip() == line:
+            return
+    write_atomically(file, f"{line}\n")
+
+
+def _with_last_port(folder: MemberFolder, listen: str) -> HostPort:
+    address = parse(listen, port_zero=True)
+    with suppress(UsageError):
+        last = _load_chosen(folder)[0] or _load_found(folder)
+        if last and not address.port and _is_free(HostPort(address.host, last.port)):
+            return HostPort(address.host, last.port)
+    return address
+
+
+def _load_chosen(folder: MemberFolder) -> tuple[HostPort | None, str | None]:
     try:
         listen, _, advertise = folder.address.read_text("utf-8").strip().partition(" ")
         return parse(listen, port_zero=True), str(parse(advertise)) if advertise else None
@@ -47,7 +102,15 @@ def _load(folder: MemberFolder) -> tuple[HostPort | None, str | None]:
             return parse(f"0.0.0.0:{int(folder.port.read_text())}"), None
         return None, None
     except (OSError, ValueError) as error:
-        raise UsageError(f"{folder.address} cannot be read ({error}); give --listen") from None
+        raise UsageError(
+            f"{folder.address} cannot be read ({error}); give --listen (listen=)"
+        ) from None
+
+
+def _load_found(folder: MemberFolder) -> HostPort | None:
+    with suppress(OSError, ValueError):
+        return parse(folder.guest_address.read_text("utf-8").strip())
+    return None
 
 
 def _is_free(address: HostPort) -> bool:

@@ -1,9 +1,11 @@
-"""The watermark: what a founder's folder remembers about its store, outside the store.
+"""The watermark: what a folder remembers about its store, outside the store.
 
-A founder must be able to sign while no member is online, so her start skips the double-sign check.
-That is safe only if her store is the one that she last ran with. The watermark shows that by the
+A sole witness must be able to sign while no member is online, so it skips the double-sign check.
+That is safe only if its store is the one that it last ran with. The watermark shows that by the
 times of key, store and its own file, which copying alters, and by the latest seal. It also has the
-length of her log, so that a member with an old copy of it cannot end her recovery early.
+length of the member's log, so that a peer with an old copy of that cannot end a recovery early.
+
+A folder has a watermark from the first time that its member is the sole witness.
 """
 
 import json
@@ -12,12 +14,19 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 
-from gossipbook.folder.member_folder import MemberFolder, write_atomically
+from gossipbook.errors import StoreError
+from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PeerId
 from gossipbook.peer.peer import Peer
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import NEVER, StoredState
+from gossipbook.signing.first_state import FolderEvidence, FolderState
+from gossipbook.storage.offline_peer import StoredPeer
 
 UPDATE_S = 1.0
 WRITE_NS = 5_000_000_000
@@ -33,7 +42,7 @@ class Watermark:
     store_times: str | None = None
     """The times of the stopped store; None while its peer runs, and after a crash."""
     log_length: int = 0
-    """The length of the founder's log when she was last linked to a member."""
+    """The length of the member's log when it was last linked to another."""
     seal_number: int = 0
     """The latest seal. After a crash, only this tells the store from an earlier copy."""
 
@@ -55,7 +64,7 @@ class Watermark:
         write_atomically(folder.watermark, json.dumps(fields) + "\n")
 
     def matches(self, folder: MemberFolder, stored: StoredState) -> bool:
-        """Return whether the files are the ones with which the founder last ran."""
+        """Return whether the files are the ones with which the member last ran."""
         if self.key_times != _times_of(folder.key):
             return False
         if self.store_times is not None:
@@ -65,56 +74,153 @@ class Watermark:
         return max([pruned, *numbers]) >= self.seal_number
 
 
+# ---------------------------------------------------------------- before a start
+
+
+def examine(
+    folder: MemberFolder, genesis: Genesis, key: PeerId, stored: StoredPeer | None
+) -> FolderEvidence:
+    """Return what a locked folder shows about its store, which is None if it is unreadable. A doubt
+    is recorded, so that it lasts until the peer has recovered.
+    """
+    exists, watermark = folder.watermark.exists(), Watermark.read(folder)
+    if not (exists or genesis.witnesses == (key,) or is_stored_sole_witness(stored)):
+        return FolderEvidence(FolderState.UNMARKED)
+    state = _state_of(folder, watermark, None if stored is None else stored.loaded)
+    if exists and state in (FolderState.COPIED, FolderState.LOST):
+        replace(watermark, key_times=None).write(folder)
+    return FolderEvidence(state, watermark.log_length)
+
+
+def _state_of(
+    folder: MemberFolder, watermark: Watermark, stored: StoredState | None
+) -> FolderState:
+    if stored is None or stored.own_suspect or stored.own_length < watermark.log_length:
+        return FolderState.LOST
+    matches = watermark.matches(folder, stored)
+    if stored.votes_from == NEVER:  # which only a witness recovers from
+        return FolderState.UNMARKED if matches else FolderState.LOST
+    return FolderState.UNTOUCHED if matches else FolderState.COPIED
+
+
+def is_stored_sole_witness(stored: StoredPeer | None) -> bool:
+    """Return whether a store shows its key as the sole witness, and has a record of its votes.
+    Testing the latter first spares a plain member the replay of its store.
+    """
+    if stored is None or stored.loaded.votes_from == NEVER:
+        return False
+    return is_sole_witness(stored.replica, stored.peer_id)
+
+
+def is_sole_witness(replica: Replica, key: PeerId) -> bool:
+    return replica.sealed.membership.witnesses == (key,)
+
+
+# ---------------------------------------------------------------- starts and stops
+
+
 def mark_new(folder: MemberFolder) -> None:
     """Write the watermark of a folder that has just been founded."""
     Watermark(_times_of(folder.key), _times_of(folder.store)).write(folder)
 
 
+def mark_running(folder: MemberFolder) -> None:
+    """Record that the store is about to change."""
+    with suppress(OSError):  # a full disk must not stop the peer
+        _set_store_times(folder, None)
+
+
 def mark_stopped(folder: MemberFolder) -> None:
-    """Record the times of the store after its peer has closed it."""
-    with suppress(OSError):  # the next start then takes this stop for a crash
-        replace(Watermark.read(folder), store_times=_times_of(folder.store)).write(folder)
+    """Record the times of the store after its peer has closed it, unless another has opened it."""
+    with suppress(OSError, StoreError), folder.locked():  # else the stop counts as a crash
+        _set_store_times(folder, _times_of(folder.store))
+
+
+def _set_store_times(folder: MemberFolder, times: str | None) -> None:
+    if folder.watermark.exists():
+        replace(Watermark.read(folder), store_times=times).write(folder)
+
+
+# ---------------------------------------------------------------- while the peer runs
+
+
+class _Progress(NamedTuple):
+    """What a running peer has to record."""
+
+    is_sole_witness: bool
+    has_lost_votes: bool
+    is_log_complete: bool
+    log_length: int | None
+    """None unless a member was linked, which may hold the log."""
+    seal_number: int
+
+    @classmethod
+    def of(cls, peer: Peer, *, was_linked: bool) -> "_Progress":
+        protocol, replica, key = peer.running, peer.replica, peer.peer_id
+        is_witness = key in replica.sealed.membership.witnesses
+        has_votes = protocol.consensus.voting.votes_from != NEVER
+        return cls(
+            is_sole_witness=is_sole_witness(replica, key),
+            has_lost_votes=is_witness and not has_votes,
+            is_log_complete=protocol.own.is_recovered and (has_votes or peer.caught_up),
+            log_length=replica.head(key).length if was_linked else None,
+            seal_number=replica.sealed.number,
+        )
 
 
 @asynccontextmanager
 async def keep_watermark(peer: Peer, folder: MemberFolder) -> AsyncIterator[None]:
-    """Keep the watermark up to date while the peer runs. It confirms the store once the peer can
-    sign and vote: from the start, or after its recovery.
+    """Keep the watermark up to date while the peer runs, and create it if the peer is or becomes
+    the sole witness. It confirms the store once the peer has its log and its votes.
     """
     was_linked = False
 
-    def update() -> None:
-        old = Watermark.read(folder)
-        new = replace(old, store_times=None)
-        protocol = peer.running
-        if protocol.own.is_recovered and protocol.consensus.voting.votes_from != NEVER:
-            length = peer.replica.head(peer.peer_id).length if was_linked else old.log_length
-            new = Watermark(_times_of(folder.key), None, length, peer.replica.sealed.number)
-        if new != old:
-            with suppress(OSError):  # a full disk must not stop the peer; the next update retries
-                new.write(folder)
+    def progress() -> _Progress:
+        return _Progress.of(peer, was_linked=was_linked or bool(peer.peers()))
 
     async def keep_updating() -> None:
         nonlocal was_linked
+        recorded = None
         while True:
-            was_linked = bool(peer.peers())
+            latest, was_linked = progress(), bool(peer.peers())
+            if latest != recorded and await in_thread(_record, folder, latest):
+                recorded = latest
             await trio.sleep(UPDATE_S)
-            was_linked |= bool(peer.peers())
-            update()
 
-    update()
-    failure: BaseException | None = None
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(keep_updating)
-        try:
-            yield
-        except BaseException as error:  # raised below, outside the nursery, which would wrap it
-            failure = error
-        nursery.cancel_scope.cancel()
-    was_linked |= bool(peer.peers())
-    update()
-    if failure is not None:
-        raise failure
+    try:
+        failure: BaseException | None = None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(keep_updating)
+            try:
+                yield
+            except BaseException as error:  # raised below: the nursery would wrap it
+                failure = error
+            nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure
+    finally:
+        with trio.CancelScope(shield=True):
+            await in_thread(_record, folder, progress())
+
+
+def _record(folder: MemberFolder, progress: _Progress) -> bool:
+    """Update the file. Return False if that fails: a full disk must not stop the peer."""
+    with suppress(OSError):
+        if progress.is_sole_witness or folder.watermark.exists():
+            old = Watermark.read(folder)
+            if (new := _updated(old, progress, _times_of(folder.key))) != old:
+                new.write(folder)
+        return True
+    return False
+
+
+def _updated(old: Watermark, progress: _Progress, key_times: str) -> Watermark:
+    if progress.has_lost_votes:
+        return replace(old, key_times=None, store_times=None)
+    if not progress.is_log_complete:
+        return replace(old, store_times=None)
+    length = old.log_length if progress.log_length is None else progress.log_length
+    return Watermark(key_times, None, length, progress.seal_number)
 
 
 def _times_of(path: Path) -> str:

@@ -35,6 +35,7 @@ from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import MemberChange
 from gossipbook.replica.names.roster import RosterProposal
 from gossipbook.replica.trade_sums import TradeTotals
+from gossipbook.signing.first_state import FirstState
 
 # ---------------------------------------------------------------- seals, time and links
 
@@ -55,6 +56,11 @@ def sealed_genesis(peer: PeerView) -> Genesis:
 def local_time(peer: PeerView) -> datetime:
     """Return the time as ``Peer.now`` does, but also for a closed or stored peer."""
     return peer._driver.local_time() if isinstance(peer, Peer) else time_at(peer._local_ms())
+
+
+def has_started_alone(peer: Peer) -> bool:
+    """Return whether the peer's caller or folder has vouched for its store."""
+    return peer.running.first_state is FirstState.ALONE
 
 
 def lacks_quorum(peer: PeerView) -> bool:

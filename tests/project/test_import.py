@@ -72,7 +72,7 @@ def test_heavy_modules_are_imported_lazily(statements: str, expected: set[str]) 
 def test_running_peer_imports_nothing() -> None:
     """An import would block the event loop, and fail if no file descriptor is left."""
     in_memory = ["Link", "MemoryNetwork", "MemoryTransport", "open_peers", "sim"]
-    in_folder = ["join_market", "start_market"]
+    in_folder = ["join_market", "open_folder", "start_market"]
     assert output_of(TRADING, *in_memory, *in_folder, "continue_network", "last_word") == set()
 
 

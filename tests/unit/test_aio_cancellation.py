@@ -36,7 +36,8 @@ every_way = pytest.mark.parametrize("way", repeated(WAYS_IN_CI + OTHER_WAYS, in_
 
 
 def test_every_awaitable_of_the_module_is_covered():
-    functions = {"join_market", "open_peer", "open_peers", "start_market", "wait_until_equal"}
+    functions = {"open_peer", "open_peers", "wait_until_equal"}
+    functions |= {"join_market", "open_folder", "start_market"}
     assert set(aio.__all__) == {*functions, "Peer", "Subscription"}
     assert METHODS.keys() - CALLS == {"subscribe", "events", "wait_until_closed"}
     awaited = inspect.getmembers(aio.Subscription, inspect.iscoroutinefunction)

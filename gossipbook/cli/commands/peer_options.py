@@ -37,7 +37,9 @@ _OPTIONS = (
     ),
     click.option("--no-relay", is_flag=True, help="Do not relay tunnels between other witnesses."),
     click.option(
-        "--alone", is_flag=True, help="Skip the double-sign check; for a new network only."
+        "--alone",
+        is_flag=True,
+        help="Skip the double-sign check; for a new network, or a sole witness's moved folder.",
     ),
     click.option(
         "--rejoin",

@@ -14,7 +14,7 @@ from gossipbook.folder.member_folder import MemberFolder
 
 def fill(path):
     folder = MemberFolder.find(path)
-    with folder.preparing(if_key_is_lost=""):
+    with folder.preparing(None):
         return folder.load_or_create_key().peer_id
 
 
@@ -25,7 +25,7 @@ def test_link_to_an_empty_volume_is_filled_in_place_and_made_private(tmp_path):
         fill(link)
     (disk / "lost+found").mkdir(parents=True)
     disk.chmod(0o755)
-    with pytest.raises(KeyError), MemberFolder(link).preparing(if_key_is_lost=""):
+    with pytest.raises(KeyError), MemberFolder(link).preparing(None):
         raise KeyError
     assert os.listdir(link) == ["lost+found"]
     assert fill(link) == gb.Keypair.load(disk / "me.key").peer_id

@@ -1,4 +1,4 @@
-"""``start_market``, ``join_market`` and invitations, over TLS on the loopback interface."""
+"""The functions that open a member's folder, and invitations, over TLS on loopback."""
 
 import asyncio
 import os
@@ -14,17 +14,12 @@ from support.programs import run_python
 from support.trio_peers import until
 
 import gossipbook as gb
-from gossipbook.folder import joining, opening
+from gossipbook.folder import readiness
 
 KWH = gb.Market("KWH", funds=gb.Funds(quantity=10, cash=500))
 BUY, SELL = (gb.LimitOrder("KWH", side, price=50, quantity=3) for side in ("buy", "sell"))
 HERE = "127.0.0.1:0"
 NOWHERE = f"127.0.0.1:1/{'a' * 32}"
-
-
-@pytest.fixture(autouse=True)
-def in_empty_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def start(folder="ann", market=KWH, listen=HERE, **options):
@@ -69,6 +64,8 @@ def test_asyncio_program_starts_invites_revokes_and_joins():
                 await ann.revoke(invitation)
             with pytest.raises(gb.UsageError, match="revoked"):
                 await key_of(aio.join_market(invitation, "eve"))
+        async with aio.open_folder("bob") as bob:
+            assert len(await bob.orders()) == 1
         with pytest.raises(gb.UsageError, match=r"use gossipbook\.aio\.start_market"):
             await key_of(start())
 
@@ -145,9 +142,14 @@ def test_no_extra_is_needed(tmp_path):
         (lambda: gb.join_market("bob", NOWHERE), "incomplete"),
         (lambda: gb.join_market(NOWHERE.encode(), "bob"), "got bytes"),
         (lambda: gb.join_market(NOWHERE, "my bot"), "pass another as name="),
-        (lambda: gb.join_market(NOWHERE, "bob", alone=True), "takes no alone="),
+        (lambda: gb.join_market(NOWHERE, "bob", alone=True), "for the folder of a sole witness"),
         (lambda: gb.join_market(NOWHERE, "bob", bootstrap="a:1"), "give a list"),
         (lambda: gb.join_market(NOWHERE, "bob", bootstrap=[NOWHERE]), "only its HOST:PORT"),
+        (lambda: gb.open_folder("bob"), "bob does not exist"),
+        (lambda: gb.open_folder("."), "is not a member's folder"),
+        (lambda: gb.open_folder(None), "pass a path"),
+        (lambda: gb.open_folder("bob", listen="nonsense"), "not HOST:PORT"),
+        (lambda: gb.open_folder("bob", name="bob"), "takes no name="),
     ],
 )
 async def test_invalid_call_creates_nothing(call, error):
@@ -156,14 +158,34 @@ async def test_invalid_call_creates_nothing(call, error):
     assert not os.listdir() and NOWHERE[-12:] not in str(raised.value)
 
 
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("files", "error"),
+    [
+        (["me.key", "founding"], "attempt to start a market; complete that"),
+        (["me.key"], "attempt to join a market; complete that"),
+        (["me.key", "me.db"], "copy it from any member's folder"),
+        (["market.network", "me.db"], "me.key is missing; restore it"),
+    ],
+)
+async def test_incomplete_folder_is_explained_and_left_as_it_is(files, error):
+    os.mkdir("bob")
+    for file in files:
+        Path("bob", file).touch()
+    with pytest.raises(gb.UsageError, match=error):
+        await key_of(gb.open_folder("bob"))
+    assert sorted(os.listdir("bob")) == sorted(files)
+
+
 @pytest.mark.long
 @pytest.mark.trio
 async def test_failed_starts_leave_the_folder_usable():
     with pytest.raises(KeyError):
         async with start() as ann:
             watermark = Path("ann/watermark").read_text()
-            with pytest.raises(gb.StoreError, match="in use"):
-                await key_of(start())
+            for call in start(), gb.open_folder("ann"), gb.join_market(ann.invite(), "ann"):
+                with pytest.raises(gb.StoreError, match="in use"):
+                    await key_of(call)
             assert Path("ann/watermark").read_text() == watermark
             with pytest.raises(gb.UsageError, match="cannot listen"):
                 await key_of(start("eve", listen=ann.address))
@@ -193,8 +215,8 @@ async def test_member_follows_a_host_that_has_moved_with_a_new_invitation(monkey
         old = ann.invite()
         bob = await key_of(gb.join_market(old, "bob"))
     with monkeypatch.context() as patch:
-        patch.setattr(joining, "RETURN_S", 0.05)
-        patch.setattr(opening, "UNLINKED_S", 1)
+        patch.setattr(readiness, "LINK_S", 0.05)
+        patch.setattr(readiness, "UNLINKED_S", 1)
         for folder in "bob", "newcomer":
             with pytest.raises(gb.Unreachable, match="join with a new invitation"):
                 await key_of(gb.join_market(old, folder))
@@ -212,7 +234,7 @@ async def test_removed_member_is_told_so_by_the_inviter_or_a_witness(monkeypatch
         await until(lambda: len(ann.membership.members) == 1, "bob is removed")
         with pytest.raises(gb.NotAMember, match="have removed it"):
             await key_of(gb.join_market(invitation, "bob"))
-        monkeypatch.setattr(joining, "RETURN_S", 0.05)
+        monkeypatch.setattr(readiness, "LINK_S", 0.05)
         monkeypatch.setattr("gossipbook.gossip.exclusion.REFUSED_FOR_US", 0)
         with pytest.raises(gb.NotAMember):
             await key_of(gb.join_market(NOWHERE, "bob", bootstrap=[ann.address]))

@@ -8,7 +8,7 @@ from support.scenario import GENESIS
 from support.trio_peers import keypair
 
 from gossipbook.folder.member_folder import MemberFolder
-from gossipbook.folder.route_transport import RouteTransport
+from gossipbook.folder.saved_address import Default, choose_transport, save_address
 from gossipbook.transport.address import HostPort, parse
 
 pytestmark = pytest.mark.trio
@@ -19,9 +19,19 @@ def folder(tmp_path):
     return MemberFolder(tmp_path)
 
 
-async def address_of(folder, inviter="127.0.0.1"):
-    async with RouteTransport(folder, HostPort(inviter, 1)).open(GENESIS, keypair(0)) as endpoint:
-        return endpoint.address and parse(endpoint.address.decode())
+async def address_of(folder, inviter="127.0.0.1", *, has_hosted=False):
+    transport = choose_transport(
+        folder,
+        listen=None,
+        advertise=None,
+        default=Default.ROUTE,
+        towards=HostPort(inviter, 1),
+        has_hosted=has_hosted,
+    )
+    async with transport.open(GENESIS, keypair(0)) as endpoint:
+        address = endpoint.address and endpoint.address.decode()
+        save_address(folder, transport, address)
+        return address and parse(address)
 
 
 async def test_port_is_kept_until_it_is_taken(folder):
@@ -36,6 +46,19 @@ async def test_port_is_kept_at_a_new_address(folder):
     first = await address_of(folder)
     folder.guest_address.write_text(f"127.0.0.2:{first.port}")
     assert await address_of(folder) == first
+
+
+async def test_sole_witness_keeps_his_host_as_long_as_it_exists(folder):
+    first = await address_of(folder)
+    folder.guest_address.write_text(f"127.0.0.2:{first.port}")
+    assert await address_of(folder, has_hosted=True) == ("127.0.0.2", first.port)
+    folder.guest_address.write_text(f"[fe80::1%gone]:{first.port}")
+    assert await address_of(folder, has_hosted=True) == first
+
+
+async def test_default_address_supersedes_one_that_was_chosen_earlier(folder):
+    folder.address.write_text("127.0.0.2:9")
+    assert await address_of(folder) == await address_of(folder, has_hosted=True)
 
 
 async def test_unusable_file_does_not_stop_a_guest(folder):

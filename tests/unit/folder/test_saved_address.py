@@ -1,4 +1,4 @@
-"""The address that a founder's folder remembers."""
+"""The address that a member's folder remembers."""
 
 import socket
 
@@ -6,7 +6,12 @@ import pytest
 
 import gossipbook as gb
 from gossipbook.folder.member_folder import MemberFolder
-from gossipbook.folder.saved_address import choose_address, save_address
+from gossipbook.folder.saved_address import Default, choose_transport, save_address
+
+
+def choose_address(folder, **given):
+    transport = choose_transport(folder, default=Default.ALL_ADDRESSES, **given)
+    return str(transport.listen), transport.advertise and str(transport.advertise)
 
 
 @pytest.mark.parametrize(

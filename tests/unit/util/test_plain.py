@@ -254,6 +254,8 @@ async def folders(call):
         async with call(gb.join_market, invitation, "bob", listen="127.0.0.1:0", name="bob") as bob:
             call.note(sorted(bob.all_names.values()))
         call(ann.revoke, invitation)
+    async with call(gb.open_folder, "bob", listen="127.0.0.1:0") as bob:
+        call.note(sorted(bob.all_names.values()))
 
 
 def studies(call):

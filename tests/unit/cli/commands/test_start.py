@@ -5,22 +5,22 @@ import os
 import shutil
 import subprocess
 import sys
-import time
-from dataclasses import replace
 
 import pytest
 import trio
 from click.testing import CliRunner
 from support.programs import ROOT, run_python
+from unit.folder.markets import handed_over
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands import join, start
+from gossipbook.cli.commands import join
 from gossipbook.cli.commands.start import make_market
 from gossipbook.folder import joining
-from gossipbook.folder.founding import COPIED, LOST, doubt_about, found
+from gossipbook.folder.founding import found
 from gossipbook.folder.member_folder import MemberFolder
-from gossipbook.folder.watermark import Watermark
+from gossipbook.folder.resuming import Member
+from gossipbook.signing.first_state import FolderState
 from gossipbook.transport.join_frames import Waiting, Welcome
 
 INVITATION = f"127.0.0.1:1/{'a' * 32}"
@@ -35,10 +35,6 @@ def ann(tmp_path, monkeypatch):
     return folder
 
 
-def doubt_of(folder):
-    return doubt_about(folder, Watermark.read(folder))
-
-
 def error_of(line, status=2):
     result = CliRunner().invoke(gossipbook, line.split())
     assert result.exit_code == status, result.output
@@ -48,64 +44,14 @@ def error_of(line, status=2):
 def test_founder_is_the_only_member_and_witness_and_her_new_store_is_not_lost(ann, tmp_path):
     genesis, key = gb.Genesis.load(ann.network), gb.Keypair.load(ann.key).peer_id
     assert genesis.witnesses == genesis.members == (key,) and genesis.names == {key: "ann"}
-    assert not doubt_of(ann)
+    assert trio.run(Member.load, ann).evidence.state is FolderState.UNTOUCHED
     assert [*tmp_path.iterdir()] == [ann.path] and ann.path.stat().st_mode & 0o077 == 0
 
 
-@pytest.mark.parametrize("content", [None, b"", b"not a database" * 100])
-def test_missing_empty_or_corrupt_store_is_lost(ann, content):
-    ann.store.unlink()
-    if content is not None:
-        ann.store.write_bytes(content)
-    assert doubt_of(ann) == LOST
-    assert "--alone could fork your log" in error_of("start --as ann --alone")
-
-
-def test_store_from_a_backup_counts_as_lost(ann):
+def test_alone_is_refused_with_a_store_from_a_backup(ann):
     error_of("backup ann/me.db copy", status=0)
     shutil.copy("copy/me.db", ann.store)
-    assert doubt_of(ann) == LOST
-
-
-def test_after_a_crash_the_store_must_have_reached_the_watermark(ann):
-    running = replace(Watermark.read(ann), store_times=None)
-    for bounds, doubt in ({}, ()), ({"seal_number": 1}, COPIED), ({"log_length": 1}, LOST):
-        replace(running, **bounds).write(ann)
-        assert doubt_of(ann) == doubt
-
-
-def test_restored_watermark_confirms_nothing_but_keeps_its_bounds(ann):
-    replace(Watermark.read(ann), seal_number=7).write(ann)
-    fields = json.loads(ann.watermark.read_text())
-    ann.watermark.write_text(json.dumps(fields | {"written_ns": fields["written_ns"] - 10**10}))
-    assert doubt_of(ann) == COPIED and Watermark.read(ann).seal_number == 7
-
-
-@pytest.mark.parametrize("content", ["", "[]", '{"written_ns": 0, "log_length": "x"}', "\xff"])
-def test_corrupt_watermark_confirms_nothing(ann, content):
-    ann.watermark.write_text(content, "latin-1")
-    assert doubt_of(ann) == COPIED
-
-
-@pytest.mark.parametrize("restored", ["nothing", "folder", "store", "key"])
-def test_double_sign_check_is_skipped_only_with_the_files_of_the_last_run(
-    ann, monkeypatch, restored
-):
-    started = []
-    monkeypatch.setattr(
-        start, "run_with_options", lambda _, open_peer, **__: started.append(open_peer.__self__)
-    )
-    shutil.copytree("ann", "copy")
-    time.sleep(0.02)  # file times advance in ticks of up to 10 ms
-    if restored == "folder":
-        shutil.rmtree("ann")
-        shutil.copytree("copy", "ann")
-    elif restored != "nothing":
-        shutil.copy2(f"copy/{getattr(ann, restored).name}", "ann")
-    for _ in "first start", "next start, though no member has confirmed the log":
-        error_of("start --as ann --listen 127.0.0.1:0", status=0)
-    is_intact = restored == "nothing"
-    assert [(run.alone, run.rejoin) for run in started] == [(is_intact, not is_intact)] * 2
+    assert "could fork your log" in error_of("start --as ann --listen 127.0.0.1:0 --alone")
 
 
 @pytest.mark.parametrize("terms", ["--market TEA", "--funds 10 5000"])
@@ -152,6 +98,7 @@ def test_unrelated_folder_is_left_alone(ann, tmp_path, command):
         (f"start --as bob --rate {INVITATION}", "does not belong here"),
         (f"start {INVITATION}", "does not belong here"),
         (f"members {INVITATION}", "does not belong here"),
+        (f"join {INVITATION} --as bob --alone", "for the folder of a sole witness"),
         ("start bob", "a name follows --as"),
         ("peer", "run `gossipbook start`"),
     ],
@@ -180,12 +127,31 @@ def test_guest_runs_its_peer_with_the_checkpoint_of_the_inviter(ann, monkeypatch
 
     monkeypatch.setattr(joining, "ask_inviter", ask_inviter)
     monkeypatch.setattr(joining, "FIRST_PAUSE_S", 0)
-    monkeypatch.setattr(join, "run_with_options", lambda options, **_: started.append(options))
+    monkeypatch.setattr(join, "run_member", lambda member, *_, **__: started.append(member))
     assert error_of(f"join {INVITATION} --as bob", status=0) == r"waiting: ben\x1b[2J must approve"
     replies.append(Waiting("the first run ended before it had caught up"))
     error_of(f"join {INVITATION} --as bob", status=0)
-    assert [(options.checkpoint, options.rejoin) for options in started] == [(checkpoint, True)] * 2
-    assert "repeat `gossipbook join`" in error_of("start --as bob")
+    assert [member.evidence.state for member in started] == [FolderState.NEW, FolderState.UNMARKED]
+    assert started[1].folder.checkpoint.read_text().strip() == checkpoint
+
+
+@pytest.mark.long
+def test_greeting_follows_the_present_role_and_not_the_command(tmp_path, monkeypatch):
+    def output_of(*words):
+        done = run_python("-m", "gossipbook", *words, cwd=tmp_path)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    monkeypatch.chdir(tmp_path)
+    invitation, address = trio.run(handed_over)
+    for command in ["join", invitation], ["start"]:
+        printed = output_of(*command, "--as", "bob")
+        assert "you alone" in printed and f"gossipbook join {address}/" in printed
+    assert "whose witnesses are bob" in output_of("start", "--as", "ann")
+    shutil.copytree("bob", "moved")
+    assert "start once with --alone" in output_of("join", invitation, "--as", "moved")
+    printed = output_of("join", invitation, "--as", "moved", "--alone", "--no-listen")
+    assert "you alone" in printed and "guests cannot dial this peer" in printed
 
 
 @pytest.mark.long

@@ -1,0 +1,89 @@
+"""What `gossipbook start` and `join` share: running a folder's peer, and greeting its member
+according to the member's present role.
+"""
+
+import os
+import sys
+from contextlib import nullcontext, suppress
+from datetime import timedelta
+from functools import partial
+from typing import NoReturn
+
+import gossipbook as gb
+from gossipbook.cli.commands.peer import Service, run_with_options
+from gossipbook.cli.commands.peer_options import PeerOptions
+from gossipbook.cli.common.output import Answer, Line
+from gossipbook.cli.prompt.commands.invitations import describe_invitation
+from gossipbook.folder.readiness import catch_up, reason_to_wait
+from gossipbook.folder.recovery_advice import recovery_advice
+from gossipbook.folder.resuming import Member
+from gossipbook.folder.route_transport import RouteTransport
+from gossipbook.peer import inspection
+
+GUESTS = 30
+LIFETIME = timedelta(hours=1)
+CATCH_UP_S = 60.0
+
+LISTENS = "listens  at {}, for the other members; --no-listen turns that off"
+SOLE_WITNESS = (
+    "witness  you alone: everybody trusts you, and trades become final only while this peer runs",
+    "         `admit NAME witness` adds a member as a witness; of four, one may be offline",
+)
+PLAIN_MEMBER = "member   of {}, whose witnesses are {}; start a new market under another name"
+
+
+def run_member(
+    member: Member, transport: gb.TlsTransport, options: PeerOptions, *, joins: bool
+) -> NoReturn:
+    """Run a folder's peer, and exit. With ``joins``, the prompt opens once the peer can trade."""
+    services: list[Service] = []
+    if joins and isinstance(transport, RouteTransport):  # it listens without being asked to
+        services.append(lambda peer: nullcontext(peer.address and LISTENS.format(peer.address)))
+    run_with_options(
+        options,
+        partial(member.open_peer, alone=options.alone or None),
+        genesis=member.genesis,
+        store=str(member.folder.store),
+        transport=transport,
+        greet=partial(greet, member=member, joins=joins, is_service=options.serve),
+        more_services=services,
+    )
+
+
+async def greet(peer: gb.Peer, *, member: Member, joins: bool, is_service: bool) -> Answer:
+    """Explain why the peer cannot trade yet; or else the member's role, with an invitation."""
+    if advice := recovery_advice(peer, member):
+        return Answer([*map(Line, advice)], {})
+    if joins and not await catch_up(peer, member, limit_s=CATCH_UP_S):
+        reason = reason_to_wait(peer, member)
+        return Answer([Line(f"this peer is not up to date, and keeps trying: {reason}")], {})
+    witnesses = peer.membership.witnesses
+    if witnesses == (peer.peer_id,):
+        invited = invite(peer, member, is_service=is_service)
+        return Answer([*map(Line, SOLE_WITNESS), *invited.lines], invited.fields)
+    if joins:
+        return Answer([], {})
+    if peer.peer_id in witnesses:
+        return invite(peer, member, is_service=is_service)
+    names = sorted(peer.all_names.get(key, key.hex()[:8]) for key in witnesses)
+    return Answer([Line(PLAIN_MEMBER.format(peer.genesis.name, ", ".join(names) or "none"))], {})
+
+
+def invite(peer: gb.Peer, member: Member, *, is_service: bool) -> Answer:
+    """Return a new invitation, or else how to get one."""
+    has_guests = peer.membership.members != (peer.peer_id,)
+    if is_stdout_journal() or (is_service and has_guests):  # nobody awaits it, and stdout is kept
+        return Answer([Line(f"invite   gossipbook ask {member.folder.store} invite")], {})
+    try:
+        invited = describe_invitation(*inspection.invite(peer, LIFETIME, uses=GUESTS))
+    except gb.UsageError as error:  # such as with --no-listen
+        return Answer([Line(f"invite   {error}")], {})
+    return Answer(invited.lines, {"command": "invite", **invited.fields})
+
+
+def is_stdout_journal() -> bool:
+    """Return whether systemd has connected stdout to its log."""
+    with suppress(OSError, AttributeError):
+        status = os.fstat(sys.stdout.fileno())
+        return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
+    return False

@@ -1,0 +1,96 @@
+"""Readiness: how a member that joins waits until it can trade, and what it is told meanwhile."""
+
+import logging
+
+import trio
+
+from gossipbook.errors import IdentityForked, Unreachable, UsageError
+from gossipbook.folder.resuming import Member
+from gossipbook.folder.watermark import is_sole_witness
+from gossipbook.peer.peer import POLL_S, Peer
+from gossipbook.signing.first_state import FolderState
+from gossipbook.transport.handshake import OTHER_NETWORK
+
+LINK_S = 5.0
+"""How long a member waits for a link before it is told that there is none."""
+
+UNLINKED_S = 20.0
+"""How long a program waits for a link, which lets it outlast a restart of the host."""
+
+MAX_ADDRESSES_IN_ERROR = 3
+
+log = logging.getLogger("gossipbook.peer")
+
+
+async def catch_up(peer: Peer, member: Member, *, limit_s: float) -> bool:
+    """Wait until the peer can trade, and return whether it can. Give up after ``limit_s``, or after
+    ``LINK_S`` if no other peer is linked.
+    """
+    if is_sole_witness(peer.replica, peer.peer_id) and peer.running.first_state.signs_at_once:
+        return True  # it has every seal
+    started_s = trio.current_time()
+    while not (peer.caught_up and peer.can_submit):
+        if trio.current_time() - started_s > (limit_s if peer.peers() else LINK_S):
+            return False
+        await trio.sleep(POLL_S)
+    member.forget_checkpoint()
+    return True
+
+
+async def wait_until_ready(peer: Peer, member: Member) -> None:
+    """Wait until the peer can trade. Raises NotAMember, IdentityForked and Unreachable, and
+    UsageError if only a peer of another market answers.
+    """
+    linked_s, logged = trio.current_time(), ""
+    while not await catch_up(peer, member, limit_s=LINK_S):
+        if excluded := peer.running.own.guard.exclusion_error():
+            raise excluded
+        if isinstance(obstacle := peer.running.submit_obstacle(), IdentityForked):
+            raise obstacle
+        reason = reason_to_wait(peer, member)
+        if peer.peers():
+            linked_s = trio.current_time()
+        elif _is_other_market(peer, member):
+            raise UsageError(reason)
+        elif trio.current_time() - linked_s >= UNLINKED_S:
+            raise Unreachable(reason)
+        if reason != logged:
+            log.warning("waiting: %s", reason)
+            logged = reason
+
+
+def reason_to_wait(peer: Peer, member: Member) -> str:
+    """Return why a peer cannot trade, with the remedy."""
+    if peer.peers():
+        return str(peer.submit_obstacle) if peer.caught_up else "this peer is still catching up"
+    market, remedy = peer.genesis.name, _remedy_without_links(peer, member)
+    if _is_other_market(peer, member):
+        return (
+            f"the invitation and the folder {member.folder.path} belong to {market}, of which no "
+            f"peer answers, but the peer at {member.inviter} runs another market. To join that "
+            f"one, use its invitation and another name or directory. To stay in {market}, {remedy}"
+        )
+    problems = "; ".join(_dial_problems(peer)) or "no address is known"
+    return f"no peer of {market} answers ({problems}); {remedy}"
+
+
+def _remedy_without_links(peer: Peer, member: Member) -> str:
+    """Only a witness can invite, so a sole witness is not sent for an invitation."""
+    resume = "have the other members resume their folders, so that they confirm this key's log"
+    if member.evidence.state is FolderState.LOST:  # the store does not show the present role
+        return f"{resume}. If one of them is a witness, its invitation gives you its address"
+    if is_sole_witness(peer.replica, peer.peer_id):
+        return resume
+    return (
+        "try again once a peer runs. If the addresses have changed, join with a new invitation "
+        "from a present witness, and keep your folder"
+    )
+
+
+def _dial_problems(peer: Peer) -> list[str]:
+    return peer.running.address_book.problems((), MAX_ADDRESSES_IN_ERROR)
+
+
+def _is_other_market(peer: Peer, member: Member) -> bool:
+    """Return whether the invitation's address has passed to a peer of another network."""
+    return member.has_met_stranger and any(OTHER_NETWORK in text for text in _dial_problems(peer))

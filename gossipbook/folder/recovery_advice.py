@@ -1,0 +1,54 @@
+"""What a member is told whose folder cannot vouch for its store, so that its peer must recover."""
+
+from gossipbook.folder.resuming import Member
+from gossipbook.folder.watermark import is_sole_witness
+from gossipbook.peer.peer import Peer
+from gossipbook.signing.first_state import FirstState, FolderState
+
+LOST = "{store} is lost or incomplete, so this peer signs once members have restored its log"
+COPIED = "{folder} was copied or changed, so this peer signs once a member confirms its log"
+NO_WATERMARK = "{folder} has no watermark, so this peer signs once a member confirms its log"
+AFTER_UPGRADE = "that is normal, once, for a witness who took over a market before gossipbook 0.7"
+
+ALL_MEMBERS = (
+    "have ALL members resume their folders first: 20 s after the first has linked,",
+    "a sole witness contradicts the trades that only absent ones hold",
+)
+IF_UNSENT = "if all have linked and it still waits, its last entries reached nobody:"
+DELETE_WATERMARK = "stop it, and delete {watermark}"
+IF_UNUSED = "if nobody ever joined, move {folder} away, and start again"
+IF_LATEST = "if no member can run, and this is surely the latest copy, start once with --alone"
+ONE_COPY = "never start another copy of {folder} again: that would fork your log"
+
+
+def recovery_advice(peer: Peer, member: Member) -> list[str]:
+    """Return the lines that explain why a peer that has just opened must recover; none if it need
+    not.
+    """
+    if peer.running.first_state is not FirstState.RECOVER:
+        return []
+    is_lost = member.evidence.state is FolderState.LOST
+    lines = _after_loss(member) if is_lost else _after_copy(peer, member)
+    folder = member.folder
+    paths = {"folder": folder.path, "store": folder.store, "watermark": folder.watermark}
+    first, *others = (line.format(**paths) for line in lines)
+    return [f"recover  {first}", *(f"         {line}" for line in others)]
+
+
+def _after_loss(member: Member) -> list[str]:
+    """A lost store does not show the member's present role, so the advice suits each."""
+    lines = [LOST, *ALL_MEMBERS]
+    if member.evidence.log_length:
+        lines += [IF_UNSENT, DELETE_WATERMARK]
+    elif member.is_founder:
+        lines.append(IF_UNUSED)
+    return lines
+
+
+def _after_copy(peer: Peer, member: Member) -> list[str]:
+    lines = [COPIED]
+    if not member.folder.watermark.exists():
+        lines = [NO_WATERMARK] if member.is_founder else [NO_WATERMARK, AFTER_UPGRADE]
+    if is_sole_witness(peer.replica, peer.peer_id):
+        lines += [*ALL_MEMBERS, IF_LATEST]
+    return [*lines, ONE_COPY]

@@ -1,0 +1,154 @@
+"""Resuming: runs the peer of any member's folder, for the library and the command line.
+
+The folder only supplies evidence about its store. Whether the peer may sign is decided in
+``signing/first_state.py``.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+import trio
+
+from gossipbook.errors import StoreError, UsageError
+from gossipbook.folder.held_store import HeldStore
+from gossipbook.folder.member_folder import MemberFolder, in_thread
+from gossipbook.folder.saved_address import Default, choose_transport, save_address
+from gossipbook.folder.watermark import (
+    examine,
+    is_stored_sole_witness,
+    keep_watermark,
+    mark_running,
+    mark_stopped,
+)
+from gossipbook.genesis import Genesis
+from gossipbook.identity import Keypair
+from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.opening import open_peer
+from gossipbook.peer.peer import Peer
+from gossipbook.signing.first_state import FolderEvidence, FolderState
+from gossipbook.storage.environment import condition_of
+from gossipbook.storage.offline_peer import StoredPeer, open_ledger
+from gossipbook.transport.address import HostPort, parse
+from gossipbook.transport.tls import TlsTransport
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """One start from a member's complete folder."""
+
+    folder: MemberFolder
+    genesis: Genesis
+    keypair: Keypair
+    evidence: FolderEvidence
+    inviter: HostPort | None
+    """The address of the caller's invitation, unless there is no reason to dial it."""
+    known_peer: HostPort | None
+    """The address of some peer to which the member was linked."""
+    has_met_stranger: bool = False
+    """Whether a peer that did not issue the invitation has answered at its address."""
+
+    @classmethod
+    async def load(
+        cls, folder: MemberFolder, invitation: Invitation | None = None, *, is_key_new: bool = False
+    ) -> "Member":
+        """Read a folder. Raises UsageError if it is missing or incomplete, and StoreError."""
+        member = await in_thread(_load, folder, invitation)
+        return replace(member, evidence=FolderEvidence(FolderState.NEW)) if is_key_new else member
+
+    @property
+    def is_founder(self) -> bool:
+        return self.genesis.origin.members == (self.keypair.peer_id,)
+
+    def transport(
+        self,
+        listen: str | Literal[False] | None,
+        advertise: str | None = None,
+        *,
+        default: Default,
+    ) -> TlsTransport:
+        """Return the transport, as ``choose_transport`` does. Raises UsageError."""
+        return choose_transport(
+            self.folder,
+            listen=listen,
+            advertise=advertise,
+            default=default,
+            towards=self.inviter or self.known_peer,
+            has_hosted=self.evidence.state not in (FolderState.NEW, FolderState.UNMARKED),
+        )
+
+    @asynccontextmanager
+    async def open_peer(
+        self, *, transport: TlsTransport, store: HeldStore, **options: Any
+    ) -> AsyncIterator[Peer]:
+        """Run the peer as ``gossipbook.open_peer`` does, and keep the folder up to date."""
+        folder = self.folder
+        store.folder_evidence = self.evidence
+        store.checkpoint = options["checkpoint"] = options.get("checkpoint") or _checkpoint(folder)
+        if self.inviter is not None:
+            options["bootstrap"] = [str(self.inviter), *options.get("bootstrap", ())]
+        opening = open_peer(self.genesis, self.keypair, transport=transport, store=store, **options)
+        try:
+            await in_thread(mark_running, folder)
+            async with opening as peer, keep_watermark(peer, folder):
+                await in_thread(save_address, folder, transport, peer.address)
+                yield peer
+                if peer.caught_up:
+                    self.forget_checkpoint()
+        finally:
+            with trio.CancelScope(shield=True):
+                await in_thread(mark_stopped, folder)
+
+    def forget_checkpoint(self) -> None:
+        """Delete the inviter's checkpoint. Call it once the peer has caught up."""
+        with suppress(OSError):
+            self.folder.checkpoint.unlink()
+
+
+def _load(folder: MemberFolder, invitation: Invitation | None) -> Member:
+    with folder.explaining_errors():
+        folder.require_complete()
+        with folder.locked():
+            genesis, keypair = Genesis.load(folder.network), Keypair.load(folder.key)
+            stored = _read_store(folder)
+            evidence = examine(folder, genesis.origin, keypair.peer_id, stored)
+    inviter = None
+    if invitation is not None and not _is_own_market(invitation, stored):
+        inviter = invitation.address
+    return Member(folder, genesis, keypair, evidence, inviter, _known_peer(stored))
+
+
+def _read_store(folder: MemberFolder) -> StoredPeer | None:
+    """Return the content of the store; None if it is missing or corrupt. Raises StoreError."""
+    try:
+        with open_ledger(folder.store) as opened:  # unlike `read_store`, it skips the archive
+            return opened.peer
+    except StoreError as error:
+        if condition_of(error) is not None:  # such as a full disk, which says nothing of the store
+            raise
+        return None
+
+
+def _is_own_market(invitation: Invitation, stored: StoredPeer | None) -> bool:
+    """Return whether the invitation is to the market whose sole witness the store's key is. The
+    inviter is then a plain member at most, whose absence or refusal must not stop the witness.
+    """
+    if stored is None or not is_stored_sole_witness(stored):
+        return False
+    keys = (stored.peer_id, *stored.replica.logs)
+    return any(key.startswith(invitation.pin) for key in keys)
+
+
+def _known_peer(stored: StoredPeer | None) -> HostPort | None:
+    if stored is not None:
+        for address in stored.loaded.peers.values():
+            with suppress(UsageError, UnicodeError):
+                return parse(address.decode())
+    return None
+
+
+def _checkpoint(folder: MemberFolder) -> str | None:
+    with folder.explaining_errors(), suppress(FileNotFoundError):
+        return folder.checkpoint.read_text().strip()
+    return None
