@@ -17,6 +17,7 @@ from random import Random
 
 import trio
 from campaigns.e2e.conditions import CLEAR, Condition, ConditionTable
+from campaigns.e2e.folder_market import FolderMarket
 from campaigns.e2e.history import History, Violation
 from campaigns.e2e.machines import TODAY, Answer, Machine
 from campaigns.e2e.proxy import FaultProxy
@@ -58,6 +59,7 @@ class Club:
         self.symbols = [*MARKETS]
         self.ticks = defaultdict[str, Decimal](lambda: Decimal(1))
         self.history = History()
+        self.folder_market = FolderMarket(folder / "folders")
         self.refusals: dict[str, str] = {}
         """Each trader's latest error, unless an order was acknowledged since."""
         self._nursery = nursery

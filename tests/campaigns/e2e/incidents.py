@@ -17,6 +17,7 @@ from typing import TypeAlias
 import trio
 from campaigns.e2e.club import Club, ask_as_text
 from campaigns.e2e.conditions import Condition
+from campaigns.e2e.folder_market import FolderMarket
 from campaigns.e2e.machines import Machine
 
 import gossipbook as gb
@@ -375,6 +376,87 @@ async def units_refined(club: Club, random: Random) -> None:
     await approve(club, f"list {symbol} tick {club.ticks[symbol]:f}")
 
 
+# ---------------------------------------------------------------- member folders
+
+
+async def handed_over(club: Club, random: Random) -> None:
+    """Make another member the sole witness. The next day, it is the first to start."""
+    market = club.folder_market
+    async with market.day():
+        giver, taker = market.witness, random.choice(market.plain_members)
+        await _resume_all(market)
+        await market.ask(giver, f"admit {taker} witness")
+        await _until_witnesses(market, {giver, taker})
+        for name in giver, taker:
+            await market.ask(name, f"demote {giver}")
+        await _until_witnesses(market, {taker})
+        market.witness = taker
+        await market.stop_all()
+        await _resume_all(market)
+        await market.trade(*random.sample([*market.running], 2))
+
+
+async def _until_witnesses(market: FolderMarket, names: set[str]) -> None:
+    async def have_all_learned() -> bool:
+        for name in market.running:
+            members = (await market.ask(name, "members"))["members"]
+            if {member["name"] for member in members if "votes" in member} != names:
+                return False
+        return True
+
+    await market.until(f"the witnesses are {names}", have_all_learned)
+
+
+async def _resume_all(market: FolderMarket) -> None:
+    """Start the witness, which must be able to sign and invite on its own, and then the others."""
+    if not await market.run(market.witness):
+        logged = market.running[market.witness].logged()
+        raise NoAdvice(f"the sole witness {market.witness} cannot resume alone:\n{logged}")
+    for name in market.plain_members:
+        await market.run(name)
+
+
+async def laptop_lost(club: Club, random: Random) -> None:
+    """Lose a plain member's folder, and then the witness's, of which there is an older copy."""
+    market = club.folder_market
+    async with market.day():
+        folder, copy = market.directory / market.witness, market.directory / "backup"
+        shutil.copytree(folder, copy)
+        loser = random.choice(market.plain_members)
+        await _replace_lost_folder(market, loser)
+        await _resume_all(market)
+        await market.trade(loser, market.witness)
+        await market.stop_all()
+
+        shutil.rmtree(folder)
+        copy.rename(folder)
+        await market.run(market.witness)
+        advice("have ALL members resume their folders", market.running[market.witness].logged())
+        for name in sorted(market.plain_members, key=lambda name: name != loser):
+            await market.run(name)
+        await market.trade(market.witness, loser)
+
+
+async def _replace_lost_folder(market: FolderMarket, name: str) -> None:
+    """Have a member join anew, and a host that is a Python program do what the refusal advises."""
+    key = gb.Keypair.load(market.directory / name / "me.key").peer_id
+    shutil.rmtree(market.directory / name)
+    async with gb.open_folder(market.directory / market.witness) as host:
+        funds = host.available("DEMO", key)
+        market.commands[name] = "join", host.invite()
+        try:
+            await market.run(name)
+        except ProcessFailed as refusal:
+            advised = advice(r"`invite (\S+) lost-key`", str(refusal))[1]
+        else:
+            raise NoAdvice(f"a second member was admitted as {name}")
+        market.commands[name] = "join", host.invite(name=advised, lost_key=True)
+        await market.run(name)
+        new_key = gb.Keypair.load(market.directory / name / "me.key").peer_id
+        assert host.available("DEMO", new_key) == funds, f"{name} has lost funds"
+        await market.stop(name)
+
+
 NETWORK: dict[str, Incident] = {
     "killed": killed,
     "slow": isolated(SLOW),
@@ -399,5 +481,7 @@ INCIDENTS: dict[str, Incident] = NETWORK | {
         removed,
         market_listed,
         units_refined,
+        handed_over,
+        laptop_lost,
     )
 }

@@ -9,7 +9,7 @@ from campaigns.e2e.conditions import Condition
 from campaigns.e2e.machines import TODAY
 from campaigns.e2e.year import RELEASED, run_year
 
-INCIDENTS = ("key_lost", "market_listed", "two_disks_lost")
+INCIDENTS = ("key_lost", "market_listed", "two_disks_lost", "handed_over", "laptop_lost")
 FAILING_LINKS = ("flapping", "partitioned", "blackholed", "unreachable")
 
 pytestmark = pytest.mark.long

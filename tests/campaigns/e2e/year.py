@@ -2,9 +2,10 @@
 
 Five members start a market with the version of commit ec9ea32, and upgrade: four together, then the
 last. Then disks, keys and clocks fail, members join and leave, and markets are listed and refined,
-while all keep trading. After each incident the operators follow the product's advice, and the
-network must become healthy again. At the end, every acknowledged order must be accounted for, and
-all ledgers must be equal.
+while all keep trading. A second market, in member folders, changes hands and loses laptops.
+
+After each incident the operators follow the product's advice, and the network must become healthy
+again. At the end, every acknowledged order must be accounted for, and all ledgers must be equal.
 
 After a failure, the folder with the logs and stores is kept.
 """
