@@ -6,7 +6,6 @@ import trio
 
 from gossipbook.errors import IdentityForked, Unreachable, UsageError
 from gossipbook.folder.resuming import Member
-from gossipbook.folder.watermark import is_sole_witness
 from gossipbook.peer.peer import POLL_S, Peer
 from gossipbook.signing.first_state import FolderState
 from gossipbook.transport.handshake import OTHER_NETWORK
@@ -26,8 +25,8 @@ async def catch_up(peer: Peer, member: Member, *, limit_s: float) -> bool:
     """Wait until the peer can trade, and return whether it can. Give up after ``limit_s``, or after
     ``LINK_S`` if no other peer is linked.
     """
-    if is_sole_witness(peer.replica, peer.peer_id) and peer.running.first_state.signs_at_once:
-        return True  # it has every seal
+    if peer.running.sole_witness.makes_all_seals and peer.running.first_state.signs_at_once:
+        return True
     started_s = trio.current_time()
     while not (peer.caught_up and peer.can_submit):
         if trio.current_time() - started_s > (limit_s if peer.peers() else LINK_S):
@@ -79,7 +78,7 @@ def _remedy_without_links(peer: Peer, member: Member) -> str:
     resume = "have the other members resume their folders, so that they confirm this key's log"
     if member.evidence.state is FolderState.LOST:  # the store does not show the present role
         return f"{resume}. If one of them is a witness, its invitation gives you its address"
-    if is_sole_witness(peer.replica, peer.peer_id):
+    if peer.running.sole_witness.is_this_peer:
         return resume
     return (
         "try again once a peer runs. If the addresses have changed, join with a new invitation "

@@ -1,7 +1,6 @@
 """What a member is told whose folder cannot vouch for its store, so that its peer must recover."""
 
 from gossipbook.folder.resuming import Member
-from gossipbook.folder.watermark import is_sole_witness
 from gossipbook.peer.peer import Peer
 from gossipbook.signing.first_state import FirstState, FolderState
 
@@ -49,6 +48,6 @@ def _after_copy(peer: Peer, member: Member) -> list[str]:
     lines = [COPIED]
     if not member.folder.watermark.exists():
         lines = [NO_WATERMARK] if member.is_founder else [NO_WATERMARK, AFTER_UPGRADE]
-    if is_sole_witness(peer.replica, peer.peer_id):
+    if peer.running.sole_witness.is_this_peer:
         lines += [*ALL_MEMBERS, IF_LATEST]
     return [*lines, ONE_COPY]

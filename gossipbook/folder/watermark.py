@@ -21,9 +21,9 @@ import trio
 from gossipbook.errors import StoreError
 from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.peer.peer import Peer
-from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import NEVER, StoredState
 from gossipbook.signing.first_state import FolderEvidence, FolderState
 from gossipbook.storage.offline_peer import StoredPeer
@@ -109,11 +109,7 @@ def is_stored_sole_witness(stored: StoredPeer | None) -> bool:
     """
     if stored is None or stored.loaded.votes_from == NEVER:
         return False
-    return is_sole_witness(stored.replica, stored.peer_id)
-
-
-def is_sole_witness(replica: Replica, key: PeerId) -> bool:
-    return replica.sealed.membership.witnesses == (key,)
+    return SoleWitness(stored.peer_id, stored.replica).is_this_peer
 
 
 # ---------------------------------------------------------------- starts and stops
@@ -160,7 +156,7 @@ class _Progress(NamedTuple):
         is_witness = key in replica.sealed.membership.witnesses
         has_votes = protocol.consensus.voting.votes_from != NEVER
         return cls(
-            is_sole_witness=is_sole_witness(replica, key),
+            is_sole_witness=protocol.sole_witness.is_this_peer,
             has_lost_votes=is_witness and not has_votes,
             is_log_complete=protocol.own.is_recovered and (has_votes or peer.caught_up),
             log_length=replica.head(key).length if was_linked else None,

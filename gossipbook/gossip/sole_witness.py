@@ -49,10 +49,10 @@ class SoleWitness:
 
     @property
     def expects_no_links(self) -> bool:
-        """Whether this peer is the sole witness of a market that she founded. All running members
-        link to her, and she needs none of them.
+        """Whether this peer is the sole witness of a market that one member began, as its founder
+        or a successor. All running members link to her, and she needs none of them.
         """
-        return self.is_this_peer and self._replica.genesis.members == (self._own_id,)
+        return self.is_this_peer and len(self._replica.genesis.members or ()) == 1
 
     @property
     def ignores_refusals(self) -> bool:

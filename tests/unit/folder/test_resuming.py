@@ -58,7 +58,7 @@ async def test_successor_resumes_alone_at_his_address_by_every_call(listen, capl
         gb.join_market(invitation, "bob"),
     ):
         async with opening as bob:
-            assert bob.can_submit and bob.address == address
+            assert bob.can_submit and bob.caught_up and bob.address == address
             await bob.place(ORDER)
     assert not caplog.text
 
