@@ -137,7 +137,7 @@ class Pings(Component):
 
     def send(self, link: Link) -> None:
         flags = self._capabilities | Capability.CROWDED if link.is_guest else self._capabilities
-        if link.via is None and not self._clock_sync.has_median:
+        if link.via is None and self._clock_sync.seeks_leader:
             flags |= Capability.ONE_LINK
         link.is_idle_sent = self._idling.may_rest(link)
         if link.is_idle_sent:
@@ -187,8 +187,10 @@ class Pings(Component):
         if round_trip_us is None:
             return False
         is_asked = bool(flags_in(pong.token) & Capability.ONE_LINK)
-        link.clock.is_corrected = is_asked and bool(pong.token & _CORRECTED_BIT)
-        self._clock_sync.on_pong(link, wall_us=pong.wall_us, round_trip_us=round_trip_us)
+        is_corrected = is_asked and bool(pong.token & _CORRECTED_BIT)
+        self._clock_sync.on_pong(
+            link, wall_us=pong.wall_us, round_trip_us=round_trip_us, is_corrected=is_corrected
+        )
         return True
 
     # ---------------------------------------------------------------- failure detection

@@ -11,7 +11,7 @@ relates three:
 The correction is the median offset of the linked peers' clocks and our own, so a majority overrules
 our clock. In a tie, as between two peers, the clock moves halfway, but by at most half a second.
 Two peers that are a second apart therefore meet in the middle, and one peer that is hours off does
-no harm. A peer with one link may follow that link instead (``gossip/clock_sync.py``).
+no harm. ``gossip/clock_sync.py`` decides which clocks count, and whether to accept a jump.
 """
 
 from collections.abc import Iterable
@@ -39,18 +39,6 @@ author only briefly.
 
 MIN_STEP_US = 5_000
 """A smaller change of one clock against another is noise from reading them, and not a step."""
-
-JUMP_CONFIRMATION_US = 2_000_000
-"""The time that peers have to confirm a jump of our wall clock. Each link is pinged during this
-time. Calls to ``submit`` wait meanwhile, so the value is well below their timeout of 5 s.
-"""
-
-DISPUTED_JUMP_US = 5_000_000
-"""The additional wait before accepting a wall clock jump that most peers' clocks contradict.
-
-The jump may be a real correction, if the peers' clocks are as wrong as ours was. If the peers'
-clocks are right instead, the user should be warned.
-"""
 
 
 class Instant(NamedTuple):
@@ -114,26 +102,22 @@ class NetworkClock:
         """The part of ``median_us`` by which the local clock is corrected."""
         self.jump_us = 0
         """The size of an unaccepted wall clock jump, negative if backwards; otherwise 0."""
-        self.jump_deadline_us = 0
-        """The monotonic time at which to decide whether to accept the jump."""
         self.is_jump_unconfirmed = False
-        """Whether a jump awaits confirmation by peers. Nothing is signed meanwhile."""
-        self._is_linked = False
+        """Whether a jump is being checked. Nothing is signed meanwhile."""
+        self.is_linked = False
+        """Whether any linked peer's clock is measured."""
         self._ahead_us: int | None = None  # the wall clock's lead over the monotonic clock
         self._middle_us = (0, 0)
 
     def detect_jump(self, now: Instant) -> int:
-        """Detect a wall clock jump since the previous call. Return a smaller step's size, or 0."""
+        """Detect a step or a new jump of the wall clock. Return its size, or 0."""
         ahead_us = now.wall_us - now.monotonic_us
         jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
         if -MAX_STEP_US <= jump_us <= MAX_STEP_US:
             self._ahead_us, self.jump_us, self.is_jump_unconfirmed = ahead_us, 0, False
             return jump_us if abs(jump_us) >= MIN_STEP_US else 0
-        if abs(jump_us - self.jump_us) > MAX_STEP_US:
-            self.jump_deadline_us = now.monotonic_us + JUMP_CONFIRMATION_US
-            self.is_jump_unconfirmed = self._is_linked
-        self.jump_us = jump_us
-        return 0
+        change_us, self.jump_us = jump_us - self.jump_us, jump_us
+        return change_us if abs(change_us) > MAX_STEP_US else 0
 
     def accept_jump(self) -> None:
         """Accept the jump: the next reading of the wall clock becomes the new reference."""
@@ -141,7 +125,7 @@ class NetworkClock:
 
     def update(self, link_offsets_us: Iterable[int]) -> None:
         offsets_us = tuple(link_offsets_us)
-        self._is_linked = len(offsets_us) > 0
+        self.is_linked = len(offsets_us) > 0
         self._middle_us = middle_offsets_us(offsets_us)
         self.median_us = median_offset_us(offsets_us)
         self.correction_us = _bounded(self.median_us, MAX_CORRECTION_US)
@@ -171,6 +155,14 @@ class NetworkClock:
 
     def local_ms(self, wall_us: int) -> int:
         return (wall_us - self.jump_us + self.correction_us) // 1000
+
+    def present_ms(self, wall_us: int) -> int:
+        """Return the time to show to a program. Unlike ``local_ms``, it follows a jump forward
+        while that is being checked, since most such jumps are sleeps.
+        """
+        if self.is_jump_unconfirmed and self.jump_us > 0:
+            wall_us += self.jump_us
+        return self.local_ms(wall_us)
 
     def median_ms(self, wall_us: int) -> int:
         """Return the median of the peers' clocks and our own, as a Unix time in milliseconds.

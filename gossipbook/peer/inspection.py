@@ -337,7 +337,7 @@ def trade_counts(peer: PeerView, symbol: str) -> TradeCounts:
 def book_version(peer: PeerView, symbol: str) -> object:
     """Return an opaque token that changes with an expiry, and when a checkpoint is installed."""
     engine = peer.replica.market(symbol).engine
-    return engine, engine.next_expiry(peer.running.local_ms)
+    return engine, engine.next_expiry(peer.running.present_ms)
 
 
 def applied_terms(peer: PeerView, symbol: str) -> Market:
@@ -349,7 +349,7 @@ def applied_order(peer: PeerView, order_id: OrderId) -> OrderStatus | None:
 
 
 def applied_depth(peer: PeerView, symbol: str, levels: int) -> tuple[list[PriceLevel], ...]:
-    return peer.replica.market(symbol).engine.depth(levels, peer.running.local_ms)
+    return peer.replica.market(symbol).engine.depth(levels, peer.running.present_ms)
 
 
 def applied_trades(peer: PeerView, symbol: str, last: int) -> list[Trade]:

@@ -2,12 +2,16 @@
 
 import pytest
 import trio
+from support.lies import Club
+from support.protocol_driver import Peer, key
 from support.scenario import cluster_of, limit
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.interface import LinkId, LinkUp
 from gossipbook.gossip.pings import Pings, Pong
 
 HOURS = 3_600
@@ -81,7 +85,7 @@ async def test_later_order_loses_the_race_despite_a_wrong_clock(offsets_s, diala
         pytest.param([0, -9], None, 1, [-0.5, -0.5], id="the only witness leads"),
         pytest.param([0, -9], None, 2, [-0.5, -8.5], id="two witnesses tie"),
         pytest.param([HOURS, 0], None, 1, [HOURS - 0.5, 0.5], id="witness far off"),
-        pytest.param([-9, 0, 0], [(0, 1), (1, 2)], 1, [0, 0, 0], id="the witness follows a hub"),
+        pytest.param([-9, 0, 0], [(0, 1), (1, 2)], 1, [-8.5, 0, 0], id="the witness follows none"),
     ],
 )
 def test_corrected_clocks_settle_as_documented(offsets_s, topology, witnesses, expected_s):
@@ -95,7 +99,7 @@ def test_peer_with_one_link_refuses_to_sign_if_its_clock_is_too_slow_to_correct(
 
 
 @pytest.mark.parametrize("index", [0, 3], ids=["hub", "guest"])
-@pytest.mark.parametrize("step_us", [-2_000_000, -20_000, 1_000_000])
+@pytest.mark.parametrize("step_us", [-2_000_000, -20_000, 90_000])
 def test_step_moves_no_corrected_clock_even_if_pings_are_rare(index, step_us):
     cluster = synchronized([0] * 4, STAR, wait_s=40, config=RARE_PINGS)
     cluster.peers[index].clock_offset_us = step_us
@@ -104,13 +108,87 @@ def test_step_moves_no_corrected_clock_even_if_pings_are_rare(index, step_us):
         cluster.run_for(2)
 
 
-def test_short_suspend_is_corrected_within_a_round_trip():
-    cluster = synchronized([0] * 3, wait_s=40, config=RARE_PINGS)
-    for peer in cluster.peers:
-        peer.clock_offset_us = 500_000
-    assert errors_s(cluster) == [0] * 3
+@pytest.mark.parametrize("index", [0, 3], ids=["hub", "guest"])
+def test_larger_step_forward_is_corrected_within_a_round_trip(index):
+    cluster = synchronized([0] * 4, STAR, wait_s=40, config=RARE_PINGS)
+    cluster.peers[index].clock_offset_us = 1_000_000
+    assert error_s(cluster, index) == 1, "it may have been a sleep"
     cluster.run_for(0.05)
-    assert errors_s(cluster) == [0.5] * 3
+    for _ in range(10):
+        assert errors_s(cluster) == [0] * 4
+        cluster.run_for(2)
+
+
+def lag_of_next_entry_s(cluster, index):
+    """Submit an order, and return by how much its entry is dated before the time of the call."""
+    called_ms = (cluster.epoch_us + cluster.now_us) // 1_000
+    pending = cluster.submit_nowait(index, limit())
+    while not pending.done:
+        cluster.run_for(0.05)
+    assert pending.error is None
+    peer = cluster.peers[index]
+    return (called_ms - peer.replica.logs[peer.peer_id].entries[-1].time_ms) / 1_000
+
+
+@pytest.mark.parametrize("slept_s", [0.3, 1.9, 2.1, 40])
+@pytest.mark.parametrize(("peers", "witnesses"), [(1, 0), (1, 1), (2, 1), (3, 0)])
+def test_present_is_shown_and_signed_after_a_sleep(peers, witnesses, slept_s):
+    cluster = synchronized([0] * peers, witnesses=witnesses, wait_s=2)
+    cluster.sleep(0)
+    cluster.run_for(slept_s)
+    cluster.wake(0)
+    cluster.settle(0)
+    assert cluster.peers[0].running.present_ms == (cluster.epoch_us + cluster.now_us) // 1_000
+    assert lag_of_next_entry_s(cluster, 0) <= 0
+
+
+def test_pong_that_was_sent_before_a_sleep_does_not_set_the_clock_back():
+    cluster = synchronized([0] * 3, wait_s=40, config=RARE_PINGS)
+    sleeper = cluster.peers[0].running
+    sleeper._peering.pings.announce(Capability.RELAY, True, at_once=True)
+    cluster.settle(0)
+    cluster.run_for(0.03)  # the pongs are on their way
+    cluster.sleep(0)
+    cluster.run_for(1.5)
+    cluster.wake(0)
+    for _ in range(20):
+        assert error_s(cluster, 0) >= 0
+        cluster.run_for(0.005)
+
+
+def test_sole_witness_dates_no_seal_before_she_woke():
+    cluster = synchronized([0], witnesses=1)
+    before = cluster.peers[0].replica.sealed.number
+    cluster.submit(0, limit())
+    assert cluster.peers[0].replica.sealed.number == before, "the seal is not proposed yet"
+    cluster.sleep(0)
+    cluster.run_for(HOURS)
+    woke_ms = (cluster.epoch_us + cluster.now_us) // 1_000
+    cluster.wake(0)
+    cluster.run_for(3)
+    sealed = cluster.peers[0].replica.sealed
+    assert sealed.number == before + 1 and sealed.time_ms >= woke_ms
+
+
+@pytest.mark.parametrize("peers", [1, 2, 3])
+def test_jump_that_lasts_for_a_moment_blocks_no_key(peers):
+    cluster = synchronized([0] * peers, witnesses=1)
+    for _ in range(3):
+        cluster.peers[0].clock_offset_us = HOURS * 10**6
+        cluster.submit_nowait(0, limit())
+        cluster.run_for(1.5)
+        cluster.peers[0].clock_offset_us = 0
+        cluster.run_for(0.3)
+    assert cluster.peers[0].replica.head(cluster.peers[0].peer_id).length == 3
+    assert lag_of_next_entry_s(cluster, 0) == pytest.approx(0, abs=0.01)
+
+
+def test_guest_that_followed_a_fast_host_signs_after_she_has_left():
+    cluster = synchronized([40, 0], witnesses=1)
+    assert lag_of_next_entry_s(cluster, 1) == -39.5
+    cluster.leave(0)
+    cluster.run_for(1)
+    assert lag_of_next_entry_s(cluster, 1) == pytest.approx(-38.5, abs=0.1)
 
 
 def test_jump_of_the_hub_clock_is_not_followed():
@@ -159,7 +237,61 @@ def test_unrequested_corrected_time_does_not_stop_a_hub_from_leading(monkeypatch
 
 
 def test_followed_time_is_not_passed_on():
-    cluster = synchronized([0] * 3, [(0, 1), (1, 2)], witnesses=1)
-    follower, hub, _ = (peer.running._peering._clock_sync for peer in cluster.peers)
-    assert hub.may_lead()
-    assert not follower.may_lead()
+    cluster = synchronized([0] * 3, [(0, 1), (1, 2)])
+    hub = cluster.peers[1].running
+    assert hub._peering._clock_sync.may_lead()
+    hub.links[0].clock.is_corrected = True  # it followed this link until the second one opened
+    assert not hub._peering._clock_sync.may_lead()
+
+
+@pytest.mark.parametrize("by_s", [55, -55, HOURS, -HOURS])
+def test_only_guest_moves_a_sole_witness_by_half_a_second_and_does_not_stop_her(monkeypatch, by_s):
+    cluster = synchronized([0, 0], witnesses=1)
+    lie(monkeypatch, cluster, 1, by_s)
+    cluster.run_for(3)
+    assert error_s(cluster, 0) == (0.5 if by_s > 0 else -0.5)
+    cluster.peers[0].place(limit(), deadline=1)
+
+
+def test_only_guest_cannot_deny_that_a_sole_witness_has_slept(monkeypatch):
+    cluster = synchronized([0, 0], witnesses=1)
+    cluster.sleep(0)
+    cluster.run_for(3)
+    lie(monkeypatch, cluster, 1, -3)
+    cluster.wake(0)
+    assert lag_of_next_entry_s(cluster, 0) <= 0
+
+
+def test_two_guests_refute_a_jump_of_a_sole_witness():
+    cluster = synchronized([0] * 3, witnesses=1)
+    cluster.peers[0].clock_offset_us = HOURS * 10**6
+    assert lag_of_next_entry_s(cluster, 0) == pytest.approx(-2, abs=0.01)
+
+
+def test_key_with_two_processes_has_one_vote():
+    peer = Peer()
+    for link in (1, 2):
+        peer.handle(LinkUp(LinkId(link), key(2).peer_id, None, False, process=bytes([link])))
+    for link in peer.protocol._peering.links.values():
+        link.clock.add(round_trip_us=1_000, offset_us=-55_000_000)
+    assert len(peer.protocol._peering.links) == 2
+    peer.protocol._peering._clock_sync.correct()
+    assert peer.protocol.clock.correction_us == -500_000
+
+
+def test_successor_stops_following_as_soon_as_he_is_the_sole_witness():
+    club = Club(2, witnesses=1)
+    club.run_for(1)
+    club.approve(0, gb.Admit(club.peers[1].peer_id, witness=True))
+    club.run_for(3)
+    club.withhold(0, Pong)
+    (link,) = club.peers[1].running.links
+    link.clock.shift(-800_000)
+    link.clock.is_corrected = True
+    club.peers[1].running._peering._clock_sync.correct()
+    assert error_s(club, 1) == pytest.approx(-0.8, abs=0.02)
+    for index in (0, 1):
+        club.approve(index, gb.Demote(club.peers[0].peer_id))
+    club.run_for(3)
+    assert club.peers[1].running.sole_witness.is_this_peer
+    assert error_s(club, 1) == pytest.approx(-0.4, abs=0.02)

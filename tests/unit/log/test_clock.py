@@ -95,22 +95,23 @@ def test_small_wall_clock_changes_are_accepted_immediately() -> None:
     assert local_times(NetworkClock(), *readings) == [wall for _, wall in readings]
 
 
-def test_clock_jump_awaits_confirmation_only_if_peers_are_linked() -> None:
+def test_each_step_and_each_new_jump_is_reported_once() -> None:
     clock = NetworkClock()
-    assert local_times(clock, (0, 0), (1, 3_601)) == [0, 1] and not clock.is_jump_unconfirmed
+    readings = [(0, 0), (1, 2), (2, 3_603), (3, 3_604), (4, 7_205), (5, 6)]
+    changes_us = [clock.detect_jump(Instant(ran * 10**6, wall * 10**6)) for ran, wall in readings]
+    assert [us // 10**6 for us in changes_us] == [0, 1, 3_600, 0, 3_600, 0]
+
+
+def test_present_follows_a_jump_forward_only_while_it_is_being_checked() -> None:
+    clock = NetworkClock()
+    assert local_times(clock, (0, 0), (1, 3_601)) == [0, 1]
+    assert clock.present_ms(3_601_000_000) == 1_000, "links have refuted it"
+    clock.is_jump_unconfirmed = True
+    assert clock.present_ms(3_601_000_000) == 3_601_000
     clock.accept_jump()
-    clock.update([0])
-    assert (
-        local_times(clock, (2, 3_602), (3, 7_203)) == [3_602, 3_603] and clock.is_jump_unconfirmed
-    )
-    assert (clock.jump_us, clock.jump_deadline_us) == (3_600_000_000, 5_000_000)
-    clock.is_jump_unconfirmed = False
-    assert local_times(clock, (4, 7_204.5)) == [3_604] and not clock.is_jump_unconfirmed, (
-        "the same jump"
-    )
-    assert local_times(clock, (5, 9_000)) == [3_605] and clock.is_jump_unconfirmed, "another one"
-    clock.accept_jump()
-    assert local_times(clock, (6, 9_001)) == [9_001] and not clock.is_jump_unconfirmed
+    assert local_times(clock, (2, 3_602), (3, 3)) == [3_602, 3_603]
+    clock.is_jump_unconfirmed = True
+    assert clock.present_ms(3_000_000) == 3_603_000, "a jump back is not followed"
 
 
 def test_local_time_is_wall_clock_plus_median_offset() -> None:

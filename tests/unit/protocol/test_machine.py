@@ -204,6 +204,7 @@ def test_pause_that_ends_just_after_phi_3_closes_no_link(pings: int) -> None:
 
 def test_submission_that_waits_for_the_clock_is_retried_within_a_quarter_second() -> None:
     peer = Peer(config=GossipConfig(ping_us=60_000_000, compare_us=60_000_000))
+    peer.protocol.clock.update([0])  # as with a link
     peer.protocol.replica.clock.observe((START_MS + 2_100) << 16)  # 0.6 s beyond the tolerance
     assert not outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)
     assert outputs_of(fire_timers(peer, 850_000), Persist)

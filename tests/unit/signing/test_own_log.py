@@ -25,6 +25,7 @@ class Harness:
         self.author = TestAuthor(1)
         self.replica = Replica(GENESIS)
         self.clock = NetworkClock()
+        self.clock.update([0])
         standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED
         guard = SigningGuard(self.author.author, self.replica, self.clock, standing)
         self.own = OwnLog(self.author.keypair, self.replica, self.clock, GossipConfig(), guard)
@@ -181,11 +182,11 @@ def test_submission_waits_for_a_slow_clock_only_within_its_timeout() -> None:
 
 def test_nothing_is_signed_while_clock_jump_is_unconfirmed() -> None:
     harness = Harness()
-    harness.clock.update([0])
     harness.clock.detect_jump(NOW)
     harness.own.submit(Submit(1, (buy(1),)), NOW.monotonic_us)
     jumped = NOW._replace(wall_us=NOW.wall_us + 7_200_000_000)
     harness.clock.detect_jump(jumped)
+    harness.clock.is_jump_unconfirmed = True
     assert harness.own.take_batch(jumped) == (None, [])
     late = jumped._replace(monotonic_us=NOW.monotonic_us + GossipConfig().confirm_timeout_us)
     batch, ((_, error),) = harness.own.take_batch(late)
