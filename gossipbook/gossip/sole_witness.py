@@ -15,6 +15,9 @@ from gossipbook.replica.replica import Replica
 MAX_HUB_MEMBERS = 32
 """Up to this many members all stay linked to a sole witness: a class, on an ordinary uplink."""
 
+CLAIM_PAUSE_US = 3_000_000
+"""Ample for an honest link to back its claim, and short enough for a ``submit`` to wait it out."""
+
 
 @dataclass(frozen=True, slots=True)
 class SoleWitness:
@@ -96,6 +99,17 @@ class SoleWitness:
         return self.is_this_peer
 
     # ---------------------------------------------------------------- the double-sign check
+
+    @property
+    def claim_pause_us(self) -> int | None:
+        """How long an unbacked claim of a longer log may interrupt this peer, if it could sign
+        before. None means that the whole check starts again, which needs another, honest link.
+        """
+        return CLAIM_PAUSE_US if self.is_this_peer else None
+
+    def overrules_reports(self, reporter_count: int) -> bool:
+        """Return whether this peer ignores so many members that report a second process."""
+        return self.is_this_peer and reporter_count <= 1
 
     @property
     def signs_unasked_despite_links(self) -> bool:

@@ -167,6 +167,13 @@ def is_log_damaged(key: PeerId, stored: StoredState, replica: Replica) -> bool:
     return stored.own_suspect or replica.head(key).length < stored.own_length
 
 
+def is_store_lost(state: FirstState, stored: StoredState) -> bool:
+    """Return whether the key has run before, and its store is empty or out of date."""
+    if state is FirstState.REJOIN:
+        return stored.own_suspect or not (stored.own_length or stored.peers)
+    return state is FirstState.RECOVER
+
+
 def without_outdated_records(stored: StoredState, folder: FolderEvidence) -> StoredState:
     """Return the content of a store as a ``RECOVER`` start takes it."""
     return replace(stored, own_length=max(stored.own_length, folder.log_length), votes_from=NEVER)

@@ -7,6 +7,7 @@ from support.repetition import repeated
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.gossip.pings import Pong
 from gossipbook.replica.stored import NEVER
 from gossipbook.sync.state_sync import Handovers
 
@@ -169,7 +170,7 @@ def test_sole_witness_that_rejoins_waits_for_the_members_that_are_not_linked():
     club.peers[B].place(trade_at(10))
     club.partition({B})
     club.lose_store(A, C, rejoin=True)
-    club.run_for(3)
+    club.run_for(5)  # C waits for B, too
     club.submit(C, trade_at(99))
     club.run_for(10)
     club.heal()
@@ -243,3 +244,23 @@ class TestSoleFounder:
         club.reboot(A, rejoin=True)
         club.lose_store(C)
         assert club.seconds_until(lambda: club.links_of(A), at_most=10) is None
+
+
+def test_promoted_witness_does_not_judge_its_admission_by_the_corrected_clock():
+    new, liar = 3, 4
+    club = Club(5, witnesses=3)
+    club.run_for(3)
+    club.peers[0].place(ORDER)
+    for index in range(3):
+        club.approve(index, gb.Admit(club.peers[new].peer_id, witness=True))
+    club.run_for(12)
+    club.partition({new, liar})
+    club.lie(liar, Pong, lambda pong, _: Pong(pong.token | 8192 << 44, pong.wall_us - 55 * 10**6))
+    club.withhold(liar, Seals)
+    club.lose_store(new)
+    club.run_for(3)
+    assert club.peers[new].running.clock.correction_us < -50 * 10**6
+    club.lie(liar, Seals, lambda seals, _: seals)
+    club.run_for(3)
+    assert club.peers[new].peer_id in club.peers[new].membership.witnesses
+    assert club.peers[new].running.consensus.voting.votes_from == NEVER

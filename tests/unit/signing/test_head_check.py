@@ -1,7 +1,7 @@
 """What a member can achieve by lying about another peer's own log."""
 
 import pytest
-from support.lies import ORDER, Club
+from support.lies import ORDER, Club, trade_at
 from support.protocol_driver import Peer, ping
 
 import gossipbook as gb
@@ -195,10 +195,11 @@ def test_plain_members_that_report_a_second_process_do_not_stop_votes():
 
 @pytest.mark.parametrize("witnesses", [1, 4])
 def test_plain_members_that_report_a_second_process_do_not_stop_unasked_entries(witnesses):
-    club = Club(2 * witnesses, witnesses=witnesses)
+    liars = range(witnesses, 2 * witnesses + 1)
+    club = Club(liars.stop, witnesses=witnesses)
     club.run_for(2)
     club.peers[0].place(ORDER)
-    for liar in range(witnesses, 2 * witnesses):
+    for liar in liars:
         club.lie(
             liar, YourHead, lambda message, recipient: KeyInUse() if recipient == 0 else message
         )
@@ -298,3 +299,32 @@ def test_grace_period_without_a_pong_follows_the_delay_of_the_first_claim(delay_
         peer.receive(1, ping())
         peer.handle(TimerFired())
     assert peer.protocol.own.guard.is_confirmed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("can_be_dialled", [True, False])
+def test_guest_with_a_lost_store_waits_for_the_member_that_holds_its_order(can_be_dialled, seed):
+    host, guest, holder = range(3)
+
+    def link(sender, receiver):
+        return gb.Link(latency=(0.1, 0.1) if holder in (sender, receiver) else (0.005, 0.005))
+
+    dialable = None if can_be_dialled else [host, guest]
+    club = Club(3, witnesses=1, members=1, link=link, dialable=dialable, seed=seed)
+    for index in (guest, holder):
+        club.approve(host, gb.Admit(club.peers[index].peer_id, witness=False))
+    club.run_for(12)
+    club.leave(host)
+    club.submit(guest, ORDER)
+    club.run_for(1)
+    club.crash(guest)
+    club.run_for(5)
+    club.restart(host)
+    club.run_for(0.1)
+    club.peers[guest].store.roll_back(0)
+    club._start(club.peers[guest], [host], rejoin=True)
+    club.submit_nowait(guest, trade_at(20))
+    club.run_for(4)
+    head = club.peers[host].replica.head(club.peers[guest].peer_id)
+    assert (head.length, head.forked_at) == (2, None)
