@@ -11,7 +11,7 @@ import secrets
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AsyncExitStack
 from datetime import timedelta
-from typing import Literal
+from typing import Any, Literal
 
 import trio
 
@@ -36,7 +36,7 @@ from gossipbook.storage.memory import MemoryStore
 from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.transport.interface import Endpoint, Transport, TunnelEndpoint
 from gossipbook.util.clocks import default_clock
-from gossipbook.util.contexts import single_use_context
+from gossipbook.util.contexts import background_tasks, single_use_context
 from gossipbook.util.plain import plain_arguments
 
 
@@ -141,7 +141,7 @@ async def open_peer(
         endpoint = None
         if transport is not None:
             endpoint = await stack.enter_async_context(transport.open(genesis.origin, keypair))
-        protocol = GossipProtocol(
+        protocol = _restore(
             genesis,
             keypair,
             random=SeededRandom(secrets.token_bytes(32) if seed is None else seed),
@@ -167,26 +167,32 @@ async def open_peer(
         # cancellation that came during the replay above takes trio one round to deliver.
         await trio.lowlevel.cancel_shielded_checkpoint()
         await trio.lowlevel.checkpoint()
-        async with trio.open_nursery() as nursery:
+        async with background_tasks() as nursery:
             nursery.start_soon(driver.run)
-            with trio.CancelScope(shield=True):
-                await driver.started.wait()
             peer = Peer(driver, transport)
-            driver.log.opened(genesis.name, peer.address, **_sizes(peer))
-            if checkpoint is not None and protocol.is_trust_unchecked:
-                driver.log.trust_unchecked(checkpoint)
             try:
+                with trio.CancelScope(shield=True):
+                    await driver.started.wait()
+                driver.log.opened(genesis.name, peer.address, **_sizes(peer))
+                if checkpoint is not None and protocol.is_trust_unchecked:
+                    driver.log.trust_unchecked(checkpoint)
                 if protocol.first_state is FirstState.NEW:
                     await check_reused_key(driver, keypair)
                 with recording_use(protocol.replica, keypair.peer_id):
                     yield peer
-            except BaseException as error:  # raised below, outside the nursery, which would wrap it
+            except BaseException as error:  # raised below: a user's transport might wrap it
                 failure = error
             with trio.CancelScope(shield=True):
                 await driver.close(orderly=failure is None)
             driver.log.closed(**_sizes(peer))
     if failure is not None:
         raise failure
+
+
+@trio.lowlevel.disable_ki_protection
+def _restore(*arguments: Any, **options: Any) -> GossipProtocol:
+    """Replay the store. That can take seconds, and leaves nothing to clean up after Ctrl-C."""
+    return GossipProtocol(*arguments, **options)
 
 
 def _store(

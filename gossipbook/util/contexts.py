@@ -1,9 +1,16 @@
-"""Async context managers that explain why they cannot be entered a second time."""
+"""The async context managers of the public API: single use, and a plain ``KeyboardInterrupt``.
 
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+Ctrl-C can strike between any two lines, such as after a task has started and before the ``try``
+that stops it. So entering and leaving are protected from it: trio then raises it at the next
+``await``, where clean-up is in place. A nursery would wrap it in a group, which is undone here.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import wraps
 from typing import Any, ParamSpec, TypeVar
+
+import trio
 
 from gossipbook.errors import UsageError
 
@@ -24,6 +31,23 @@ def single_use_context(
     return wrapper
 
 
+@asynccontextmanager
+async def background_tasks() -> AsyncIterator[trio.Nursery]:
+    """Open a nursery whose tasks are cancelled when the block ends. An exception of the block
+    propagates as it is, not in a group.
+    """
+    failure: BaseException | None = None
+    with _plain_interrupt():
+        async with trio.open_nursery() as nursery:
+            try:
+                yield nursery
+            except BaseException as error:
+                failure = error
+            nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
+
+
 class _SingleUse(AbstractAsyncContextManager[T]):
     def __init__(self, context: Any) -> None:
         self._context = context
@@ -32,14 +56,30 @@ class _SingleUse(AbstractAsyncContextManager[T]):
     def __call__(self, function: Any) -> Any:
         return self._context(function)  # as a decorator, it is created anew for each call
 
+    @trio.lowlevel.enable_ki_protection
     async def __aenter__(self) -> T:
         if self._is_used:
             raise UsageError(
                 "this context manager was entered before; call the function that returned it again"
             )
         self._is_used = True
-        value: T = await self._context.__aenter__()
-        return value
+        with _plain_interrupt():
+            value: T = await self._context.__aenter__()
+            return value
 
+    @trio.lowlevel.enable_ki_protection
     async def __aexit__(self, *error: Any) -> bool:
-        return bool(await self._context.__aexit__(*error))
+        with _plain_interrupt():  # the block's own exception is not raised in here
+            return bool(await self._context.__aexit__(*error))
+
+
+@contextmanager
+def _plain_interrupt() -> Iterator[None]:
+    """Replace a group by the ``KeyboardInterrupt`` in it, if it has no other error."""
+    try:
+        yield
+    except BaseExceptionGroup as group:
+        _, errors = group.split((KeyboardInterrupt, trio.Cancelled))
+        if errors is None and group.subgroup(KeyboardInterrupt) is not None:
+            raise KeyboardInterrupt from None
+        raise

@@ -320,6 +320,7 @@ class SqliteLedger:
             with trio.CancelScope(shield=True):
                 async with self._lock:
                     await self._worker.run(self.file.close)
+        self._is_used = False
         self._worker.end()
 
     async def _run(self, work: Callable[[], T]) -> T:

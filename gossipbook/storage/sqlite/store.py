@@ -93,13 +93,13 @@ class SqliteStore:
             await worker.run(partial(save_names, opened._path, genesis.names))
             yield opened
         finally:
-            await opened.ledger.aclose()
-            if worker.is_inherited:
-                opened.close()  # in a forked child this leaves the file and the lock alone
-            else:
-                with trio.CancelScope(shield=True):
-                    await worker.run(opened.close)
-            worker.end()
+            try:
+                await opened.aclose()
+            except KeyboardInterrupt:  # which no shield holds back; the lock must still be released
+                await opened.aclose()
+                raise
+            finally:
+                worker.end()
 
 
 class OpenSqliteStore:
@@ -198,6 +198,15 @@ class OpenSqliteStore:
 
     def _log_file(self) -> LogFile:
         return LogFile(self._path, self.genesis, self._peer_id, keep_all=self._keep_all)
+
+    async def aclose(self) -> None:
+        """Close the ledger and the file. This method cannot be cancelled, and can be repeated."""
+        await self.ledger.aclose()
+        if self._worker.is_inherited:
+            self.close()  # in a forked child this leaves the file and the lock alone
+        else:
+            with trio.CancelScope(shield=True):
+                await self._worker.run(self.close)
 
     def close(self) -> None:
         """Close and unlock the file. This is a blocking call."""
