@@ -20,6 +20,7 @@ import trio
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair
+from gossipbook.peer.invitation import lost_key_request
 from gossipbook.storage.environment import explain
 from gossipbook.storage.sqlite.files import absolute, lock, unlock
 from gossipbook.util.disk import sync_descriptor, sync_folder
@@ -201,7 +202,7 @@ class MemberFolder:
         if self.store.exists() or self.network.exists():
             raise UsageError(
                 f"the key {self.key} is missing; restore it. If it is lost, ask a witness for "
-                f"`invite {name or self.path.name} lost-key`, and join with a new folder. If you "
+                f"{lost_key_request(name or self.path.name)}, and join with a new folder. If you "
                 "were the only witness, the members can go on with `gossipbook continue`"
             )
 
