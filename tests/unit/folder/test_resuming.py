@@ -118,6 +118,15 @@ async def test_copy_of_the_successors_folder_signs_only_if_told_to(impatient, ca
     await trade(gb.join_market(invitation, "copy"))
 
 
+async def test_restart_does_not_end_the_wait_of_a_copy_for_absent_members():
+    await handed_over("cat")
+    await copy("bob", "copy")
+    async with gb.open_folder("copy") as bob, start("ann"):
+        await until(lambda: bob.can_submit and bob.caught_up, "ann has confirmed his log")
+    async with gb.open_folder("copy") as bob:
+        assert bob.running.first_state is FirstState.RECOVER  # cat may hold later seals
+
+
 async def test_successor_without_a_watermark_recovers_once_and_is_told_why(caplog):
     await handed_over()
     os.remove("bob/watermark")
