@@ -147,6 +147,8 @@ async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> M
     if settings["guests"]:
         cpu_s = sum(end["cpu_s"] - start["cpu_s"] for start, end in zip(before, after, strict=True))
         measures["cpu_us_per_order"] = 1e6 * cpu_s / (measures["orders"] * len(peers))
+        witness_s = after[-1]["cpu_s"] - before[-1]["cpu_s"]
+        measures["witness_cpu_us"] = 1e6 * witness_s / measures["orders"]
     if settings["subscribers"]:
         await _wait_until_subscribers_agree(traders)
     return measures | {"peak_mb": max(answer["peak_memory_bytes"] for answer in after) / 1e6}

@@ -114,6 +114,7 @@ MEASURES = {
     "request_ms": Caption("request latency", "ms"),
     "request_p99_ms": Caption("request latency, p99", "ms"),
     "cpu_us_per_order": Caption("CPU time", "us per order and peer"),
+    "witness_cpu_us": Caption("CPU time, sole witness", "us per order"),
     "steady_cpu_us": Caption("CPU time, steady load", "us per order and peer"),
     "peak_mb": Caption("memory", "MB"),
     "visible_ms": Caption("time until visible to all", "ms"),
