@@ -281,3 +281,23 @@ def test_only_a_certificate_that_contradicts_the_replay_is_unresolved(
         assert [trade.quantity for trade in guest.ledger("TEA")] != [2]
         assert event.status == "unresolved" and "may change final trades" in str(event)
         assert health.warnings(guest)["ledger"] == str(event)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_final_trade_that_changes_in_skipped_history_is_unresolved(is_changed):
+    club = traded_club()
+    host, guest = club.peers
+    club.partition({GUEST})
+    host.running.checkpoints.audit.confirms = lambda *_, **__: True
+    if is_changed:
+        spoil(host)
+    for _ in range(4):
+        host.place([BUY, *[FILLER] * INTERVAL])
+    club.run_for(10)
+    club.heal()
+    club.run_for(10)
+    assert guest.replica.checkpoints[-1].vouched == host.replica.checkpoints[-1].vouched
+    assert [event.status for event in reports(club, GUEST)] == ["unresolved"] * is_changed
+    assert all("changed the final trade 0 of TEA" in str(event) for event in reports(club, GUEST))
+    assert ("ledger" in health.warnings(guest)) == is_changed

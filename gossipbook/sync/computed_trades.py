@@ -1,0 +1,47 @@
+"""State sync: compares the certified ledger with the final trades that this peer had computed.
+
+A peer that skips ahead never sees the certificate of the checkpoint that it was working towards, so
+it cannot compare roots. Instead it keeps the trades that no certificate had confirmed, until the
+backfill has passed them or the peer stops.
+"""
+
+from collections.abc import Iterable
+
+from gossipbook.errors import EncodingError
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import LedgerBlock, decode_block
+
+
+class ComputedTrades:
+    """The unconfirmed final trades from before the latest state sync that had any."""
+
+    def __init__(self) -> None:
+        self._own: list[Rows] = []
+
+    def keep(self, blocks: Iterable[LedgerBlock]) -> None:
+        """Keep the trades of these blocks, which this peer has built."""
+        self._own = [Rows.decode(decode_block(block.data)[1]) for block in blocks] or self._own
+
+    def clear(self) -> None:
+        self._own = []
+
+    def first_changed(self, symbol: str, encoded_rows: bytes) -> int | None:
+        """Return the number of the first kept trade that a certified block contradicts, or None."""
+        kept = [own for own in self._own if own.market.symbol == symbol]
+        try:
+            return _first_difference(kept, Rows.decode(encoded_rows)) if kept else None
+        except EncodingError:
+            return kept[0].first
+
+
+def _first_difference(kept: Iterable[Rows], other: Rows) -> int | None:
+    for own in kept:
+        end = min(own.first + own.count, other.first + other.count)
+        for number in range(max(own.first, other.first), end):
+            if _row(own, number) != _row(other, number):
+                return number
+    return None
+
+
+def _row(rows: Rows, number: int) -> list[object]:
+    return [column[number - rows.first] for column in rows.columns]
