@@ -83,7 +83,7 @@ async def test_members_has_the_remedy_that_a_stall_notification_omits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     witnesses = gb.WitnessStatus(ALICE.peer_id), gb.WitnessStatus(BOB.peer_id, "lost votes")
-    stall = gb.FinalityStalled(2, 2, witnesses, "faults")
+    stall = gb.FinalityStalled(4, 3, witnesses * 2, "faults")
     assert summarize_stall(stall) == (
         "no trade becomes final: too few witnesses are able to vote. Waiting cannot help: see "
         "`members`"
