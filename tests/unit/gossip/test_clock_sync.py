@@ -265,7 +265,7 @@ def test_only_guest_cannot_deny_that_a_sole_witness_has_slept(monkeypatch):
 def test_two_guests_refute_a_jump_of_a_sole_witness():
     cluster = synchronized([0] * 3, witnesses=1)
     cluster.peers[0].clock_offset_us = HOURS * 10**6
-    assert lag_of_next_entry_s(cluster, 0) == pytest.approx(-2, abs=0.01)
+    assert lag_of_next_entry_s(cluster, 0) == pytest.approx(-0.04, abs=0.01), "a round trip"
 
 
 def test_key_with_two_processes_has_one_vote():

@@ -88,5 +88,8 @@ def test_successor_needs_no_link_to_be_caught_up():
     club.run_for(3)
     assert successor.membership.witnesses == (successor.peer_id,)
     club.partition({HOST})
+    club.leave(1)
+    club._start(successor, [], alone=True)
     club.run_for(15)
+    assert successor.running.address_book.peer_count == 1
     assert successor.caught_up and not founder.caught_up

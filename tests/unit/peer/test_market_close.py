@@ -128,7 +128,8 @@ async def test_wait_that_cannot_end_is_refused(witnesses, error):
 async def test_now_follows_virtual_time_and_corrects_the_machines_clock():
     async with cluster_of() as cluster:
         cluster.set_clock_offset(2, 20)
-        for wait_s in 0, 15:
+        assert cluster.peers[2].now() >= at(20), "until its links answer, this may be a sleep"
+        for wait_s in 0.3, 15:
             await trio.sleep(wait_s)
             for peer in cluster.peers:
                 assert abs(peer.now() - at(trio.current_time())) < timedelta(seconds=0.05)
