@@ -27,6 +27,7 @@ from gossipbook.peer.peer import Peer
 from gossipbook.replica.stored import NEVER, StoredState
 from gossipbook.signing.first_state import FolderEvidence, FolderState
 from gossipbook.storage.offline_peer import StoredPeer
+from gossipbook.util.contexts import background_tasks
 
 UPDATE_S = 1.0
 WRITE_NS = 5_000_000_000
@@ -174,6 +175,7 @@ async def keep_watermark(peer: Peer, folder: MemberFolder) -> AsyncIterator[None
     def progress() -> _Progress:
         return _Progress.of(peer, was_linked=was_linked or bool(peer.peers()))
 
+    @trio.lowlevel.enable_ki_protection  # Ctrl-C is then raised in the program's own task
     async def keep_updating() -> None:
         nonlocal was_linked
         recorded = None
@@ -184,16 +186,9 @@ async def keep_watermark(peer: Peer, folder: MemberFolder) -> AsyncIterator[None
             await trio.sleep(UPDATE_S)
 
     try:
-        failure: BaseException | None = None
-        async with trio.open_nursery() as nursery:
+        async with background_tasks() as nursery:
             nursery.start_soon(keep_updating)
-            try:
-                yield
-            except BaseException as error:  # raised below: the nursery would wrap it
-                failure = error
-            nursery.cancel_scope.cancel()
-        if failure is not None:
-            raise failure
+            yield
     finally:
         with trio.CancelScope(shield=True):
             await in_thread(_record, folder, progress())
