@@ -201,9 +201,9 @@ class MemberFolder:
         """Raise UsageError if this path, which has no key, has a member's other files."""
         if self.store.exists() or self.network.exists():
             raise UsageError(
-                f"the key {self.key} is missing; restore it. If it is lost, ask a witness for "
-                f"{lost_key_request(name or self.path.name)}, and join with a new folder. If you "
-                "were the only witness, the members can go on with `gossipbook continue`"
+                f"the key {self.key} is missing; restore it. If it is lost, move {self.path} away, "
+                f"and ask a witness for {lost_key_request(name or self.path.name)}. If you were "
+                "the only witness, the members can go on with `gossipbook continue`"
             )
 
     def _require_unused(self) -> None:
