@@ -22,6 +22,7 @@ import trio
 from campaigns.blackbox.checks import Checker
 from campaigns.blackbox.endings import Endings, watch_closes
 from campaigns.blackbox.governance import Governance, GoverningPlayer, check_clocks, governances
+from campaigns.blackbox.guests import GuestCluster
 from campaigns.blackbox.history import History
 from campaigns.blackbox.readers import Recorder, ledger_reader, subscribers
 from campaigns.blackbox.reference import Reference
@@ -29,6 +30,7 @@ from campaigns.blackbox.settlement import grant_funds, treasurer, wait_for_grant
 from campaigns.blackbox.tap import Tap
 from campaigns.blackbox.terms import lower_funds, with_changes, with_terms
 from campaigns.blackbox.trader import Trader
+from campaigns.blackbox.wakings import checking_wakings
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 from support.levels import starting_at_level_1
@@ -57,6 +59,9 @@ NAT_NETWORKS = (
     (3, 0, [0]),
 )
 """Networks behind NAT, as (peers, witnesses, indices of the dialable peers)."""
+
+GUEST_NETWORKS = ((2, 1, None), (3, 1, None), (3, 1, [0]), (4, 1, None), (4, 1, [0]))
+"""A sole witness and her guests, who are often behind NAT."""
 
 GOVERNED_NETWORKS = (
     (4, 4, None),
@@ -102,6 +107,8 @@ class Case(NamedTuple):
     """The time at which the witnesses approve several changes of the first market at once."""
     governance: Governance | None = None
     trading_begins_s: float = 0
+    has_guests: bool = False
+    """Whether the genesis lists only the first peer, who admits the others."""
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -122,19 +129,20 @@ def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case
 
 
 @st.composite
-def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
+def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False, has_guests=False) -> Case:
     """Draw a network and a fault schedule.
 
     The schedule uses either all of ``faults`` or a small subset, often with listings added, so that
     rare faults coincide. With ``behind_nat``, only one or two peers are ever dialable.
     """
-    peers, witnesses, dialable = draw(
-        st.sampled_from(NAT_NETWORKS if behind_nat else [(*sizes, None) for sizes in NETWORKS])
-    )
+    networks = NAT_NETWORKS if behind_nat else [(*sizes, None) for sizes in NETWORKS]
+    peers, witnesses, dialable = draw(st.sampled_from(GUEST_NETWORKS if has_guests else networks))
     few = st.lists(st.sampled_from(faults), min_size=min(2, len(faults)), max_size=4, unique=True)
     kinds = draw(st.just(faults) | few)
     if "listing" in faults and draw(st.booleans()):
         kinds = ["listing", *draw(few)]
+    if "sleep" in faults and draw(st.booleans()):
+        kinds = ["sleep", *draw(few)]
     genesis = _genesis(16_384, MARKETS, is_open=False)
     schedule = draw(
         testing.schedules(
@@ -146,13 +154,14 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
             dialable=dialable,
         )
     )
-    return _draw_case(draw, schedule)
+    case = _draw_case(draw, schedule)
+    return case._replace(has_guests=True, is_open=False) if has_guests else case
 
 
 @st.composite
-def idle_cases(draw) -> Case:
+def idle_cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
     """Draw a case whose steps begin in an idle network. The traders begin then, or later."""
-    case = draw(cases() | cases(behind_nat=True))
+    case = draw(cases(faults) | cases(faults, behind_nat=True))
     steps = testing.RunFor(IDLE_S * 1_000), *case.schedule.steps
     begins_s = IDLE_S + draw(st.sampled_from((0, 2, 8)))
     return case._replace(schedule=replace(case.schedule, steps=steps), trading_begins_s=begins_s)
@@ -222,9 +231,16 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 
 
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
-    """Check ``size`` cases. ``check_case(Case(...))`` reproduces one that fails."""
-    strategy = st.one_of(cases(), cases(), idle_cases())
-    return check_cases(strategy, draws=size, draw_seed=seed, shrinks=bool(shrink))
+    """Check ``size`` cases, of which a third have one witness and her guests.
+    ``check_case(Case(...))`` reproduces one that fails.
+    """
+    faults, guest_count = testing.FAULT_KINDS, size // 3
+    check = partial(check_cases, draw_seed=seed, shrinks=bool(shrink))
+    usual = st.one_of(cases(faults), cases(faults), idle_cases(faults))
+    counts = check(usual, draws=size - guest_count)
+    if guest_count:
+        counts += check(cases(faults, has_guests=True), draws=guest_count)
+    return counts
 
 
 def play_cases_with_funds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
@@ -291,16 +307,22 @@ def check_case(case: Case) -> Counter[str]:
         counts["tunnels"] = sum(peer.statistics().relayed_tunnels for peer in peers)
 
     endings = Endings(counts, case.seed)
+    cluster_type = GuestCluster if case.has_guests else testing.LiveCluster
+    counts["schedules with guests"] = int(case.has_guests)
     with (
         TemporaryDirectory() as folder,
         patch("gossipbook.testing.cluster.open_peer", endings.open),
+        patch("gossipbook.testing.cluster.LiveCluster", cluster_type),
     ):
         paths = (Path(folder, f"{number}.db") for number in count())
         is_on_disk = case.store == "sqlite"
         tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
         history.keys = tap.owners
         config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
-        with _governed(case.governance, history, tap, counts):
+        with (
+            _governed(case.governance, history, tap, counts),
+            checking_wakings(schedule, tap, counts),
+        ):
             testing.run_programs(
                 schedule,
                 case.genesis,

@@ -66,6 +66,13 @@ def test_guarantees_hold_when_faults_strike_an_idle_network():
 
 
 @pytest.mark.long
+def test_guarantees_hold_when_a_host_and_her_guests_sleep():
+    drawn = cases(("sleep", "crash"), has_guests=True)
+    counts = check_cases(drawn, draws=5, draw_seed=1, shrinks=False)
+    assert counts["dates after sleeps"] > counts["Sleep"] and counts["trades"], counts
+
+
+@pytest.mark.long
 def test_guarantees_hold_however_programs_stop():
     stops = [(RunFor(700), Begin(Leave(1)), RunFor(100), End(number)) for number in range(5)]
     counts = check_case(case_of(*chain(*stops), peers=3, witnesses=1))

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 import trio
 from campaigns.blackbox.history import Violation
-from campaigns.blackbox.run import MARKETS, case_of, check_case, search
+from campaigns.blackbox.run import MARKETS, case_of, cases, check_case, check_cases, search
 from campaigns.blackbox.settlement import BYSTANDERS
 from campaigns.blackbox.terms import at
 from support.repetition import repeated
@@ -16,11 +16,14 @@ import gossipbook as gb
 from gossipbook.book.balances import Balances
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import decode_payload
+from gossipbook.genesis import time_at
+from gossipbook.gossip.clock_sync import ClockSync
 from gossipbook.gossip.departure import Departure
 from gossipbook.ledger import query
 from gossipbook.ledger.query import Reading
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block
+from gossipbook.log.clock import NetworkClock
 from gossipbook.market_data import Position
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.submissions import Submissions
@@ -547,3 +550,37 @@ def test_checker_detects_peer_that_hangs_on_close(monkeypatch):
 
     with pytest.raises(gb.NotConverged, match="a peer does not close"):
         check_case(case_of(Begin(Leave(0)), peers=1, witnesses=1))
+
+
+# ------------------------------------------------------------------ sleep
+
+
+def show_the_time_of_falling_asleep(patch):
+    patch(NetworkClock, "present_ms", NetworkClock.local_ms)
+
+
+def sign_at_once_without_links(patch):
+    doubt_jump = ClockSync._doubt_jump
+
+    def sabotaged(self):
+        doubt_jump(self)
+        self._outbox.clock.is_jump_unconfirmed = self._outbox.clock.is_linked
+
+    patch(ClockSync, "_doubt_jump", sabotaged)
+    patch(gb.Peer, "now", lambda peer: time_at(peer._driver.now().wall_us // 1_000))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("sabotage", "subject"),
+    [
+        (show_the_time_of_falling_asleep, "now"),
+        pytest.param(sign_at_once_without_links, "(entry|seal)", marks=pytest.mark.soak),
+    ],
+)
+def test_checker_detects_date_before_waking(monkeypatch, sabotage, subject):
+    sabotage(monkeypatch.setattr)
+    drawn = cases(("sleep", "partition"), has_guests=True)
+
+    with pytest.raises(Violation, match=f"before its author woke: .* dated {subject}"):
+        check_cases(drawn, draws=40, draw_seed=0, shrinks=False)

@@ -317,9 +317,23 @@ class StepClock(Brief):
         return 0
 
 
+@dataclass(frozen=True, repr=False)
+class Mistime(Brief):
+    """The liar's pongs report a false time, and claim that a majority of clocks has set it."""
+
+    at: str = "start"
+    by_s: float = 0
+    denies_sleep: bool = False
+    """Whether they also tell a peer that has slept that no time has passed."""
+
+    def begin(self, cluster):
+        cluster.liar.false_time = self
+        return 0
+
+
 LIES = get_args(Misstate.__annotations__["lie"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
-ACTS += (Usurp, Misgovern, StepClock)
+ACTS += (Usurp, Misgovern, StepClock, Mistime)
 
 
 def _publish(cluster, entries, runs_of):

@@ -11,6 +11,8 @@ from typing import Literal
 WITNESSES = (0, 1, 2, 3)
 TRADER, MEMBER, NEWCOMER, LATECOMER, TWIN = 4, 5, 6, 7, 8
 LATE_WITNESS = 2
+HOST = 0
+"""The sole witness of a world with guests. Peers 1 and 2 are then guests, and peer 3 never runs."""
 
 TRADER_NAME = "trader"
 """The only name that honest witnesses ever give."""
@@ -72,6 +74,12 @@ class World(Brief):
     """The rules of level 2 that the witnesses then use, if the network has that level."""
     clock_step_s: float = 0
     """A step of the trader's clock, in the step "trade"."""
+    has_guests: bool = False
+    """Whether the genesis lists only the host, who admits all others as plain members."""
+    incidents: tuple[str, ...] = ()
+    """The mishaps of ``incidents.py``, in the steps "start" and "change"."""
+    sleep_s: float = 10
+    """How long a sleep in an incident lasts."""
 
 
 @dataclass(frozen=True, repr=False)

@@ -4,6 +4,7 @@ from collections import Counter
 from functools import partial
 
 from campaigns.byzantine.case import (
+    HOST,
     LATE_WITNESS,
     LATECOMER,
     MEMBER,
@@ -14,7 +15,7 @@ from campaigns.byzantine.case import (
 )
 from campaigns.byzantine.forms import Signer
 from campaigns.byzantine.liar import Liar
-from campaigns.byzantine.oracles import Violation
+from campaigns.byzantine.oracles import OneVoteEach, Violation
 from support.late_activation import delay_readiness
 
 import gossipbook as gb
@@ -31,12 +32,13 @@ LARGE_FRAME_BYTES = 4_096
 
 
 class ByzantineDriver(Driver):
-    """A driver that traces each ban to a frame, and crashes a liar whose protocol raises."""
+    """Traces each ban to a frame, checks votes, and crashes a liar whose protocol raises."""
 
     def __init__(self, cluster, **options):
         super().__init__(cluster, **options)
         self._cause = None  # the frame that an honest peer is processing
         self._verifying = {}  # the frame that led to each signature check
+        self._votes = OneVoteEach()
 
     def give(self, peer, event):
         if peer.correct or peer.asleep_since_us is not None:
@@ -58,6 +60,11 @@ class ByzantineDriver(Driver):
     def _verify(self, peer, verify):
         self._verifying[peer.index, verify.token] = self._cause
         super()._verify(peer, verify)
+
+    def _complete_write(self, peer):
+        if peer.correct:
+            self._votes.check(peer, peer.store.pending[0].write.votes)
+        super()._complete_write(peer)
 
     def _execute_output(self, peer, output):
         if type(output) is DropLink and output.violation and output.link in peer.connections:
@@ -89,6 +96,8 @@ class ByzantineCluster(gb.sim.Cluster):
         self.may_activate = not world.activates_late
         self._absent = {MEMBER, NEWCOMER, LATECOMER, TWIN} - {case.liar}
         self._absent |= {LATE_WITNESS} if world.late_witness else set()
+        self._absent |= set(range(1, TWIN)) if world.has_guests else set()
+        self._special_links = {}  # by the peer at either end
         super().__init__(
             genesis,
             peers=len(keys),
@@ -109,6 +118,11 @@ class ByzantineCluster(gb.sim.Cluster):
         """Start a peer for the first time."""
         self._start(self.peers[index], self._contacts(index), alone=alone)
 
+    def set_links_of(self, index, link):
+        """Give an honest peer's connections another quality; with None, the usual one."""
+        self._special_links = {} if link is None else {index: link}
+        self.set_link(self._link)
+
     def step_clock(self, index, by_s):
         """Move a wall clock. Unlike with ``set_clock_offset``, the peer has to notice that."""
         self.peers[index].clock_offset_us += round(by_s * 1e6)
@@ -124,7 +138,7 @@ class ByzantineCluster(gb.sim.Cluster):
     def relink(self):
         """Close each of the liar's links, and dial again."""
         peer = self.peers[self.liar_index]
-        for link, other in self.links_of(peer.index):
+        for link, other in self.links_of(peer.index) if peer._is_awake else ():
             self._network.close(peer, link)
             if peer.alive:
                 self._driver.give(peer, LinkDown(link))
@@ -134,11 +148,13 @@ class ByzantineCluster(gb.sim.Cluster):
         liar, other = self.peers[self.liar_index], self.peers[index]
         caller, callee = (liar, other) if other.dialable else (other, liar)
         is_linked = any(linked == index for _, linked in self.links_of(liar.index))
-        if caller.alive and callee.alive and not is_linked:
+        if caller._is_awake and callee.alive and not is_linked:
             self._network.dial(caller, address_of(callee.index), self.config.dial_timeout_us)
 
     def _link(self, sender, receiver):
         """The liar has the fastest links, so that its messages win every race."""
+        for index in {sender, receiver} & set(self._special_links):
+            return self._special_links[index]
         if {sender, receiver} & {self.liar_index, TWIN}:
             return gb.Link(latency=(0.002, 0.004))
         return gb.Link(latency=(0.01, 0.04), loss=self.world.loss)
@@ -146,6 +162,9 @@ class ByzantineCluster(gb.sim.Cluster):
     # ---------------------------------------------------------------- overridden
 
     def _start(self, peer, contacts, **options):
+        if self.world.has_guests and peer.index != HOST:  # as with `gossipbook join`
+            contacts = [HOST]
+            options = options if peer.index == TWIN else {"rejoin": True}
         if peer.index not in self._absent:
             super()._start(peer, [index for index in contacts if index != TWIN], **options)
             delay_readiness(peer, until=lambda: self.may_activate)
@@ -160,9 +179,10 @@ class ByzantineCluster(gb.sim.Cluster):
             self.honest_bytes += len(send.data)
             self._network.send(peer, connection, send)
             return
+        recipient = self.peers[connection.linked_to(peer.index)]
         for delay_s, frame in self.liar.replace_frame(
-            send.data,
-            recipient=connection.linked_to(peer.index),
+            self.liar.mistime(send.data, slept_us=recipient.slept_us),
+            recipient=recipient.index,
             link=(peer.index, send.link),
             now_s=self.now,
         ):
@@ -196,10 +216,13 @@ def _keypair(seed, index):
 
 def _genesis(world, keys):
     members = [key for key in keys if key != keys[NEWCOMER] or "admit" not in world.changes]
+    witnesses = [keys[index] for index in WITNESSES]
+    if world.has_guests:
+        members = witnesses = [keys[HOST]]
     return gb.Genesis(
         "club",
         [gb.Market(MARKET)],
         None if world.is_open else members,
-        witnesses=[keys[index] for index in WITNESSES],
+        witnesses=witnesses,
         checkpoint_every=CHECKPOINT_EVERY,
     )

@@ -11,6 +11,7 @@ from campaigns.byzantine.acts import (
     Lag,
     Misgovern,
     Misstate,
+    Mistime,
     Relink,
     Restart,
     StepClock,
@@ -18,8 +19,9 @@ from campaigns.byzantine.acts import (
     Usurp,
     Vanish,
 )
-from campaigns.byzantine.case import NEWCOMER, STEPS, TRADER, Case, Rule, World
+from campaigns.byzantine.case import HOST, NEWCOMER, STEPS, TRADER, Case, Rule, World
 from campaigns.byzantine.fields import EXEMPT, FIELDS
+from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS
 from campaigns.byzantine.limits import COUNTS, SIZES_BYTES
 from campaigns.byzantine.motions import MOTIONS
 from campaigns.byzantine.mutations import FLAGS, mutations_of
@@ -27,17 +29,73 @@ from campaigns.byzantine.sweep import FAR_FUTURE_S, STAGES, stage_of
 
 HONEST = (0, 1, 2, TRADER)
 PATHS = [path for path in FIELDS if path not in EXEMPT]
+MEMBER_PATHS = [path for path in PATHS if not FIELDS[path].needs_witness]
+LONGER_LOG = (
+    Rule("YourHead.head.length", "+1000", to=(HOST,), since="change"),
+    Rule("News", "withhold", to=(HOST,), since="change"),
+)
+"""The liar claims a longer log of the host, and neither backs the claim nor withdraws it."""
 
 
 def draw_case(seed):
-    """Return the case of this seed."""
+    """Return the case of this seed. Every third has one witness and her guests."""
     random = Random(seed)
-    focus = random.choice(PATHS)
+    if seed % 3 == 1:
+        return _with_guests(random, _draw_case(random, seed, MEMBER_PATHS))
+    return _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
+
+
+def _with_guests(random, case):
+    """Make the case one of a host and her guests. She is honest, and keeps her store."""
+    world = case.world
+    world = replace(
+        world,
+        has_guests=True,
+        liar="member",
+        late_witness=False,
+        store="kept" if world.restarted == HOST else world.store,
+        upgraders=min(world.upgraders, 1),
+        outage=None,
+        motions=(),
+    )
+    incidents = [name for name in INCIDENTS_OF_GUESTS if random.random() < 0.4]
+    if world.loss or world.has_nat:  # the holder of the order might not be about to link
+        incidents = [name for name in incidents if name != "power_cut"]
+    case = _with_false_time(random, replace(case, world=replace(world, incidents=tuple(incidents))))
+    return replace(case, rules=(*case.rules, *LONGER_LOG)) if random.random() < 0.25 else case
+
+
+def _with_incidents(random, case):
+    world = case.world
+    has_spare = world.liar == "member" and not world.late_witness
+    has_spare &= "lost" not in (world.store, world.outage) and not world.activates_late
+    chances = {"sleep": 0.25, "relapse": 0.5 if has_spare else 0}
+    incidents = tuple(name for name in INCIDENTS if random.random() < chances[name])
+    if not incidents:
+        return case
+    if "relapse" in incidents:  # motions count on four witnesses
+        world = replace(world, motions=())
+    return _with_false_time(random, replace(case, world=replace(world, incidents=incidents)))
+
+
+def _with_false_time(random, case):
+    world = replace(case.world, sleep_s=random.choice([0.5, 1.5, 3, 10, 90, 3_600, 8 * 3_600]))
+    by_s = random.choice([-55, -55, -3, 0, 1.5, 55])
+    lie = Mistime(
+        random.choice(["start", "start", "change"]), by_s, denies_sleep=random.random() < 0.5
+    )
+    return replace(
+        case, world=world, acts=(*case.acts, lie) if random.random() < 0.7 else case.acts
+    )
+
+
+def _draw_case(random, seed, paths):
+    focus = random.choice(paths)
     stage = STAGES[stage_of(focus)].case
     role = "witness" if FIELDS[focus].needs_witness or random.random() < 0.5 else "member"
     world = _draw_world(random, replace(stage.world, liar=role))
-    paths = [focus, *random.sample(PATHS, random.randint(0, 7))]
-    rules = [_draw_rule(random, path) for path in paths]
+    falsified = [focus, *random.sample(paths, random.randint(0, 7))]
+    rules = [_draw_rule(random, path) for path in falsified]
     acts = [_draw_act(random, world) for _ in range(random.choice([0, 1, 1, 2, 3]))]
     if random.random() < 0.2:
         acts.append(Misstate(random.choice(STEPS), random.choice(LIES)))

@@ -8,8 +8,9 @@ from campaigns.byzantine.forms import Entry
 from campaigns.byzantine.mutations import Mutator
 from campaigns.byzantine.rewriter import Rewriter
 
+from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.log.entry import sign_entry
-from gossipbook.protocol.messages import KINDS, NUMBERS, encode_message
+from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 
 TRICKLE_GAP_S = 15
 """Just below the longest time for which a peer waits for the next part of a download."""
@@ -22,6 +23,8 @@ class Liar:
         self.signer = signer
         self.changed = Counter()
         """How many frames or entries each rule has changed."""
+        self.false_time = None
+        """The act ``Mistime``, once it has begun."""
         self._random = Random(seed)
         self._rewriter = Rewriter(signer, Mutator(self._random, keys))
         self._rules = defaultdict(list)  # by the name of the message
@@ -51,6 +54,17 @@ class Liar:
         return bool(rules)
 
     # ---------------------------------------------------------------- frames
+
+    def mistime(self, frame, *, slept_us):
+        """Put the false time into a pong, for a recipient that has slept this long in all."""
+        if self.false_time is None or name_of(frame) != "Pong":
+            return frame
+        pong = decode_message(frame, max_size=len(frame))
+        error_us = round(self.false_time.by_s * 1e6)
+        if self.false_time.denies_sleep:
+            error_us -= slept_us
+        token = pong.token | ping_token(Capability.CORRECTED_CLOCK, 0, mesh=0)
+        return encode_message(pong._replace(token=token, wall_us=pong.wall_us + error_us))
 
     def replace_frame(self, frame, *, recipient, link, now_s):
         """Return what to send instead of a frame, as pairs of a delay in seconds and a frame."""

@@ -8,20 +8,24 @@ import gc
 from collections import deque
 from contextlib import contextmanager
 
-from campaigns.byzantine.case import TRADER, TRADER_NAME
+from campaigns.byzantine.case import HOST, TRADER, TRADER_NAME
 from campaigns.fuzz import bounds
 from oracles.certificates import check_certificates, check_checkpoint_certificates
 from oracles.exemptions import (
     FILLER,
     LATE_ACTIVATION,
+    MISLED,
     SAMPLED,
     UNCONVERGED,
 )
 from oracles.judge import judge
+from oracles.wakings import TIE_MS
 
 from gossipbook.errors import HistoryForgotten
+from gossipbook.gossip.events import Divergence
 from gossipbook.log.author_log import MAX_WAITING_BYTES
 from gossipbook.log.entry import MAX_PAYLOAD_BYTES
+from gossipbook.log.seal import ACCEPT, FINAL, SKIP
 from gossipbook.replica.names.statements import Kind
 from gossipbook.sim import checkers
 
@@ -36,12 +40,23 @@ threat model lets a false claim delay a signature by about 20 s.
 LEVEL_S = 90
 """The time to raise the level. A leader whose proposal has failed pauses for up to a minute."""
 
+WAKING_S = 2.5
+"""The time for a sole witness to sign, whatever a guest says of the time. After a sleep, she waits
+2 s for her clock to jump back.
+"""
+FALSE_CLAIM_S = 3.5
+"""The same for her first entry after a start, which a claim of a longer log delays by 3 s."""
+MEASURING_MS = 20
+"""The error of a clock offset that is measured over a link between honest peers."""
+
 IDLE_MESSAGES_PER_S = 100
 IDLE_BYTES_PER_S = 50_000
 """What an idle honest peer may send, on average. Without a liar it sends less than a fifth."""
 
-MAX_STORED_RECORDS = 500
-"""The seals and votes in a store. Without a liar there are fewer than a fifth."""
+RECORDS_PER_SEAL = 15
+"""What a witness stores for a seal: three copies, and the votes of five witnesses in two rounds,
+with its own twice.
+"""
 
 MAX_HELD_BYTES = 2 * (MAX_WAITING_BYTES + MAX_PAYLOAD_BYTES)
 """What a peer may hold back of one author: 4 MiB in order, and as much that came out of order."""
@@ -71,15 +86,62 @@ class Safety:
     def __init__(self):
         self._seals_agree = checkers.SealsAgree()
         self._verified = set()
+        self._given_up_at = {}  # the seal at which a peer has advised to end the network
 
     def check(self, cluster):
         with _reported_as("history"):
             self._seals_agree(cluster)
         with _reported_as("certificate"):
             check_checkpoint_certificates(cluster, self._verified)
-        if cluster.world.level == 1 and cluster.world.upgraders < 2:
+        if cluster.world.level == 1 and cluster.world.upgraders < (
+            1 if cluster.world.has_guests else 2
+        ):
             is_kept = all(peer.protocol_level < 2 for peer in cluster.correct_peers)
             require(is_kept, "level", "it has risen without the approval of a quorum")
+        _check_clock_of_host(cluster)
+        if cluster.world.liar == "member":  # a witness can claim to have lost its votes
+            self._check_advice(cluster)
+
+    def _check_advice(self, cluster):
+        """Check that finality does not resume after a peer has said that waiting cannot help."""
+        latest = max(peer.replica.sealed.number for peer in cluster.correct_peers)
+        for index, seal in self._given_up_at.items():
+            require(latest <= seal, "advice", f"peer {index} gave up at seal {seal}, in vain")
+        for peer in cluster.correct_peers:
+            if peer.stall and not peer.stall.can_recover:
+                self._given_up_at.setdefault(peer.index, latest)
+
+
+def _check_clock_of_host(cluster):
+    """Check that only honest guests move the sole witness's clock by more than a tie does."""
+    host = cluster.peers[HOST]
+    if host.alive and host.replica.sealed.membership.witnesses == (host.peer_id,):
+        error_ms = host.running.present_ms - host.running._outbox.now.wall_us // 1_000
+        allowed_ms = TIE_MS + MEASURING_MS + 1_000 * abs(cluster.world.clock_step_s)
+        require(abs(error_ms) <= allowed_ms, "host's clock", f"it is {error_ms} ms off")
+
+
+class OneVoteEach:
+    """Checks that no honest witness contradicts a vote of its own, even after losing its store. If
+    the quorum is unanimous it may, because the others' votes then keep a seal final.
+    """
+
+    def __init__(self):
+        self._values = {}
+
+    def check(self, peer, votes):
+        membership = peer.replica.sealed.membership
+        for vote in votes:
+            if vote.witness == peer.peer_id and vote.kind in (ACCEPT, FINAL, SKIP):
+                # A view has two rounds, and the second ends with either "final" or "skip".
+                key = vote.witness, vote.number, vote.view, vote.kind == ACCEPT
+                first = self._values.setdefault(key, (vote.kind, vote.value))
+                require(
+                    first == (vote.kind, vote.value)
+                    or membership.quorum == len(membership.witnesses),
+                    "double vote",
+                    f"peer {peer.index} on seal {vote.number} in view {vote.view}",
+                )
 
 
 def check_volatile_state(cluster):
@@ -89,6 +151,9 @@ def check_volatile_state(cluster):
     for peer in cluster.correct_peers:
         peer.root  # noqa: B018  (applies the seals, which completes the checkpoints)
         require(not peer.running.own.guard.is_forked, "fork", f"peer {peer.index} is disabled")
+        reports = [event.status for event in peer.events if isinstance(event, Divergence)]
+        is_true = peer.corrupted or "healed" not in reports
+        require(is_true, "history", f"peer {peer.index} has healed what was not corrupt")
         with _reported_as("history"):
             bounds.check_level(peer.running)
     with _reported_as("certificate"):
@@ -100,8 +165,10 @@ def check_volatile_state(cluster):
 
 def check_end(cluster):
     late = [LATE_ACTIVATION] if cluster.world.activates_late else []
+    has_false_pongs = any(rule.path.startswith("Pong") for rule in cluster.liar.changed)
+    misled = [MISLED] if has_false_pongs or cluster.liar.false_time else []
     with _reported_as("history"):
-        judge(cluster, UNCONVERGED, FILLER, SAMPLED, *late)
+        judge(cluster, UNCONVERGED, FILLER, SAMPLED, *late, *misled)
 
 
 def check_whole_ledger(cluster, reader, market, *, expected):
@@ -145,11 +212,19 @@ def check_memory(cluster):
             bounds.check_ledger(protocol)
             bounds.check_roster(protocol)
             records = len(peer.store.seals) + len(peer.store.votes)
-            bounds.at_most(f"stored seals and votes {where}", records, MAX_STORED_RECORDS)
+            bounds.at_most(f"stored seals and votes {where}", records, _max_stored_records(peer))
             for author, log in peer.replica.logs.items():
                 held = log.between(peer.replica.delivery.applied_length(author), log.length)
                 held_bytes = sum(len(entry.payload) for entry in held)
                 bounds.at_most(f"held-back bytes {where}", held_bytes, MAX_HELD_BYTES)
+
+
+def _max_stored_records(peer):
+    """Return the limit on the seals and votes in a store, which spans two checkpoint intervals. An
+    interval is at least as long as the book is deep, and a seal with an entry adds two to it.
+    """
+    resting = sum(len(peer.book(market.symbol).orders) for market in peer.genesis.markets)
+    return RECORDS_PER_SEAL * max(peer.genesis.checkpoint_every, resting)
 
 
 @contextmanager

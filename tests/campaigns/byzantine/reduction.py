@@ -29,8 +29,12 @@ def _simpler(case):
             if len(kept) < len(items):
                 yield replace(case, **{name: kept})
     for world in _with_one_default(case.world):
-        yield replace(case, world=world)
-    for name in ("changes", "motions"):
+        # Other worlds have other liars and incidents.
+        if (world.has_guests, world.liar) == (case.world.has_guests, case.world.liar) or not (
+            case.world.has_guests or case.world.incidents
+        ):
+            yield replace(case, world=world)
+    for name in ("changes", "motions", "incidents"):
         for kept in _without_one(getattr(case.world, name)):
             yield replace(case, world=replace(case.world, **{name: kept}))
     for name in ("rules", "acts"):

@@ -1,8 +1,8 @@
 """Plays a case: the honest peers go through the life of a network while the liar interferes.
 
-    start    the first order
+    start    the first order; before that, a host admits her guests
     trade    orders up to a checkpoint; a late witness starts
-    change   the witnesses raise the level, use its rules, and change members and markets
+    change   incidents; the witnesses raise the level, use its rules, and change members and markets
     restart  an honest peer crashes, perhaps loses its store, and signs again; a late activation
     join     a newcomer catches up, reads the whole ledger, and trades
     idle     traffic and memory are measured
@@ -23,8 +23,10 @@ from unittest.mock import patch
 
 from campaigns.byzantine import oracles
 from campaigns.byzantine.case import (
+    HOST,
     LATE_WITNESS,
     LATECOMER,
+    MEMBER,
     NEWCOMER,
     STEPS,
     TRADER,
@@ -32,6 +34,7 @@ from campaigns.byzantine.case import (
     Case,
 )
 from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET, ByzantineCluster
+from campaigns.byzantine.incidents import EARLY_INCIDENTS, Incidents
 from campaigns.byzantine.motions import Motions
 from campaigns.byzantine.oracles import FINAL_S, LEVEL_S, RECOVERY_S, Violation
 from campaigns.byzantine.watchdog import watchdog
@@ -125,6 +128,8 @@ class Scenario:
     def run(self):
         """Play all steps. Return False if the run ends early, beyond the fault model."""
         try:
+            if self.world.has_guests:
+                self._invite_guests()
             for self._step in STEPS:
                 self._begin_lies()
                 getattr(self, self._step)()
@@ -146,14 +151,24 @@ class Scenario:
                 self.cluster.liar.adopt(rule)
         for act in self.case.acts:
             if act.at == self._step:
-                self._pass(act.begin(self.cluster))
+                self.pass_time(act.begin(self.cluster))
+
+    def _invite_guests(self):
+        guests, host = (1, 2, TRADER, MEMBER), self.peers[HOST]
+        later = [LATECOMER] if "admit" in self.world.changes else [NEWCOMER, LATECOMER]
+        for index in () if self.world.is_open else (*guests, *later):
+            self.cluster.approve(HOST, gb.Admit(self.peers[index].peer_id, witness=False))
+        self.await_result("final", FINAL_S, lambda: host.finality.complete)
+        for index in guests:
+            self.cluster.start(index)
 
     # ---------------------------------------------------------------- steps
 
     def start(self):
-        self._disturb()
-        self._pass(0.2)
+        self.disturb()
+        self.pass_time(0.2)
         self.place(TRADER, TRADES[:2])
+        self._play_incidents(early=True)
 
     def trade(self):
         if self.world.clock_step_s:
@@ -163,9 +178,10 @@ class Scenario:
         self.place(TRADER, TRADES)
         if self.world.late_witness:
             self.cluster.start(LATE_WITNESS)
-            self._disturb()
+            self.disturb()
 
     def change(self):
+        self._play_incidents(early=False)
         if self.world.upgraders:
             self._upgrade()
         for name in self.world.motions if self.level == 2 else ():
@@ -183,9 +199,9 @@ class Scenario:
 
     def restart(self):
         index = self.world.restarted
-        self._restart(index, self.world.store)
+        self.restart_peer(index, self.world.store)
         self.place(TRADER, TRADES)
-        self._await_signing(index)
+        self.await_signing(index)
         # A checkpoint interval is as long as the book is deep. After two, the first is pruned.
         self._place_many(UNFILLED, 2 * self.world.resting_orders)
         if self.world.activates_late:
@@ -194,12 +210,12 @@ class Scenario:
     def join(self, index=NEWCOMER):
         newcomer, seal = self.peers[index], self.peers[TRADER].replica.sealed.number
         self.cluster.start(index)
-        self._await(
+        self.await_result(
             "newcomer",
             RECOVERY_S,
             lambda: newcomer.running.caught_up and newcomer.replica.sealed.number >= seal,
         )
-        oracles.check_whole_ledger(self.cluster, newcomer, MARKET, expected=self._final_trades)
+        self.check_ledger(newcomer)
         self.place(index, TRADES[:2])
 
     def idle(self, duration_s=None):
@@ -207,31 +223,31 @@ class Scenario:
         for index in sorted(self._without_votes):
             self._await_votes(index)
         honest = [peer.running for peer in self.cluster.correct_peers]
-        self._await("caught up", RECOVERY_S, lambda: all(peer.caught_up for peer in honest))
-        self._await(
+        self.await_result("caught up", RECOVERY_S, lambda: all(peer.caught_up for peer in honest))
+        self.await_result(
             "certified",
             RECOVERY_S,
             lambda: not any(peer.checkpoints.unsigned_count for peer in honest),
         )
-        self._await("roster", RECOVERY_S, lambda: oracles.has_common_roster(self.cluster))
+        self.await_result("roster", RECOVERY_S, lambda: oracles.has_common_roster(self.cluster))
         if any(act.at == self._step for act in self.case.acts):
-            self._pass(FORWARDING_S)
+            self.pass_time(FORWARDING_S)
         self.cluster.liar.retire_entry_rules()
         with oracles.idle_traffic_is_bounded(self.cluster):
-            self._pass(min(duration_s, WARM_UP_S))
+            self.pass_time(min(duration_s, WARM_UP_S))
             if duration_s > WARM_UP_S:
                 with oracles.idle_memory_is_steady(self.cluster):
-                    self._pass(duration_s - WARM_UP_S)
+                    self.pass_time(duration_s - WARM_UP_S)
         self._check_state()
 
     def outlive_liar(self):
         for liar in self.cluster.liars:
             self.cluster.crash(liar.index)
-        self._restart(TRADER, "kept")
+        self.restart_peer(TRADER, "kept")
         self.place(TRADER, TRADES[:2])
         world = self.world
         if world.upgraders == 3 and world.store == "kept" and "promote" not in world.changes:
-            self._await("level", LEVEL_S, lambda: self.level == 2)
+            self.await_result("level", LEVEL_S, lambda: self.level == 2)
         self.join(LATECOMER)
         self.idle(0.5)
 
@@ -244,21 +260,37 @@ class Scenario:
         peer = self.peers[index]
         self._round += 1
         if self._round % 2 == 0:
-            self._trade_as_liar()
-            self._pass(ARRIVAL_S)
-        self._await_signing(index)
+            self.trade_as_liar()
+            self.pass_time(ARRIVAL_S)
+        self.await_signing(index)
         receipt = self.cluster.submit(index, orders)[-1]
         if self._round % 2 == 1:
-            self._pass(ARRIVAL_S)
-            self._trade_as_liar()
-        self._await("final", self._final_bound_s, lambda: peer._is_sealed(receipt))
+            self.pass_time(ARRIVAL_S)
+            self.trade_as_liar()
+        self.await_result("final", self._final_bound_s, lambda: peer._is_sealed(receipt))
         self._record_final_trades(peer)
+
+    def _play_incidents(self, *, early):
+        for name in self.world.incidents:
+            if (name in EARLY_INCIDENTS) == early:
+                getattr(Incidents(self), name)()
+                self.cluster.tally[f"incidents of {name}"] += 1
+
+    def pass_checkpoint(self):
+        """Place orders without fills, until the trader has completed another checkpoint."""
+        replica = self.peers[TRADER].replica
+        number = replica.checkpoints[-1].number
+        while replica.checkpoints[-1].number == number:
+            self.place(TRADER, [UNFILLED] * MAX_COMMANDS)
+
+    def check_ledger(self, reader):
+        oracles.check_whole_ledger(self.cluster, reader, MARKET, expected=self._final_trades)
 
     def _place_many(self, order, count):
         for _ in range(0, count, MAX_COMMANDS):
             self.place(TRADER, [order] * MAX_COMMANDS)
 
-    def _trade_as_liar(self):
+    def trade_as_liar(self):
         """Submit one command of each type, with each optional field."""
         for liar in self.cluster.liars:
             seq = liar.replica.head(liar.peer_id).length
@@ -274,17 +306,19 @@ class Scenario:
     def approve(self, change, indices=(*WITNESSES, TRADER)):
         """Approve a change at these witnesses, and wait until the honest approvals are final."""
         self._await_final(self._sign_approvals(change, indices))
-        self._disturb()
+        self.disturb()
 
     def _sign_approvals(self, change, indices):
         """Return the length of each honest log with its approval."""
         lengths = {}
         for peer in [self.peers[index] for index in indices]:
+            if not peer.alive and peer.correct:
+                continue
             if not peer.correct:
                 with suppress(gb.GossipbookError):
                     self.cluster._submit(peer.index, (), peer._approval(change, force=True))
             elif peer.peer_id in self.peers[TRADER].membership.witnesses:
-                self._await_signing(peer.index)
+                self.await_signing(peer.index)
                 with suppress(gb.UsageError):  # the others' approvals have already sufficed
                     self.cluster.approve(peer.index, change, force=True)
                     lengths[peer.peer_id] = peer.replica.head(peer.peer_id).length
@@ -293,7 +327,7 @@ class Scenario:
     def _await_final(self, lengths):
         """Wait until the trader has sealed the logs up to these lengths."""
         logs = self.peers[TRADER].replica.logs
-        self._await(
+        self.await_result(
             "final",
             RECOVERY_S,
             lambda: all(key in logs and logs[key].sealed_length >= n for key, n in lengths.items()),
@@ -303,7 +337,7 @@ class Scenario:
         """Wait until each honest peer has the seals that any of them has now."""
         honest = self.cluster.correct_peers
         seal = max(peer.replica.sealed.number for peer in honest)
-        self._await(
+        self.await_result(
             "caught up",
             RECOVERY_S,
             lambda: all(peer.replica.sealed.number >= seal for peer in honest),
@@ -320,7 +354,7 @@ class Scenario:
         self._sign_approvals(change, WITNESSES)
         if self.world.outage:
             self._crash_in_upgrade_seal()
-        self._await("level", LEVEL_S, lambda: self.level == 2)
+        self.await_result("level", LEVEL_S, lambda: self.level == 2)
         self.cluster.tally["changes of level"] += 1
 
     def _crash_in_upgrade_seal(self):
@@ -330,28 +364,28 @@ class Scenario:
         def has_voted():
             return any(getattr(seal, "level", 0) == 2 for seal in peer.store.seals)
 
-        self._await("level", LEVEL_S, lambda: has_voted() or self.level == 2, ARRIVAL_S)
+        self.await_result("level", LEVEL_S, lambda: has_voted() or self.level == 2, ARRIVAL_S)
         store = self.world.outage
         if has_voted() and peer.protocol_level < 2:
             self.cluster.tally[f"crashes in the upgrade seal, store {store}"] += 1
-        self._restart(peer.index, store)
+        self.restart_peer(peer.index, store)
         if store == "lost":  # and with it, perhaps, the approval
             self._sign_approvals(gb.Upgrade(level=2), [peer.index])
 
-    def _restart(self, index, store):
+    def restart_peer(self, index, store):
         self.cluster.crash(index)
         if store == "lost":
             self.cluster.restart(index, store="lost", rejoin=True)
             self._without_votes.add(index)
         else:
             self.cluster.restart(index)
-        self._disturb()
+        self.disturb()
 
     def _activate(self):
         """Let the witnesses activate, and check that every honest peer keeps the positions."""
         honest, membership = self.cluster.correct_peers, self.peers[TRADER].membership
         seal = self.peers[TRADER].replica.sealed.number
-        self._await(
+        self.await_result(
             "caught up",
             RECOVERY_S,
             lambda: all(peer.replica.sealed.number >= seal for peer in honest),
@@ -360,12 +394,16 @@ class Scenario:
         if len(set(membership.witnesses) - holders) >= membership.quorum:
             raise BeyondFaultModel
         self.cluster.may_activate = True
-        self._await("active", RECOVERY_S, lambda: all(peer.upgrade.is_active for peer in honest))
+        self.await_result(
+            "active", RECOVERY_S, lambda: all(peer.upgrade.is_active for peer in honest)
+        )
         for peer in honest:
             is_whole = peer.position_since(MARKET) == time_at(peer.genesis.start_ms)
             oracles.require(is_whole, "positions", f"they were reset at peer {peer.index}")
 
     def _record_final_trades(self, peer):
+        if peer.corrupted:
+            return
         count = peer._current_replica().market(MARKET).final_trade_count
         trades = peer.trades(MARKET, final=True)
         for number, trade in enumerate(trades, count - len(trades)):
@@ -379,9 +417,9 @@ class Scenario:
 
     # ---------------------------------------------------------------- waiting
 
-    def _await_signing(self, index):
+    def await_signing(self, index):
         protocol = self.peers[index].running
-        self._await("sign", RECOVERY_S, lambda: protocol.submit_obstacle() is None)
+        self.await_result("sign", RECOVERY_S, lambda: protocol.submit_obstacle() is None)
 
     def _await_votes(self, index):
         """Wait until a witness without a record of its votes knows from which seal on it may vote,
@@ -390,12 +428,12 @@ class Scenario:
         peer = self.peers[index]
         if peer.peer_id in peer.membership.witnesses:
             voting = peer.running.consensus
-            self._await("vote", RECOVERY_S, lambda: voting.voting.votes_from != NEVER)
+            self.await_result("vote", RECOVERY_S, lambda: voting.voting.votes_from != NEVER)
             while not self._can_vote(peer):
                 self.place(TRADER, TRADES[:2])
         self._without_votes.remove(index)
 
-    def _await(self, oracle, bound_s, is_done, poll_s=POLL_S):
+    def await_result(self, oracle, bound_s, is_done, poll_s=POLL_S):
         """Run until ``is_done()``. A lifted ban stands for a minute, so the bound starts again."""
         cluster, began_s = self.cluster, self.cluster.now
         while not is_done():
@@ -406,16 +444,16 @@ class Scenario:
             elif waited_s > bound_s:
                 detail = f"not within {bound_s} s, in step {self._step!r} at {cluster.now:.1f} s"
                 raise Violation(oracle, detail)
-            self._pass(poll_s)
+            self.pass_time(poll_s)
 
-    def _pass(self, duration_s):
+    def pass_time(self, duration_s):
         with watchdog():
             self.cluster.run_for(duration_s)
         self._safety.check(self.cluster)
         is_calm = self.cluster.counters.steps < MAX_STEPS
         oracles.require(is_calm, "traffic", f"{MAX_STEPS} events by {self.cluster.now:.1f} s")
 
-    def _disturb(self):
+    def disturb(self):
         self._disturbed_until_s = self.cluster.now + 1
 
     @property

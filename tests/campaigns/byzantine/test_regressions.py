@@ -93,3 +93,7 @@ def test_guarantees_hold(name):
 
 def test_safety_is_judged_while_a_peer_lacks_a_listing():
     play(draw_case(191_650_870_358)).check()
+
+
+def test_deep_book_lengthens_the_stored_history():
+    play(draw_case(544_293_443_466)).check()

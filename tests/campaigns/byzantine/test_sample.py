@@ -2,10 +2,11 @@
 
 import pytest
 from campaigns.__main__ import main
-from campaigns.byzantine.acts import Burst, Crowd, Misstate, Relink, Twin, Vanish
+from campaigns.byzantine.acts import Burst, Crowd, Misstate, Mistime, Relink, Twin, Vanish
 from campaigns.byzantine.campaign import parse_case
 from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import draw_case
+from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import staged
 from support.repetition import repeated
@@ -20,6 +21,12 @@ SAMPLE = {
     "burst": Case(2, acts=(Burst(entries=257, due_s=0.5, fork_after_s=0.1),)),
     "crowd": Case(3, World("member", is_open=True), acts=(Crowd(authors=9, forks=True),)),
     "statements": Case(5, acts=(Misstate(),)),
+    "incidents": Case(6, World("member", incidents=INCIDENTS), acts=(Mistime(by_s=-55),)),
+    "guests": Case(
+        7,
+        World("member", has_guests=True, incidents=INCIDENTS_OF_GUESTS),
+        acts=(Mistime(by_s=-55, denies_sleep=True),),
+    ),
     "fresh links": Case(
         4,
         World("member", restarted=1, store="lost"),
@@ -46,3 +53,7 @@ def test_command_plays_random_cases(capsys):
 def test_drawn_case_is_read_back_from_its_command():
     for case in map(draw_case, range(200)):
         assert parse_case(case.command.split('"')[1]) == case
+
+
+def test_third_of_the_draws_has_one_witness_and_her_guests():
+    assert sum(draw_case(seed).world.has_guests for seed in range(1_000, 1_030)) == 10

@@ -61,7 +61,10 @@ def play_schedules(seed: int, *, size: int = 100) -> Counter[str]:
         run = play_and_check(schedule, make_genesis(2), cluster_seed, witnesses=witnesses)
         effects.update(count_fault_effects(run))
 
-    play_drawn(play, draws=seed, count=size, witnesses=st.sampled_from((0, 1, 4)))
+    schedules = fault_schedules() | fault_schedules(sleep=True)
+    play_drawn(
+        play, draws=seed, count=size, schedule=schedules, witnesses=st.sampled_from((0, 1, 4))
+    )
     return effects
 
 

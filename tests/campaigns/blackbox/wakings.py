@@ -1,0 +1,56 @@
+"""The guarantee after a sleep: ``now()``, and all that a peer signs, bear the present time."""
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import trio
+from campaigns.blackbox.history import require
+from campaigns.blackbox.tap import Tap
+from oracles.wakings import TIE_MS, early_dates
+
+from gossipbook import testing
+from gossipbook.genesis import ms_at
+from gossipbook.gossip.interface import Persist
+from gossipbook.peer.driver import Driver
+from gossipbook.sim.wakings import Waking
+from gossipbook.testing.counterparties import HEAD_START_S
+from gossipbook.testing.host import Host
+from gossipbook.util.clocks import VIRTUAL_EPOCH_S
+
+
+@contextmanager
+def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str]) -> Iterator[None]:
+    """Record what the peers date after each sleep, and check that at the end of the block."""
+    wakings: dict[Driver, list[Waking]] = {}
+    wake, execute = Host.wake, Driver._execute_uncommon
+
+    def wake_and_record(host: Host) -> None:
+        was_asleep, driver = host.is_up and not host.is_awake, host.peer._driver
+        before_us = driver.slept_us
+        wake(host)
+        if was_asleep:
+            at_ms = round((VIRTUAL_EPOCH_S + trio.current_time()) * 1_000)
+            seals = frozenset({*tap.seals, *driver.protocol.consensus.voting.seals})
+            waking = Waking(at_ms, driver.slept_us - before_us, seals)
+            waking.dates_ms["now()"] = ms_at(host.peer.now())
+            wakings.setdefault(driver, []).append(waking)
+
+    def execute_and_record(driver: Driver, output) -> None:
+        if type(output) is Persist and driver in wakings:
+            wakings[driver][-1].note(output.write, driver.protocol)
+        execute(driver, output)
+
+    with (
+        patch.object(Host, "wake", wake_and_record),
+        patch.object(Driver, "_execute_uncommon", execute_and_record),
+    ):
+        yield
+    offsets_s = [fault.seconds for fault in schedule.faults if type(fault) is testing.ClockOffset]
+    allowed_ms = TIE_MS + 1_000 * (HEAD_START_S - min([0, *offsets_s]))
+    for driver, of_peer in wakings.items():
+        counts["dates after sleeps"] += sum(len(waking.dates_ms) for waking in of_peer)
+        for text in early_dates(of_peer, allowed_ms):
+            author = driver.protocol.own_id.hex()[:8]
+            require(False, "nothing is dated before its author woke", f"{author} {text}")

@@ -1,0 +1,98 @@
+"""With a rule about sleep, clocks or the sole witness removed, a drawn case finds the hole."""
+
+from unittest.mock import patch
+
+import pytest
+from campaigns.byzantine.drawing import draw_case
+from campaigns.byzantine.scenario import play
+from campaigns.fuzz.sabotage import replaced, wrapped
+
+from gossipbook.consensus.engine import ConsensusEngine
+from gossipbook.gossip import events
+from gossipbook.gossip.clock_sync import ClockSync
+from gossipbook.gossip.sole_witness import SoleWitness
+from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
+from gossipbook.signing.head_check import HeadCheck
+
+pytestmark = pytest.mark.long
+
+NEVER = property(lambda _: False)
+
+
+def doubt_only_with_links(doubt_jump, sync):
+    doubt_jump(sync)
+    sync._outbox.clock.is_jump_unconfirmed = sync._outbox.clock.is_linked
+
+
+def draft_despite_jump(draft, engine):
+    with patch.object(engine._outbox.clock, "is_jump_unconfirmed", False):
+        return draft(engine)
+
+
+def believe_one_link(is_jump_refuted, sync):
+    with patch.object(SoleWitness, "leads_clocks", NEVER):
+        return is_jump_refuted(sync)
+
+
+def is_admitted_by_corrected_clock(engine, after_seal):
+    age_ms = engine._outbox.local_ms - engine._replica.sealed.time_ms
+    uptime_ms = (engine._outbox.now_us - engine._began_us) // 1_000
+    return after_seal and age_ms + MAX_CLOCK_ERROR_MS < uptime_ms
+
+
+def await_only_proven_addresses(monkeypatch):
+    def is_dialling(check):
+        has_grown = check._length > check._length_written
+        return bool(check._dialling.pending) if has_grown else check._dialling.is_awaited
+
+    monkeypatch.setattr(HeadCheck, "_awaits_members", lambda _: False)
+    monkeypatch.setattr(HeadCheck, "_is_dialling", is_dialling)
+
+
+def certify_without_audit(monkeypatch):
+    monkeypatch.setattr(SoleWitness, "certifies_alone", lambda *_: False)
+    monkeypatch.setattr(SoleWitness, "audits_next_checkpoint", NEVER)
+
+
+def ignore_unanimity(witnesses, needed):
+    return (
+        sum(witness.problem not in ("lost votes", "last word") for witness in witnesses) >= needed
+    )
+
+
+SABOTAGES = {
+    "sleep without links": (
+        wrapped(ClockSync, "_doubt_jump", doubt_only_with_links),
+        4,
+        "host's clock",
+    ),
+    "seal after a sleep": (
+        wrapped(ConsensusEngine, "draft", draft_despite_jump),
+        34,
+        "history: .* dated seal",
+    ),
+    "host follows her guest": (replaced(SoleWitness, "leads_clocks", NEVER), 7, "host's clock"),
+    "guest denies her sleep": (
+        wrapped(ClockSync, "_is_jump_refuted", believe_one_link),
+        7,
+        "host's clock",
+    ),
+    "guest's claim stops her": (replaced(SoleWitness, "claim_pause_us", None), 49, "host signs"),
+    "promotion looks new": (
+        replaced(ConsensusEngine, "_is_admitted_now", is_admitted_by_corrected_clock),
+        51,
+        "double vote",
+    ),
+    "guest does not wait": (await_only_proven_addresses, 70, "fork"),
+    "no audit": (certify_without_audit, 1, "ledger"),
+    "advice ignores unanimity": (replaced(events, "can_recover", ignore_unanimity), 16, "advice"),
+}
+"""Each with a seed that finds it, and the violation."""
+
+
+@pytest.mark.parametrize("name", SABOTAGES)
+def test_drawn_case_finds_removed_rule(monkeypatch, name):
+    sabotage, seed, violation = SABOTAGES[name]
+    sabotage(monkeypatch)
+    with pytest.raises(Exception, match=f"^{violation}"):
+        play(draw_case(seed)).check()
