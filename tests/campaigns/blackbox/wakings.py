@@ -48,7 +48,8 @@ def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str])
     ):
         yield
     offsets_s = [fault.seconds for fault in schedule.faults if type(fault) is testing.ClockOffset]
-    allowed_ms = TIE_MS + 1_000 * (HEAD_START_S - min([0, *offsets_s]))
+    # A fast clock counts too: links refute its jump, together with a sleep that falls into it.
+    allowed_ms = TIE_MS + 1_000 * (HEAD_START_S + max(map(abs, offsets_s), default=0))
     for driver, of_peer in wakings.items():
         counts["dates after sleeps"] += sum(len(waking.dates_ms) for waking in of_peer)
         for text in early_dates(of_peer, allowed_ms):
