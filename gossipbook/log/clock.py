@@ -119,9 +119,10 @@ class NetworkClock:
         change_us, self.jump_us = jump_us - self.jump_us, jump_us
         return change_us if abs(change_us) > MAX_STEP_US else 0
 
-    def accept_jump(self) -> None:
-        """Accept the jump: the next reading of the wall clock becomes the new reference."""
-        self._ahead_us, self.jump_us, self.is_jump_unconfirmed = None, 0, False
+    def accept_jump(self, now: Instant) -> None:
+        """Accept the jump: this reading of the wall clock becomes the new reference."""
+        self._ahead_us = now.wall_us - now.monotonic_us
+        self.jump_us, self.is_jump_unconfirmed = 0, False
 
     def update(self, link_offsets_us: Iterable[int]) -> None:
         offsets_us = tuple(link_offsets_us)

@@ -295,3 +295,16 @@ def test_successor_stops_following_as_soon_as_he_is_the_sole_witness():
     club.run_for(3)
     assert club.peers[1].running.sole_witness.is_this_peer
     assert error_s(club, 1) == pytest.approx(-0.4, abs=0.02)
+
+
+def test_sleep_just_after_an_accepted_jump_is_noticed():
+    cluster = cluster_of(1)
+    clock = cluster.peers[0].running.clock
+    for _ in range(2):
+        cluster._driver.sleep(cluster.peers[0])  # without first reading the clock
+        cluster.run_for(3_600)
+        cluster.wake(0)
+        cluster.submit_nowait(0, limit())
+        assert clock.is_jump_unconfirmed
+        while clock.jump_us:
+            cluster.step()

@@ -108,7 +108,7 @@ def test_present_follows_a_jump_forward_only_while_it_is_being_checked() -> None
     assert clock.present_ms(3_601_000_000) == 1_000, "links have refuted it"
     clock.is_jump_unconfirmed = True
     assert clock.present_ms(3_601_000_000) == 3_601_000
-    clock.accept_jump()
+    clock.accept_jump(Instant(1_000_000, 3_601_000_000))
     assert local_times(clock, (2, 3_602), (3, 3)) == [3_602, 3_603]
     clock.is_jump_unconfirmed = True
     assert clock.present_ms(3_000_000) == 3_603_000, "a jump back is not followed"
