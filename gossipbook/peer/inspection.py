@@ -26,6 +26,7 @@ from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Reference
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.log.frontier import Head
+from gossipbook.market_data.positions import Position
 from gossipbook.peer.invitation import Invitation
 from gossipbook.peer.invitation_table import Issued
 from gossipbook.peer.peer import Peer
@@ -265,6 +266,16 @@ def is_block_gone(peer: PeerView, reference: Reference) -> bool:
     """Return whether retention has dropped a block, or all linked peers deny having it."""
     is_dropped = reference.span.latest_ms < peer.running.blocks.horizon_ms
     return is_dropped or peer.running.is_block_denied(reference.id)
+
+
+def member_position(
+    peer: PeerView, symbol: str, member: PeerId | None = None, *, final: bool = False
+) -> Position:
+    """Return ``position`` over all known keys of the member that has or had this key, by default
+    this peer's. Unlike ``Peer.bill``, it never waits. Raises PositionUnknown.
+    """
+    keys = peer.keys_of(peer.peer_id if member is None else member)
+    return peer._position_over(symbol, keys, final=final)
 
 
 def market_totals(peer: PeerView, symbol: str) -> Totals:
