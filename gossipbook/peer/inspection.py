@@ -4,11 +4,13 @@ They never touch a peer's replica, protocol or private attributes, which `make c
 These functions return values, not live state. Add one only if no public query gives the answer.
 """
 
-from collections.abc import Collection, Hashable, Mapping
+from collections.abc import Callable, Collection, Hashable, Mapping
 from copy import copy
 from datetime import datetime, timedelta
 from math import comb
 from typing import Any, NamedTuple
+
+import trio
 
 from gossipbook.book.commands import CommandId, OrderId
 from gossipbook.book.events import OrderStatus, Trade
@@ -43,6 +45,14 @@ from gossipbook.signing.first_state import FirstState
 
 def seal_number(peer: PeerView) -> int:
     return peer.replica.sealed.number
+
+
+async def wait_until(peer: Peer, condition: Callable[[], object]) -> None:
+    """Wait until a condition on the peer's state is true. It is checked after each protocol step.
+    Raises PeerClosed, and NotAMember or IdentityForked if the network excludes the key.
+    """
+    await trio.lowlevel.checkpoint()
+    await peer._driver.waits.until(condition)
 
 
 def seal_time_ms(peer: PeerView) -> int:

@@ -9,11 +9,8 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import trio
-
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.peer.driver import Driver
-from gossipbook.peer.peer import POLL_S
 from gossipbook.replica.replica import Replica
 
 REPORT_WAIT_S = 2.0
@@ -32,10 +29,12 @@ async def check_reused_key(driver: Driver, keypair: Keypair) -> None:
     others = _running.copy()  # peers may run in other threads
     is_held = any(key in other.logs for other in others if other.genesis.network_id == network_id)
     if is_held or keypair._is_from_file:
-        with trio.move_on_after(REPORT_WAIT_S):
+
+        def is_reported() -> bool:
             # A link reports our log before its frontier, and a longer log starts the usual check.
-            while guard.is_confirmed and not any(link.has_sent_frontier for link in protocol.links):
-                await trio.sleep(POLL_S)
+            return not guard.is_confirmed or any(link.has_sent_frontier for link in protocol.links)
+
+        if await driver.waits.at_most(REPORT_WAIT_S, is_reported):
             return
     elif (network_id, key) not in _signers:
         return

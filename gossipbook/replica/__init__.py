@@ -6,7 +6,7 @@ Modules, in reading order::
 
     merge and replay      replica.py, delivery.py, waiting_tail.py, market.py
     detecting corruption  divergence/, engine_guard.py, recomputation.py
-    reading               queries.py, retained.py, own_orders.py, final_position.py
+    reading               queries.py, retained.py, own_orders.py, final_position.py, closes.py
     seals                 sealed.py, seal_builder.py
     members and markets   membership.py, names/, listing.py, revisions/, approvals/
     checkpoints           checkpointer.py, checkpoint.py, extension.py, calls.py, trade_sums.py

@@ -363,10 +363,11 @@ def give_up_retrying(patch):
 
 
 def close_by_the_clock(patch):
-    def sabotaged(self, market):
-        return not self.genesis.market(market).is_open(self.now())
+    async def sabotaged(driver, market):
+        while driver.protocol.genesis.market(market).is_open(driver.local_time()):
+            await trio.sleep(0.25)
 
-    patch(gb.Peer, "_is_closed_finally", sabotaged)
+    patch("gossipbook.peer.waits.until_closed", sabotaged)
 
 
 CUT_OFF = RunFor(1000), Begin(Partition((1,))), RunFor(1500)

@@ -11,6 +11,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.replica.closes import CloseWatch
 
 pytestmark = virtual_time
 
@@ -133,3 +134,76 @@ async def test_now_follows_virtual_time_and_corrects_the_machines_clock():
             await trio.sleep(wait_s)
             for peer in cluster.peers:
                 assert abs(peer.now() - at(trio.current_time())) < timedelta(seconds=0.05)
+
+
+async def relist(cluster, **terms):
+    await cluster.peers[0].approve(gb.ListMarket(gb.Market("ONE", **terms)))
+    await trio.sleep(0.5)
+
+
+@pytest.mark.parametrize("is_pruned", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    ("event", "listed_s", "is_seen", "is_seen_after_sync"),
+    [("halt", 3, True, True), ("postponement", 3, False, False), ("next round", 5.5, True, False)],
+)
+async def test_peer_that_was_cut_off_reads_the_close_from_history(
+    event, listed_s, is_seen, is_seen_after_sync, is_pruned
+):
+    async with cluster_of(2) as cluster, trio.open_nursery() as nursery:
+        host, bot = cluster.peers
+        await host.place(limit())
+        nursery.start_soon(bot.wait_until_closed, "ONE")
+        await trio.sleep_until(2.5)
+        cluster.partition([1])
+        await trio.sleep_until(listed_s)
+        if event == "halt":
+            await relist(cluster, closes=gb.HALTED)
+        await relist(cluster, opens=at(100), closes=at(110))
+        for cap in range(1, 25 if is_pruned else 2):
+            await relist(cluster, max_open_orders=cap)
+        await trio.sleep_until(20)
+        cluster.heal()
+        await trio.sleep(15)
+        assert bot.genesis.markets == host.genesis.markets
+        assert (bot.replica.checkpoints[0].number > 5) == is_pruned
+        assert (not nursery.child_tasks) == (is_seen_after_sync if is_pruned else is_seen)
+        nursery.cancel_scope.cancel()
+
+
+async def test_listing_of_other_terms_or_markets_does_not_end_the_wait_early():
+    async with cluster_of(2) as cluster:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.peers[1].wait_until_closed, "ONE")
+            await trio.sleep_until(5.1)
+            await relist(cluster, max_open_orders=9)
+            await cluster.peers[0].approve(gb.ListMarket(gb.Market("JAM", closes=gb.HALTED)))
+        assert 7 < trio.current_time() < 8.2
+
+
+async def test_far_close_is_awaited_without_polling(monkeypatch):
+    looks, has_closed = [], CloseWatch.has_closed
+    monkeypatch.setattr(
+        CloseWatch, "has_closed", lambda watch: looks.append(1) or has_closed(watch)
+    )
+    genesis = gb.Genesis("close", [gb.Market("ONE", closes=at(60))])
+    async with testing.open_cluster(genesis, 1, witnesses=1) as cluster:
+        await cluster.peers[0].wait_until_closed("ONE")
+        assert 62 < trio.current_time() < 63 and len(looks) < 15
+
+
+@pytest.mark.parametrize("tick_size", [None, "0.5"], ids=["new market", "finer tick"])
+async def test_order_waits_for_the_listing_that_its_witness_has_approved(tick_size):
+    market = gb.Market("ONE", tick_size=tick_size) if tick_size else gb.Market("HAM")
+    order = gb.LimitOrder(market.symbol, "buy", price=tick_size or 1, quantity=1)
+    async with cluster_of(2, witnesses=2) as cluster:
+        ann, bob = cluster.peers
+        await ann.approve(gb.ListMarket(market))
+        began_s = trio.current_time()
+        with pytest.raises(gb.UnknownMarket):
+            await ann.submit(gb.LimitOrder("EGG", "buy", price=1, quantity=1))
+        assert trio.current_time() == began_s
+        with pytest.raises(gb.UsageError, match="listing is still pending"):
+            await ann.submit(order)
+        assert 10 <= trio.current_time() - began_s < 11
+        await bob.approve(gb.ListMarket(market))
+        assert (await ann.submit(order)).order_id.market == market.symbol

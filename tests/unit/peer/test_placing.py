@@ -167,17 +167,15 @@ async def test_calls_that_one_seal_completes_share_their_next_entry(idle_count):
             for number in range(20):
                 nursery.start_soon(respond, number >= idle_count)
         assert len(entries) == 1 and max(waits_s) < 0.001
-        assert peer._driver.sealed.waking_count == 0
+        assert peer._driver.waits.waking_count == 0
 
 
 async def test_seal_wakes_only_the_calls_whose_entries_it_covers(monkeypatch):
     network = gb.MemoryNetwork(link=gb.Link((0.1, 0.1)))
     async with linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (peer, _, _):
         await peer.place(limit())
-        waits, wait = [], peer._driver.sealed.wait_for_entry
-        monkeypatch.setattr(
-            peer._driver.sealed, "wait_for_entry", lambda *key: waits.append(key) or wait(*key)
-        )
+        waits, wait = [], peer._driver.waits._park
+        monkeypatch.setattr(peer._driver.waits, "_park", lambda on: waits.append(on) or wait(on))
         first_seal = peer.replica.sealed.number
         async with trio.open_nursery() as nursery:
             for _ in range(20):

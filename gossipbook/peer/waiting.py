@@ -1,0 +1,152 @@
+"""The one way to wait for the state of a running peer: ``Waits.until``.
+
+A waiting task sleeps until its trigger or its deadline, and then checks its condition again. The
+narrower the trigger, the cheaper the wait. Under load, hundreds of tasks wait for their entries,
+and a seal wakes only its own.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from enum import Enum, auto
+from math import inf
+from typing import TypeAlias
+
+import trio
+
+from gossipbook.errors import CLOSED, IdentityForked, NotAMember, PeerClosed
+from gossipbook.identity import PeerId
+from gossipbook.protocol.machine import GossipProtocol
+
+CLOCK_CHANGE_US = 100_000
+"""A change of the local clock by about this much makes the waits compute their deadlines again."""
+
+
+class Change(Enum):
+    STEP = auto()
+    """Any input to the protocol."""
+    FINALITY = auto()
+    """A seal, the application of its entries, a change of ``caught_up``, the first link or the loss
+    of the last, or a change of the clock.
+    """
+
+
+Trigger: TypeAlias = Change | tuple[PeerId, int]
+"""What wakes a wait. A pair of author and seq stands for the seal that covers that entry, closes
+its log, or ends the network.
+"""
+
+
+class Waits:
+    """The tasks that wait for one peer. The driver reports each step to ``after_step``."""
+
+    def __init__(self, protocol: GossipProtocol) -> None:
+        self._protocol = protocol
+        self._parked: dict[Trigger, trio.lowlevel.ParkingLot] = {}
+        self._seal_number = protocol.replica.sealed.number
+        self._finality: object = None
+        self._is_closed = False
+        self.waking_count = 0
+        """The number of tasks that the seal of their entry has woken, and that have yet to run."""
+
+    async def until(
+        self,
+        condition: Callable[[], object],
+        *,
+        on: Trigger = Change.STEP,
+        recheck_in_s: Callable[[], float] | None = None,
+    ) -> None:
+        """Return once the condition is true; without a checkpoint if it is true already.
+
+        ``recheck_in_s`` returns the time after which the condition can change without a trigger.
+        Raises PeerClosed if the peer closes first. Raises NotAMember or IdentityForked if the
+        network excludes this key, since nothing would arrive any more.
+        """
+        while not condition():
+            if self._is_closed:
+                raise PeerClosed(CLOSED)
+            if error := self._protocol.own.guard.exclusion_error():
+                raise error
+            limit_s = inf if recheck_in_s is None else recheck_in_s()
+            if limit_s == inf:  # a cancel scope would cost as much as the rest of the wait
+                await self._park(on)
+            else:
+                with trio.move_on_after(max(limit_s, 0)):
+                    await self._park(on)
+
+    async def at_most(self, limit_s: float, condition: Callable[[], object]) -> bool:
+        """Wait for a condition that is only hoped for, and return whether it came true in time."""
+        with trio.move_on_after(limit_s), suppress(PeerClosed, NotAMember, IdentityForked):
+            await self.until(condition)
+            return True
+        return False
+
+    async def _park(self, trigger: Trigger) -> None:
+        if trigger is Change.FINALITY and trigger not in self._parked:
+            self._finality = self._current_finality()
+        lot = self._parked.get(trigger)
+        if lot is None:
+            lot = self._parked[trigger] = trio.lowlevel.ParkingLot()
+        await lot.park()
+        if not isinstance(trigger, Change):
+            self.waking_count -= 1
+
+    # ---------------------------------------------------------------- for the driver
+
+    def after_step(self) -> None:
+        """Wake the waits that an input may have ended."""
+        sealed = self._protocol.replica.sealed
+        is_new_seal, self._seal_number = sealed.number != self._seal_number, sealed.number
+        if not self._parked:
+            return
+        if self._protocol.own.guard.is_excluded() or (is_new_seal and sealed.listed):
+            self._wake_all()
+            return
+        self._wake(Change.STEP)
+        if is_new_seal:
+            self._wake_sealed_entries()
+        self.after_read()
+
+    def after_read(self) -> None:
+        """Wake the waits that a read may have ended, by applying sealed entries. Other reads must
+        wake nobody, because conditions read too.
+        """
+        if self._protocol.replica.sealed.number != self._seal_number:
+            self.after_step()  # the read has run the protocol's hooks, which committed a seal
+        if Change.FINALITY in self._parked and self._current_finality() != self._finality:
+            self._wake(Change.FINALITY)
+
+    def close(self) -> None:
+        """End all waits, present and future, whose conditions are false."""
+        self._is_closed = True
+        self._wake_all()
+
+    def _current_finality(self) -> object:
+        protocol, replica = self._protocol, self._protocol.replica
+        clock_lead_us = protocol.present_ms * 1_000 - protocol.now_us
+        return (
+            replica.sealed.number,
+            replica.has_work_before_tail,
+            protocol.caught_up,
+            protocol.is_linked,
+            round(clock_lead_us / CLOCK_CHANGE_US),
+        )
+
+    def _wake_sealed_entries(self) -> None:
+        logs = self._protocol.replica.logs
+        for trigger, lot in list(self._parked.items()):
+            if isinstance(trigger, Change):
+                continue
+            author, seq = trigger
+            log = logs.get(author)
+            if not lot or (log is not None and (seq < log.sealed_length or log.is_closed)):
+                self._wake(trigger)
+
+    def _wake_all(self) -> None:
+        for trigger in list(self._parked):
+            self._wake(trigger)
+
+    def _wake(self, trigger: Trigger) -> None:
+        if (lot := self._parked.pop(trigger, None)) is not None:
+            woken = lot.unpark_all()
+            if not isinstance(trigger, Change):
+                self.waking_count += len(woken)

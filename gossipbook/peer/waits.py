@@ -1,0 +1,276 @@
+"""What the calls of a ``Peer`` wait for: listings, seals, results and closes.
+
+Each function states a condition, and hands it to the driver's ``Waits.until``. So all of them raise
+PeerClosed if the peer closes first, and NotAMember or IdentityForked if its key is excluded.
+"""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from gossipbook.book.commands import Command, LimitOrder, MarketOrder, OrderId, ReplaceOrder
+from gossipbook.book.payload import Instruction, to_instructions
+from gossipbook.errors import (
+    RETRYABLE_ERRORS,
+    IdentityForked,
+    InvalidCommand,
+    NotAMember,
+    OrderVoided,
+    OwnHeadUnconfirmed,
+    PeerClosed,
+    UnknownMarket,
+    WriteUndecided,
+)
+from gossipbook.gossip.flow_control import slowest_round_trip_us
+from gossipbook.log.entry import Entry
+from gossipbook.log.seal import MAX_BACKDATING_MS
+from gossipbook.peer.driver import Driver
+from gossipbook.peer.waiting import Change
+from gossipbook.receipts import Receipt
+from gossipbook.replica.closes import CloseWatch
+from gossipbook.replica.listing import UPGRADE_APPROVAL, listings_in
+from gossipbook.replica.own_orders import awaits_listing
+from gossipbook.replica.replica import Replica
+
+CATCH_UP_S = 10.0
+"""The longest wait for seals that should be on their way, apart from eight round trips."""
+
+CLOSING_SEAL_MS = MAX_BACKDATING_MS + 500
+"""How long after a market's close to expect the seal that finalizes the expiry of its orders."""
+
+MIN_WAIT_S = 0.001
+"""The resolution of the local clock."""
+
+CLOSING_RETRY_S = 1.0
+"""The pause between two attempts to cause that seal."""
+
+
+def may_lack_seals(driver: Driver) -> bool:
+    """Return whether the peer has yet to catch up with the seals, or awaits that of its listing."""
+    protocol, replica = driver.protocol, driver.protocol.replica
+    is_current = protocol.caught_up or (driver.had_all_seals and not protocol.is_linked)
+    may_revise = any(listings_in(_unsealed(driver))) or replica.sealed.checkpoint_is_due
+    return replica.has_witnesses and (may_revise or not is_current)
+
+
+def _catch_up_s(driver: Driver) -> float:
+    return CATCH_UP_S + 8 * slowest_round_trip_us(driver.protocol.links) / 1e6
+
+
+def _unsealed(driver: Driver) -> Sequence[Entry]:
+    log = driver.protocol.replica.logs.get(driver.protocol.own_id)
+    return () if log is None else log.between(log.sealed_length, log.length)
+
+
+def _final_replica(driver: Driver) -> Replica:
+    """Return the replica, after applying what is sealed."""
+    if driver.protocol.replica.has_work_before_tail:
+        driver.apply_pending(with_tail=False)
+    return driver.protocol.replica
+
+
+# ---------------------------------------------------------------- listings
+
+
+async def instructions_for(
+    driver: Driver, command: Command | Sequence[Command], *, retry: bool
+) -> tuple[Instruction, ...]:
+    """Convert commands to integer ticks and lots, using the finalized market definitions.
+
+    A command may depend on a listing that is not in effect here. If the network file or this
+    witness has announced that listing, wait a bounded time for it. With ``retry``, wait without a
+    bound, and also for a market that the peer may find as it catches up.
+    """
+    protocol = driver.protocol
+    with suppress(UnknownMarket, InvalidCommand):
+        return to_instructions(command, protocol.replica.genesis, protocol.own_id)
+
+    def is_decided() -> bool:
+        try:
+            to_instructions(command, _final_replica(driver).genesis, protocol.own_id)
+        except (UnknownMarket, InvalidCommand) as error:
+            if retry and isinstance(error, UnknownMarket) and may_lack_seals(driver):
+                return False
+            _require_announced(driver, command, error)
+            return False
+        return True
+
+    with trio.move_on_after(inf if retry else _catch_up_s(driver)):
+        await driver.waits.until(is_decided, on=Change.FINALITY)
+    try:
+        return to_instructions(command, protocol.replica.genesis, protocol.own_id)
+    except (UnknownMarket, InvalidCommand) as error:
+        if protocol.genesis is protocol.replica.genesis:
+            remedy = "This witness's listing is still pending; `why_pending` gives the reason"
+        else:
+            remedy = (
+                "The network file announces a listing that this peer has not received yet; submit "
+                "again once it has caught up"
+            )
+        raise type(error)(f"{error}. {remedy}") from None
+
+
+def _require_announced(
+    driver: Driver, command: Command | Sequence[Command], error: Exception
+) -> None:
+    """Raise unless commands would be valid after the listings that this peer expects."""
+    protocol = driver.protocol
+    genesis = protocol.genesis
+    expected = filter(None, map(protocol.renewals.expected, _symbols_in(command)))
+    if own := [market for market in expected if market not in protocol.replica.genesis.markets]:
+        genesis = genesis.with_revisions([*genesis.later_revisions, *own])
+    if genesis is protocol.replica.genesis:
+        raise error
+    to_instructions(command, genesis, protocol.own_id)
+
+
+def _symbols_in(command: Command | Sequence[Command]) -> list[str]:
+    symbols = []
+    for each in command if isinstance(command, list | tuple) else [command]:
+        if isinstance(each, LimitOrder | MarketOrder):
+            symbols.append(each.market)
+        elif isinstance(each, ReplaceOrder):
+            symbols.append(each.order_id.market)
+    return [*dict.fromkeys(symbols)]
+
+
+async def until_own_listings_are_known(driver: Driver) -> None:
+    """Wait for the listings that our log refers to. After a lost store, the log can arrive before
+    their seals. Raises OwnHeadUnconfirmed.
+    """
+
+    def are_known() -> bool:
+        return not awaits_listing(_final_replica(driver), driver.protocol.own_id)
+
+    with trio.move_on_after(_catch_up_s(driver)):
+        await driver.waits.until(are_known, on=Change.FINALITY)
+        return
+    raise OwnHeadUnconfirmed(
+        "this key has orders in a market whose listing this peer has not received yet; try again "
+        "once it has caught up"
+    )
+
+
+# ---------------------------------------------------------------- catching up
+
+
+async def until_caught_up(driver: Driver) -> None:
+    await driver.waits.until(lambda: driver.protocol.caught_up, on=Change.FINALITY)
+
+
+async def until_position(
+    driver: Driver, market: str, final_position: int, *, with_totals: bool
+) -> None:
+    """Wait until the market's final history has reached ``final_position``.
+
+    With ``with_totals``, first wait a bounded time for the peer to catch up. Then also wait until
+    the peer has the certified totals of its pruned trades, which positions need.
+    """
+    if with_totals:
+        with trio.move_on_after(_catch_up_s(driver)), suppress(NotAMember, IdentityForked):
+            await until_caught_up(driver)
+
+    def is_reached() -> bool:
+        driver.apply_pending(with_tail=False)  # which also finalizes expiries
+        replica = driver.protocol.replica
+        has_totals = replica.pruned_history.is_certified or not with_totals
+        return has_totals and replica.market(market).has_reached(final_position)
+
+    await driver.waits.until(is_reached, on=Change.FINALITY)
+
+
+# ---------------------------------------------------------------- results
+
+
+async def until_sealed(driver: Driver, receipt: Receipt) -> None:
+    """Wait for the seal of a command that is not sealed yet. Raises OrderVoided."""
+    replica, order_id = driver.protocol.replica, receipt.order_id
+    _, author, seq, _ = receipt.command_id
+
+    def is_decided() -> bool:
+        log = replica.logs.get(author)
+        if log is not None and (seq < log.sealed_length or log.is_closed):
+            return True
+        return bool(replica.sealed.listed)
+
+    try:
+        await driver.waits.until(is_decided, on=(author, seq))
+    except PeerClosed:
+        raise PeerClosed(
+            f"this peer was closed before {order_id} was final; the order remains valid"
+        ) from None
+    except (NotAMember, IdentityForked) as error:
+        raise type(error)(
+            f"the command is signed, but its outcome is unknown here: {error}"
+        ) from None
+
+
+def unsealed_error(driver: Driver, receipt: Receipt) -> OrderVoided | PeerClosed:
+    """Return the error for a command that no seal will cover in this network."""
+    protocol, order_id = driver.protocol, receipt.order_id
+    if protocol.replica.sealed.listed and not protocol.replica.is_closed(order_id.author):
+        return PeerClosed(f"{order_id} is valid but not final: {protocol.submit_obstacle()}")
+    return OrderVoided(f"{order_id} is void: its author forked its log, or was removed")
+
+
+async def until_recovered(driver: Driver, order_ids: Iterable[OrderId]) -> None:
+    """Wait while a ledger backfill may still recover the outcome of one of these orders, which
+    closed while this peer was offline.
+    """
+    protocol, wanted = driver.protocol, list(order_ids)
+
+    def is_recovered() -> bool:
+        missed = protocol.replica.pruned_history.missed
+        is_missed = any(gap.includes(order_id) for gap in missed for order_id in wanted)
+        return not (is_missed and protocol.backfill.is_running)
+
+    await driver.waits.until(is_recovered)
+
+
+# ---------------------------------------------------------------- closes
+
+
+async def until_closed(driver: Driver, market: str) -> None:
+    """Wait until the peer has the latest seal, and then for the market's next close, or for its
+    present one. Raises UnknownMarket.
+    """
+
+    def is_current() -> bool:
+        _final_replica(driver)
+        return not may_lack_seals(driver)
+
+    await driver.waits.until(is_current, on=Change.FINALITY)
+    protocol = driver.protocol
+    watch = CloseWatch(protocol.replica, protocol.genesis.market(market).symbol)
+    attempted_s = -inf
+
+    def has_closed() -> bool:
+        _final_replica(driver)
+        return watch.has_closed()
+
+    def seal_due_in_s() -> float:
+        if watch.closes_ms <= protocol.replica.sealed.not_before_ms:
+            return inf  # there is no close, or a seal has passed it
+        overdue_s = (watch.closes_ms + CLOSING_SEAL_MS - driver.local_ms()) / 1_000
+        return max(overdue_s, attempted_s + CLOSING_RETRY_S - trio.current_time())
+
+    while True:
+        await driver.waits.until(
+            lambda: has_closed() or (seal_due_in_s() < MIN_WAIT_S and not driver.closed),
+            on=Change.FINALITY,
+            recheck_in_s=seal_due_in_s,
+        )
+        if has_closed():
+            return
+        attempted_s = trio.current_time()
+        await _cause_seal(driver)
+
+
+async def _cause_seal(driver: Driver) -> None:
+    """Sign an entry without any effect, unless a seal is to be expected anyway."""
+    if may_lack_seals(driver) or _unsealed(driver) or driver.submissions or driver.closing:
+        return
+    with suppress(*RETRYABLE_ERRORS, WriteUndecided):
+        await driver.submit((), UPGRADE_APPROVAL)
