@@ -101,11 +101,11 @@ from gossipbook.replica.listing import ListMarket as ListMarket
 from gossipbook.replica.listing import Upgrade as Upgrade
 from gossipbook.replica.market import ReplicaSettings as ReplicaSettings
 from gossipbook.replica.market import Update as Update
-from gossipbook.replica.membership import Admit as Admit
-from gossipbook.replica.membership import Demote as Demote
+from gossipbook.replica.member_changes import Admit as Admit
+from gossipbook.replica.member_changes import Demote as Demote
+from gossipbook.replica.member_changes import Remove as Remove
+from gossipbook.replica.member_changes import Replace as Replace
 from gossipbook.replica.membership import Membership as Membership
-from gossipbook.replica.membership import Remove as Remove
-from gossipbook.replica.membership import Replace as Replace
 from gossipbook.replica.names.roster import Name as Name
 from gossipbook.storage.continuation import continue_network as continue_network
 from gossipbook.storage.continuation import last_word as last_word

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.replica.names.roster import NO_CLAIM, Roster
-from gossipbook.replica.names.statements import Claim, Kind, Statement, encode_statements
+from gossipbook.replica.statements import Claim, Kind, Statement, encode_statements
 
 
 def with_names(following: Genesis, roster: Roster, founders: Mapping[PeerId, str]) -> Genesis:

@@ -6,8 +6,8 @@ from gossipbook.genesis.member_names import name_key
 from gossipbook.gossip.mesh import mesh_digest
 from gossipbook.identity import PeerId
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.membership import Admit
-from gossipbook.replica.names.statements import Kind
+from gossipbook.replica.member_changes import Admit
+from gossipbook.replica.statements import Kind
 
 SEALED_WITHIN_S = 3.0  # usually a fraction of a second
 MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping reports it

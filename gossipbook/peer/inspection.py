@@ -35,7 +35,7 @@ from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import PeerView, Receipt
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.listing import ListMarket
-from gossipbook.replica.membership import MemberChange
+from gossipbook.replica.member_changes import MemberChange
 from gossipbook.replica.names.roster import RosterProposal
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.signing.first_state import FirstState

@@ -28,17 +28,11 @@ from gossipbook.peer.invitation import ANY_NAME, Invitation, address_for_guests,
 from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
 from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.membership import (
-    MAX_APPROVALS,
-    Admit,
-    MemberChange,
-    Replace,
-    decode_change,
-    new_key,
-)
+from gossipbook.replica.member_changes import Admit, MemberChange, Replace, new_key
+from gossipbook.replica.membership import MAX_APPROVALS, decode_change
 from gossipbook.replica.names.directory import with_suffix
 from gossipbook.replica.names.roster import Name
-from gossipbook.replica.names.statements import Kind, decode_statements
+from gossipbook.replica.statements import Kind, decode_statements
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import (
     PIN_BYTES,

@@ -3,7 +3,7 @@
 from gossipbook.errors import UsageError
 from gossipbook.identity import PeerId
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.membership import new_key
+from gossipbook.replica.member_changes import new_key
 from gossipbook.replica.names.directory import find_member
 
 

@@ -25,13 +25,8 @@ from gossipbook.replica.approvals.stating import (
 )
 from gossipbook.replica.levels import Withdrawal, level_of
 from gossipbook.replica.listing import ListMarket, Upgrade, encode_upgrade
-from gossipbook.replica.membership import (
-    Admit,
-    MemberChange,
-    decode_change,
-    encode_change,
-    new_key,
-)
+from gossipbook.replica.member_changes import Admit, MemberChange, new_key
+from gossipbook.replica.membership import decode_change, encode_change
 from gossipbook.replica.names.roster import Name
 from gossipbook.replica.replica import Replica
 

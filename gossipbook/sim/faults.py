@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from gossipbook.errors import GossipbookError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.replica.listing import ListMarket
-from gossipbook.replica.membership import Admit, Remove
+from gossipbook.replica.member_changes import Admit, Remove
 from gossipbook.sim import adversaries, filler
 from gossipbook.transport.link_model import Link
 from gossipbook.util.plain import plain_arguments

@@ -42,7 +42,8 @@ from gossipbook.log.merge import merge_key
 from gossipbook.log.seal import FinalSeal, Seal, Vote, pack_votes, unpack_votes
 from gossipbook.replica.checkpoint import CHUNK_BYTES, MAX_CHUNKS, Checkpoint
 from gossipbook.replica.levels import first_level, level_after
-from gossipbook.replica.membership import Membership, Replace, approvals_in
+from gossipbook.replica.member_changes import Replace
+from gossipbook.replica.membership import Membership, approvals_in
 
 MAGICS = b"gossipbook tape 2\n", b"gossipbook tape 3\n", b"gossipbook tape 4\n"
 """The header of a tape, by the protocol level at its end."""

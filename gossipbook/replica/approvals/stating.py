@@ -5,9 +5,10 @@ from collections.abc import Iterable, Mapping
 from gossipbook.errors import UsageError
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import PeerId, is_valid_peer_id, short
-from gossipbook.replica.membership import MemberChange, Remove, Replace
+from gossipbook.replica.member_changes import MemberChange, Remove, Replace
 from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, NO_SUCCESSOR, Name, Roster
-from gossipbook.replica.names.statements import (
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.statements import (
     SEALED_VERSION,
     Claim,
     Kind,
@@ -15,7 +16,6 @@ from gossipbook.replica.names.statements import (
     decode_statements,
     encode_statements,
 )
-from gossipbook.replica.replica import Replica
 
 
 def name_approval(change: Name, replica: Replica, founders: Mapping[PeerId, str]) -> bytes:

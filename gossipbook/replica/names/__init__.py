@@ -2,6 +2,6 @@
 
 Modules, in reading order::
 
-    what the witnesses have stated  roster.py, statements.py
+    what the witnesses have stated  roster.py
     looking up a member             directory.py
 """

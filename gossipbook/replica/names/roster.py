@@ -1,6 +1,6 @@
 """The roster: members' shared names, and which key has succeeded which.
 
-Witnesses state both in their own logs (``statements.py``). A sealed statement holds once more
+Witnesses state both in their own logs (``replica/statements.py``). A sealed one holds once more
 witnesses have made it than may lie. A peer that sees a seal retire a key needs no statement.
 
 No replicated decision may read the roster, because checkpoints do not contain it. Instead, each
@@ -16,9 +16,11 @@ from gossipbook.genesis.member_names import composed
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.levels import withdrawn_by
-from gossipbook.replica.membership import MAX_APPROVALS, Membership, Remove, Replace
+from gossipbook.replica.member_changes import Remove, Replace
+from gossipbook.replica.membership import MAX_APPROVALS, Membership
 from gossipbook.replica.names.directory import Directory
-from gossipbook.replica.names.statements import (
+from gossipbook.replica.requested import Requestable
+from gossipbook.replica.statements import (
     SEALED_VERSION,
     Claim,
     Kind,
@@ -26,7 +28,6 @@ from gossipbook.replica.names.statements import (
     decode_statements,
     encode_statements,
 )
-from gossipbook.replica.requested import Requestable
 
 MAX_STATEMENTS: Final = 4_096
 """The most names that hold, and the most statements of one kind that a witness repeats or has

@@ -30,7 +30,7 @@ from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.levels import Withdrawal
 from gossipbook.replica.membership import encode_change
 from gossipbook.replica.names.roster import MAX_STATEMENTS
-from gossipbook.replica.names.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
+from gossipbook.replica.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
 
 FRAME_BYTES = 100_000
 FRAME_ENTRIES = 256

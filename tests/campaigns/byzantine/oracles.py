@@ -26,7 +26,7 @@ from gossipbook.gossip.events import Divergence
 from gossipbook.log.author_log import MAX_WAITING_BYTES
 from gossipbook.log.entry import MAX_PAYLOAD_BYTES
 from gossipbook.log.seal import ACCEPT, FINAL, SKIP
-from gossipbook.replica.names.statements import Kind
+from gossipbook.replica.statements import Kind
 from gossipbook.sim import checkers
 
 FINAL_S = 10

@@ -18,7 +18,7 @@ from gossipbook.gossip.requests import Requests
 from gossipbook.log.author_log import MAX_WAITING, MAX_WAITING_BYTES, AuthorLog
 from gossipbook.log.frontier import Head
 from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.replica.membership import Demote
+from gossipbook.replica.member_changes import Demote
 from gossipbook.replica.names.roster import MAX_STATEMENTS
 from gossipbook.signing.approval_requests import MAX_ENDED
 from gossipbook.sync.backfill import BLOCKS_AT_ONCE

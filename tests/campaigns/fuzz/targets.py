@@ -56,11 +56,12 @@ from gossipbook.peer.invitation import Invitation
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.levels import level_of, withdrawn_by
 from gossipbook.replica.listing import decode_listing
-from gossipbook.replica.membership import Demote, decode_change, encode_change
+from gossipbook.replica.member_changes import Demote
+from gossipbook.replica.membership import decode_change, encode_change
 from gossipbook.replica.names.directory import find_member
 from gossipbook.replica.names.roster import Roster
-from gossipbook.replica.names.statements import decode_statements, encode_statements
 from gossipbook.replica.revisions.revising import revised
+from gossipbook.replica.statements import decode_statements, encode_statements
 from gossipbook.services.web.decoding import decode_body
 from gossipbook.services.web.requests import NewOrder
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape

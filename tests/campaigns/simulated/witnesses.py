@@ -15,7 +15,8 @@ from support.scenario import cluster_of, limit
 import gossipbook as gb
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.membership import Membership, new_key
+from gossipbook.replica.member_changes import new_key
+from gossipbook.replica.membership import Membership
 from gossipbook.replica.stored import NEVER
 from gossipbook.sim.adversaries import Adversary, Equivocator, FalseStates, LyingWitness
 from gossipbook.sim.simulated_peer import SimulatedPeer

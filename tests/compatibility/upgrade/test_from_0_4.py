@@ -18,7 +18,7 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.replica.names.statements import (
+from gossipbook.replica.statements import (
     Claim,
     Kind,
     Statement,

@@ -14,7 +14,7 @@ from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import encode
 from gossipbook.genesis import Funds, Market
 from gossipbook.identity import Keypair
-from gossipbook.replica.membership import Replace
+from gossipbook.replica.member_changes import Replace
 from gossipbook.replica.revisions.revising import revised
 
 ALICE, BOB = BLOCKS["alice"], BLOCKS["bob"]

@@ -40,7 +40,8 @@ from gossipbook.merkle import EMPTY_ROOT, MerkleTree
 from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 from gossipbook.replica.checkpoint import Checkpoint, Contents
 from gossipbook.replica.listing import SignedListing, decode_listing
-from gossipbook.replica.membership import Admit, decode_change, encode_change
+from gossipbook.replica.member_changes import Admit
+from gossipbook.replica.membership import decode_change, encode_change
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.storage.tape import TapeReader, write_tape
 from gossipbook.transport.handshake import Hello, Transcript, decode_hello, decode_proof

@@ -26,7 +26,7 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import HALTED, SELF_TRADE_POLICIES, Funds, Market, time_at
 from gossipbook.identity import Keypair
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.membership import Replace
+from gossipbook.replica.member_changes import Replace
 from gossipbook.replica.revisions.revising import revised
 
 KEYS = [Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(12)]

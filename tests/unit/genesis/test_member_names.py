@@ -15,7 +15,7 @@ from gossipbook.continuation.names import with_names
 from gossipbook.genesis.member_names import is_member_name, name_key, normalized_name
 from gossipbook.replica.names.directory import Directory, find_member, with_suffix
 from gossipbook.replica.names.roster import Roster
-from gossipbook.replica.names.statements import (
+from gossipbook.replica.statements import (
     Claim,
     Kind,
     Statement,

@@ -31,7 +31,8 @@ from gossipbook.replica.checkpoint import (
     parse_checkpoint,
     proven,
 )
-from gossipbook.replica.membership import Membership, Remove, encode_change
+from gossipbook.replica.member_changes import Remove
+from gossipbook.replica.membership import Membership, encode_change
 
 MARKETS = [Market("AAA"), Market("BBB")]
 KEYS = [TestAuthor(number).author for number in range(1, 7)]

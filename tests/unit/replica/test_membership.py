@@ -13,13 +13,10 @@ from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import KIND_APPROVAL
+from gossipbook.replica.member_changes import Admit, MemberChange, Remove, Replace
 from gossipbook.replica.membership import (
     MAX_APPROVALS,
-    Admit,
-    MemberChange,
     Membership,
-    Remove,
-    Replace,
     approvals_in,
     decode_change,
     encode_change,

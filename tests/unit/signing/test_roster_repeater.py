@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from gossipbook.log.entry import KIND_APPROVAL
-from gossipbook.replica.names.statements import Claim, Kind, Statement, encode_statements
+from gossipbook.replica.statements import Claim, Kind, Statement, encode_statements
 from gossipbook.signing.roster_repeater import RosterRepeater
 
 WITNESS = bytes(32)

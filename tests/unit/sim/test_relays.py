@@ -8,7 +8,7 @@ from gossipbook.gossip.junction import BURST_US, WAIT_US
 from gossipbook.gossip.pings import Pong
 from gossipbook.peer import dialer
 from gossipbook.protocol.messages import encode_message
-from gossipbook.replica.membership import Remove
+from gossipbook.replica.member_changes import Remove
 from gossipbook.sim import network
 
 HOP = gb.Link(latency=(0.025, 0.025))

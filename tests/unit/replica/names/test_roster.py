@@ -10,7 +10,7 @@ import gossipbook as gb
 from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
 from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, Roster, statements_needed
-from gossipbook.replica.names.statements import (
+from gossipbook.replica.statements import (
     SEALED_VERSION,
     STATEMENTS_PER_ENTRY,
     Claim,

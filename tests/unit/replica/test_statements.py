@@ -6,7 +6,7 @@ from support.trio_peers import keypair
 
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import MAX_INTEGER, encode
-from gossipbook.replica.names.statements import (
+from gossipbook.replica.statements import (
     REPEAT_REQUEST,
     STATEMENTS_PER_ENTRY,
     Claim,

@@ -1,4 +1,4 @@
-"""The encoding of a witness's statements about names and key successions (``roster.py``).
+"""The encoding of a witness's statements about names and key successions (``names/``).
 
 Statements travel in an approval that release 0.4 relays, seals and ignores::
 

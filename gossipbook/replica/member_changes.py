@@ -1,0 +1,71 @@
+"""The changes of the membership that witnesses can approve. ``membership.py`` counts them."""
+
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from gossipbook.identity import PeerId, short
+from gossipbook.replica.requested import Requestable
+
+
+@dataclass(frozen=True, slots=True)
+class Admit(Requestable):
+    """Admit a key as a member, and optionally as a witness.
+
+    If ``witness`` is None, the key becomes a witness in two cases: the network is open to all keys,
+    or every member in its genesis is a witness. That includes a network that a sole member founded,
+    and later changes of the membership do not affect it. Pass ``witness=False`` for a plain member.
+    """
+
+    key: PeerId
+    witness: bool | None = None
+
+    def __str__(self) -> str:
+        return f"admit {short(self.key)}" + (" as a witness" if self.witness else "")
+
+
+@dataclass(frozen=True, slots=True)
+class Remove(Requestable):
+    """Remove a key permanently. The key stops being a member and a witness, and its orders are
+    cancelled.
+    """
+
+    key: PeerId
+
+    def __str__(self) -> str:
+        return f"remove {short(self.key)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Replace(Requestable):
+    """Replace the key ``old`` with ``new``, and remove ``old``. This recovers from a lost store.
+
+    The new key inherits the old key's funds, even if the old key has forked its log. A witness that
+    has forked is no longer a witness: ``Admit`` its new key as a witness afterwards.
+    """
+
+    old: PeerId
+    new: PeerId
+
+    def __str__(self) -> str:
+        return f"replace {short(self.old)} by {short(self.new)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Demote(Requestable):
+    """Make a witness a plain member, which keeps its orders and funds. Needs protocol level 2."""
+
+    key: PeerId
+
+    def __str__(self) -> str:
+        return f"demote {short(self.key)}"
+
+
+MemberChange: TypeAlias = Admit | Remove | Replace | Demote
+
+
+def new_key(change: MemberChange) -> PeerId | None:
+    """Return the key that a change admits, or None."""
+    match change:
+        case Admit(key) | Replace(_, key):
+            return key
+    return None
