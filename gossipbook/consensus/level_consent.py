@@ -9,9 +9,8 @@ from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.pings import Pings
 from gossipbook.identity import PeerId
-from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.log.seal import LEVEL
-from gossipbook.replica.listing import CONSENT
+from gossipbook.replica.approvals.own_approvals import OwnApprovals
 
 FOUNDING_SEALS = 2
 """A new network needs no approval for this many seals. The first may precede the pings."""
@@ -22,15 +21,15 @@ FOUNDING_US = 60_000_000
 class LevelConsent(Component):
     """One peer's view of the witnesses' consent to ``LEVEL``."""
 
-    def __init__(self, context: Context, *, pings: Pings) -> None:
+    def __init__(self, context: Context, *, pings: Pings, approvals: OwnApprovals) -> None:
         super().__init__(context)
         self._pings = pings
+        self._approvals = approvals
         self.is_given = False
         """Whether this witness would now vote for a seal that raises the level."""
         replica = context.replica
         self._is_founding = replica.sealed.number == 0 and replica.genesis.continues is None
         self._founding_ends_us = 0
-        self._read_length = 0
 
     def note_vote(self) -> None:
         """Record our vote for an upgrade seal, such as a network's first seal."""
@@ -45,17 +44,12 @@ class LevelConsent(Component):
             self._pings.announce(Capability.WANTS_LEVEL, is_given, at_once=is_given)
 
     def _evaluate(self) -> bool:
-        sealed, history = self._replica.sealed, self._replica.pruned_history
-        if self._own_id not in sealed.membership.witnesses:
+        if not self._approvals.is_witness:
             return False
-        if (log := self._replica.logs.get(self._own_id)) and log.length != self._read_length:
-            for entry in log.between(self._read_length, log.length):
-                if entry.kind == KIND_APPROVAL and entry.payload == CONSENT:
-                    history.has_consented = True
-            self._read_length = log.length
-        if history.has_consented:
+        if self._approvals.has_consented:
             return True
-        if sealed.number >= FOUNDING_SEALS and self._outbox.now_us >= self._founding_ends_us:
+        is_founded = self._replica.sealed.number >= FOUNDING_SEALS
+        if is_founded and self._outbox.now_us >= self._founding_ends_us:
             self._is_founding = False
         return self._is_founding
 

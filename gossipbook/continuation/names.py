@@ -7,8 +7,9 @@ from collections.abc import Mapping
 
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
+from gossipbook.replica.approval_payload import encode_statements
 from gossipbook.replica.names.roster import NO_CLAIM, Roster
-from gossipbook.replica.statements import Claim, Kind, Statement, encode_statements
+from gossipbook.replica.statements import Claim, Kind, Statement
 
 
 def with_names(following: Genesis, roster: Roster, founders: Mapping[PeerId, str]) -> Genesis:

@@ -150,7 +150,7 @@ def has_request_ended(peer: PeerView, requested_change: Hashable) -> bool:
 
 def expected_market(peer: PeerView, symbol: str) -> Market | None:
     """Return a market as it will be once this witness's pending listings take effect."""
-    return peer.running.renewals.expected(symbol)
+    return peer.running.own_approvals.expected(symbol)
 
 
 def market_to_approve(peer: PeerView, change: ListMarket) -> Market:

@@ -7,13 +7,11 @@ guest repeats its request until it is a member, and only then gets the network f
 
 import logging
 import re
-from contextlib import suppress
 from datetime import datetime, timedelta
 
 import trio
 
 from gossipbook.errors import (
-    EncodingError,
     GossipbookError,
     NoFinality,
     NotAMember,
@@ -28,11 +26,12 @@ from gossipbook.peer.invitation import ANY_NAME, Invitation, address_for_guests,
 from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
 from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.approvals.own_approvals import statements_among
 from gossipbook.replica.member_changes import Admit, MemberChange, Replace, new_key
-from gossipbook.replica.membership import MAX_APPROVALS, decode_change
+from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.replica.names.directory import with_suffix
 from gossipbook.replica.names.roster import Name
-from gossipbook.replica.statements import Kind, decode_statements
+from gossipbook.replica.statements import Kind
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import (
     PIN_BYTES,
@@ -242,7 +241,7 @@ class Inviter:
             changes = [Name(key, issued.name or name), Admit(key, witness=False)]
         if not peer.can_submit:
             return "the inviter cannot sign yet; its `status` (Peer.submit_obstacle) says why"
-        if len(self._own_pending_changes()) >= MAX_PENDING_GUESTS:
+        if len(self._peer.running.own_approvals.member_changes()) >= MAX_PENDING_GUESTS:
             return "too many earlier guests await the other witnesses"
         cannot_stall = issued.replaces not in peer.membership.witnesses
         for change in changes:
@@ -283,20 +282,7 @@ class Inviter:
     def _is_approved(self, key: PeerId) -> bool:
         """Return whether a key is a member, or this witness's approval of it is pending."""
         is_member = self._peer.replica.may_write(key)
-        return is_member or key in map(new_key, self._own_pending_changes())
-
-    def _own_pending_changes(self) -> list[MemberChange]:
-        """Return the membership changes that this witness has approved, sealed or not."""
-        peer = self._peer
-        changes = [
-            change
-            for change, approved_by, _ in peer.membership.proposals
-            if peer.peer_id in approved_by
-        ]
-        for payload in peer.running.own.unsealed_approvals:
-            with suppress(EncodingError):
-                changes.append(decode_change(payload))
-        return changes
+        return is_member or key in map(new_key, self._peer.running.own_approvals.member_changes())
 
     def _is_taken(self, name: str, guest: PeerId | None) -> bool:
         """Return whether another key than ``guest`` has this name, or is about to get it."""
@@ -305,10 +291,9 @@ class Inviter:
         for change, _, _ in peer.membership.proposals:
             if isinstance(change, Admit) and (proposed := name_to_admit(peer, change.key)):
                 names.append((change.key, proposed))
-        for payload in peer.running.own.unsealed_approvals:
-            for kind, key, claim in decode_statements(payload):
-                if kind.held is Kind.NAME:
-                    names.append((key, claim.value.decode()))
+        for kind, key, claim in statements_among(peer.running.own_approvals.unsealed()):
+            if kind.held is Kind.NAME:
+                names.append((key, claim.value.decode()))
         return any(key != guest and name_key(known) == name_key(name) for key, known in names)
 
 

@@ -4,13 +4,13 @@ from gossipbook.continuation.migration import listed_network, replica_of
 from gossipbook.errors import StoreError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
-from gossipbook.replica.listing import listings_in
+from gossipbook.replica.approval_payload import Tag, decode_approvals
 from gossipbook.replica.stored import StoredState
 from gossipbook.storage.interface import OpenStore
 
 
 def ends_at_legacy_listing(genesis: Genesis, stored: StoredState, owner: PeerId) -> bool:
-    has_approvals = any(listing.is_legacy for _, listing in listings_in(stored.entries))
+    has_approvals = any(decode_approvals(stored.entries, [Tag.LEGACY_LISTING]))
     return has_approvals and bool(replica_of(genesis, stored, owner).sealed.listed)
 
 

@@ -29,8 +29,8 @@ from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.waiting import Change
 from gossipbook.receipts import Receipt
+from gossipbook.replica.approval_payload import UPGRADE_APPROVAL
 from gossipbook.replica.closes import CloseWatch
-from gossipbook.replica.listing import UPGRADE_APPROVAL, listings_in
 from gossipbook.replica.own_orders import awaits_listing
 from gossipbook.replica.replica import Replica
 
@@ -51,7 +51,9 @@ def may_lack_seals(driver: Driver) -> bool:
     """Return whether the peer has yet to catch up with the seals, or awaits that of its listing."""
     protocol, replica = driver.protocol, driver.protocol.replica
     is_current = protocol.caught_up or (driver.had_all_seals and not protocol.is_linked)
-    may_revise = any(listings_in(_unsealed(driver))) or replica.sealed.checkpoint_is_due
+    may_revise = (
+        bool(protocol.own_approvals.unsealed_listings()) or replica.sealed.checkpoint_is_due
+    )
     return replica.has_witnesses and (may_revise or not is_current)
 
 
@@ -118,7 +120,7 @@ def _require_announced(
     """Raise unless commands would be valid after the listings that this peer expects."""
     protocol = driver.protocol
     genesis = protocol.genesis
-    expected = filter(None, map(protocol.renewals.expected, _symbols_in(command)))
+    expected = filter(None, map(protocol.own_approvals.expected, _symbols_in(command)))
     if own := [market for market in expected if market not in protocol.replica.genesis.markets]:
         genesis = genesis.with_revisions([*genesis.later_revisions, *own])
     if genesis is protocol.replica.genesis:

@@ -11,22 +11,29 @@ from gossipbook.errors import (
 from gossipbook.genesis import Market
 from gossipbook.identity import short
 from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.replica.approval_payload import (
+    Withdrawal,
+    decode_approval,
+    decode_change,
+    encode_change,
+    encode_upgrade,
+    level_of,
+)
 from gossipbook.replica.approvals.approving import (
     approval_of,
     is_pending,
     require_can_follow,
     require_room,
 )
+from gossipbook.replica.approvals.own_approvals import statements_among
 from gossipbook.replica.approvals.stating import (
     name_approval,
     require_supersedes,
     roster_warning,
     succession_approval,
 )
-from gossipbook.replica.levels import Withdrawal, level_of
-from gossipbook.replica.listing import ListMarket, Upgrade, encode_upgrade
+from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.member_changes import Admit, MemberChange, new_key
-from gossipbook.replica.membership import decode_change, encode_change
 from gossipbook.replica.names.roster import Name
 from gossipbook.replica.replica import Replica
 
@@ -44,7 +51,9 @@ def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool
     elif isinstance(change, Upgrade):
         data = encode_upgrade(change)
     elif isinstance(change, Withdrawal):
-        if isinstance(symbol := change.subject, str) and not protocol.renewals.expected(symbol):
+        if isinstance(symbol := change.subject, str) and not protocol.own_approvals.expected(
+            symbol
+        ):
             protocol.genesis.market(symbol)  # raises UnknownMarket
         data = change.encode()
     elif isinstance(change, Name):
@@ -56,13 +65,12 @@ def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool
             f"{short(protocol.own_id)} is not a witness, so its approval does not count; ask the "
             "witnesses to approve the change"
         )
-    protocol.activation.consent.require_level(level_of(data))
+    protocol.activation.consent.require_level(level_of(decode_approval(data)))
     if isinstance(change, ListMarket) and not force:
-        waiting = protocol.own.waiting_approvals
-        require_room(market, replica, protocol.own_id, waiting)
+        require_room(market, protocol.own_approvals)
     if isinstance(change, MemberChange):
         data = _member_approval(protocol, data, force=force)
-    require_supersedes(data, protocol.own.unsealed_approvals)
+    require_supersedes(data, statements_among(protocol.own_approvals.unsealed()))
     return data
 
 
@@ -112,7 +120,7 @@ def market_to_list(protocol: GossipProtocol, change: ListMarket, *, force: bool 
     """Return the market that this witness signs to approve a listing. Raises UsageError."""
     replica = protocol.replica
     market = change.applied_to(replica.genesis)
-    expected = protocol.renewals.expected(market.symbol)
+    expected = protocol.own_approvals.expected(market.symbol)
     if expected is None or (market == change.market and is_pending(market, replica)):
         return market  # a pending listing is approved as it is
     if not replica.genesis.lists(market.symbol):

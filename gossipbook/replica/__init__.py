@@ -9,7 +9,7 @@ Modules, in reading order::
     reading               queries.py, retained.py, own_orders.py, final_position.py, closes.py
     seals                 sealed.py, seal_builder.py
     members and markets   membership.py, names/, revisions/, approvals/
-    what is approved      member_changes.py, listing.py, statements.py
+    what is approved      approval_payload.py, member_changes.py, listing.py, statements.py
     checkpoints           checkpointer.py, checkpoint.py, extension.py, calls.py, trade_sums.py
     pruning and storage   history/, stored.py
 

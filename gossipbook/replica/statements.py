@@ -1,26 +1,14 @@
-"""The encoding of a witness's statements about names and key successions (``names/``).
+"""A witness's statements about names and key successions (``names/roster.py``).
 
-Statements travel in an approval that release 0.4 relays, seals and ignores::
-
-    [6, [kind, key, version, value], ...]
-
-An approval without statements asks the witnesses to repeat theirs.
+Each is a row ``[kind, key, version, value]`` of an approval.
 """
 
-from collections.abc import Iterable
-from contextlib import suppress
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from gossipbook.book.payload import MAX_PAYLOAD_BYTES
-from gossipbook.encoding import MAX_INTEGER, Encodable, Item, decode, encode
-from gossipbook.errors import EncodingError
+from gossipbook.encoding import MAX_INTEGER, Item
 from gossipbook.genesis.member_names import is_member_name
 from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId
-
-_APPROVAL_KIND: Final = 6
-
-REPEAT_REQUEST: Final = encode([_APPROVAL_KIND])
 
 STATEMENTS_PER_ENTRY: Final = 370
 """The number of statements that fit into an entry: each takes at most 175 bytes."""
@@ -63,24 +51,8 @@ class Statement(NamedTuple):
     claim: Claim
 
 
-def encode_statements(statements: Iterable[Statement]) -> bytes:
-    """Encode statements. An entry has room for ``STATEMENTS_PER_ENTRY`` of them."""
-    rows: list[Encodable] = [[int(kind), key, *claim] for kind, key, claim in statements]
-    return encode([_APPROVAL_KIND, *rows])
-
-
-def decode_statements(data: bytes, *, max_size: int = MAX_PAYLOAD_BYTES) -> list[Statement]:
-    """Return the statements in an approval; none if it is an approval of something else. Rows that
-    are invalid or of an unknown kind are skipped.
-    """
-    with suppress(EncodingError):
-        match decode(data, max_size=max_size):
-            case [kind, *rows] if kind == _APPROVAL_KIND:
-                return [statement for row in rows if (statement := _read_row(row)) is not None]
-    return []
-
-
-def _read_row(row: Item) -> Statement | None:
+def read_statement(row: Item) -> Statement | None:
+    """Return the statement in a row; None if it is invalid or of an unknown kind."""
     match row:
         case [int(number), bytes(key), int(version), bytes(value)] if number < len(_KINDS):
             kind = _KINDS[number]

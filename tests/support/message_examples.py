@@ -48,11 +48,10 @@ from gossipbook.protocol.messages import (
     Votes,
     YourHead,
 )
+from gossipbook.replica.approval_payload import encode_change, encode_listing
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.divergence.cuts import Cut
-from gossipbook.replica.listing import encode_listing
 from gossipbook.replica.member_changes import Admit
-from gossipbook.replica.membership import encode_change
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sync.block_exchange import Block, GetBlock

@@ -2,6 +2,6 @@
 
 Modules, in reading order::
 
-    of listings                   approving.py, own_listings.py
-    of names and key successions  stating.py
+    before signing  approving.py (listings), stating.py (names and key successions)
+    afterwards      own_approvals.py, own_listings.py, open_change.py, legacy_losses.py
 """

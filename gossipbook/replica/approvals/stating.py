@@ -1,21 +1,15 @@
 """Checks an operator's change of the roster, and turns it into the statement that proposes it."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import PeerId, is_valid_peer_id, short
+from gossipbook.replica.approval_payload import decode_statements, encode_statements
 from gossipbook.replica.member_changes import MemberChange, Remove, Replace
 from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, NO_SUCCESSOR, Name, Roster
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.statements import (
-    SEALED_VERSION,
-    Claim,
-    Kind,
-    Statement,
-    decode_statements,
-    encode_statements,
-)
+from gossipbook.replica.statements import SEALED_VERSION, Claim, Kind, Statement
 
 
 def name_approval(change: Name, replica: Replica, founders: Mapping[PeerId, str]) -> bytes:
@@ -65,18 +59,17 @@ def succession_approval(change: MemberChange, replica: Replica) -> bytes | None:
     return _proposal(roster, Kind.PROPOSED_SUCCESSOR, old, new)
 
 
-def require_supersedes(approval: bytes, unsealed: Iterable[bytes]) -> None:
+def require_supersedes(approval: bytes, unsealed: Sequence[Statement]) -> None:
     """Raise UsageError if a proposal could be ignored in favour of one of the witness's
-    ``unsealed`` approvals. Versions follow what holds, so they do not order the two.
+    ``unsealed`` statements. Versions follow what holds, so they do not order the two.
     """
     for kind, key, claim in decode_statements(approval):
-        for payload in unsealed:
-            for earlier in decode_statements(payload):
-                if (earlier.kind, earlier.key) == (kind, key) and earlier.claim > claim:
-                    raise UsageError(
-                        f"this witness's earlier approval about {short(key)} is not final yet, and "
-                        "could prevail; approve this one again once it is final"
-                    )
+        for earlier in unsealed:
+            if (earlier.kind, earlier.key) == (kind, key) and earlier.claim > claim:
+                raise UsageError(
+                    f"this witness's earlier approval about {short(key)} is not final yet, and "
+                    "could prevail; approve this one again once it is final"
+                )
 
 
 def roster_warning(change: MemberChange, replica: Replica) -> str:

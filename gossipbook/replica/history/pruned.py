@@ -30,9 +30,9 @@ from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, pack_references, unpack_references
 from gossipbook.log.author_log import LogBegin
+from gossipbook.replica.approval_payload import CONSENT
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.history.missed_orders import MissedOrders
-from gossipbook.replica.listing import CONSENT
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.trade_sums import NOTHING, TotalsByAuthor, TradeTotals, digest_of
 

@@ -10,24 +10,24 @@ history (``signing/roster_repeater.py``).
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, cast
 
 from gossipbook.genesis.member_names import composed
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import KIND_APPROVAL, Entry
-from gossipbook.replica.levels import withdrawn_by
+from gossipbook.replica.approval_payload import (
+    Statements,
+    Tag,
+    Withdrawal,
+    decode_approval,
+    decode_statements,
+    encode_statements,
+)
 from gossipbook.replica.member_changes import Remove, Replace
 from gossipbook.replica.membership import MAX_APPROVALS, Membership
 from gossipbook.replica.names.directory import Directory
 from gossipbook.replica.requested import Requestable
-from gossipbook.replica.statements import (
-    SEALED_VERSION,
-    Claim,
-    Kind,
-    Statement,
-    decode_statements,
-    encode_statements,
-)
+from gossipbook.replica.statements import SEALED_VERSION, Claim, Kind, Statement
 
 MAX_STATEMENTS: Final = 4_096
 """The most names that hold, and the most statements of one kind that a witness repeats or has
@@ -36,6 +36,8 @@ waiting. It bounds the memory that a Byzantine witness takes.
 
 NO_CLAIM: Final = Claim(-1, b"")
 NO_SUCCESSOR: Final = Claim(0, b"")
+
+_TAGS: Final = Tag.STATEMENTS, Tag.WITHDRAW_KEY
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,14 +178,19 @@ class Roster:
             del self._waiting[former]
         for entry in covered:
             is_counted = entry.kind == KIND_APPROVAL and entry.author in membership.witnesses
-            statements = decode_statements(entry.payload) if is_counted else ()
-            self.activity_count += not statements
-            if is_counted and isinstance(key := withdrawn_by(entry.payload), bytes):
-                for kind in (Kind.PROPOSED_NAME, Kind.PROPOSED_SUCCESSOR):
-                    self._waiting_of(entry.author, kind).pop(key, None)
+            payload = decode_approval(entry.payload, _TAGS) if is_counted else None
+            statements = payload.rows if isinstance(payload, Statements) else ()
+            if not statements:
+                self.activity_count += 1
+            if isinstance(payload, Withdrawal):
+                self._withdraw(entry.author, payload)
             for statement in statements:
                 if _is_plausible(statement, number, is_retired):
                     self._count(entry.author, statement, membership)
+
+    def _withdraw(self, witness: PeerId, withdrawal: Withdrawal) -> None:
+        for kind in (Kind.PROPOSED_NAME, Kind.PROPOSED_SUCCESSOR):
+            self._waiting_of(witness, kind).pop(cast(PeerId, withdrawal.subject), None)
 
     def add_retired(self, closed: Iterable[PeerId], replaced: Sequence[Replace]) -> None:
         """Record the keys whose logs a seal has closed, and the replacements that it has made."""

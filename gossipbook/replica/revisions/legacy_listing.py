@@ -12,7 +12,8 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
-from gossipbook.replica.listing import Listing, listings_in
+from gossipbook.replica.approval_payload import LegacyListing, Tag, decode_approvals
+from gossipbook.replica.listing import Listing
 from gossipbook.replica.revisions.rescale import units_between
 
 MAX_APPROVALS = 16
@@ -39,9 +40,10 @@ class LegacyListings:
 
     def add(self, entries: Iterable[Entry], witnesses: Collection[PeerId]) -> None:
         """Count the approvals in the entries of a seal."""
-        for entry, listing in listings_in(entries, witnesses):
+        for entry, listing in decode_approvals(entries, [Tag.LEGACY_LISTING], authors=witnesses):
+            assert isinstance(listing, LegacyListing)
             author, authors = entry.author, self._approved_by.get(listing.market, [])
-            if not listing.is_legacy or author in authors:
+            if author in authors:
                 continue
             if sum(author in others for others in self._approved_by.values()) < MAX_APPROVALS:
                 self._approved_by[listing.market] = [*authors, author]

@@ -7,12 +7,12 @@ from campaigns.blackbox.governance import Governance, Outage
 from campaigns.blackbox.history import Violation
 from campaigns.blackbox.run import Case, case_of, check_case, check_cases, governed_cases
 from campaigns.blackbox.scenes import SCENES
+from reference.approvals import withdrawn_by
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.consensus.level_consent import LevelConsent
 from gossipbook.log.clock import NetworkClock
-from gossipbook.replica.levels import withdrawn_by
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.sealed import SealedHistory
@@ -77,7 +77,7 @@ def sign_late_answers(patch):
 
 
 def keep_withdrawn_listings(patch):
-    patch("gossipbook.replica.revisions.market_table.withdrawn_by", lambda _: None)
+    patch(MarketTable, "_withdraw", lambda *_: None)
 
 
 def keep_withdrawn_admissions(patch):

@@ -16,7 +16,6 @@ import gossipbook as gb
 from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import BUY, MAX_PAYLOAD_BYTES, Placement, encode_payload
 from gossipbook.consensus.activation import NO_TOTALS
-from gossipbook.consensus.level_consent import CONSENT
 from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import News
@@ -27,10 +26,9 @@ from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.merkle import hash_bytes
 from gossipbook.protocol.messages import encode_message
-from gossipbook.replica.levels import Withdrawal
-from gossipbook.replica.membership import encode_change
+from gossipbook.replica.approval_payload import CONSENT, REPEAT_REQUEST, Withdrawal, encode_change
 from gossipbook.replica.names.roster import MAX_STATEMENTS
-from gossipbook.replica.statements import REPEAT_REQUEST, STATEMENTS_PER_ENTRY
+from gossipbook.replica.statements import STATEMENTS_PER_ENTRY
 
 FRAME_BYTES = 100_000
 FRAME_ENTRIES = 256

@@ -10,8 +10,7 @@ from campaigns.byzantine.cluster import MARKET
 from campaigns.byzantine.oracles import require
 
 import gossipbook as gb
-from gossipbook.replica.levels import Withdrawal
-from gossipbook.replica.listing import encode_listing
+from gossipbook.replica.approval_payload import Withdrawal, encode_listing
 
 MOTIONS = ("halt", "withdraw", "cap", "demote")
 """The names of the methods of ``Motions``. All but the last leave the four witnesses in place."""

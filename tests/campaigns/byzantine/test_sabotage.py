@@ -75,9 +75,9 @@ def counts_despite_revisions(table, approval):
 
 LEVEL_SABOTAGES = {
     "level": (Activation, "accepts", lambda *_: True),
-    "history": ("gossipbook.replica.levels.level_of", lambda _: 1),
+    "history": ("gossipbook.replica.approval_payload.level_of", lambda _: 1),
     "halt": (MarketTable, "why_void", counts_despite_revisions),
-    "withdrawal": ("gossipbook.replica.revisions.market_table.withdrawn_by", lambda _: None),
+    "withdrawal": (MarketTable, "_withdraw", lambda *_: None),
     "cap": (MatchingEngine, "_count_open_orders", lambda *_: None),
 }
 """By the oracle that must notice it."""

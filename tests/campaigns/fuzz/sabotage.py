@@ -44,7 +44,7 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import NO_SEAL, Seal
 from gossipbook.protocol import machine
 from gossipbook.protocol.messages import News
-from gossipbook.replica import checkpoint, market
+from gossipbook.replica import approval_payload, checkpoint, market
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.signing.signer import Signer
@@ -359,7 +359,7 @@ DECODERS: dict[str, tuple[str, bytes, Mutation, str]] = {
     "withdrawals at level 1": (
         "approval",
         encoding.encode([8, b"AAA"]),
-        replaced(targets, "level_of", lambda _: 1),
+        replaced(approval_payload, "level_of", lambda _: 1),
         "at the wrong level",
     ),
     "blocks of any length": (

@@ -21,7 +21,9 @@ from typing import NamedTuple
 
 from campaigns.fuzz import ledger_targets, script
 from campaigns.fuzz.draws import Draws
+from reference.approvals import meaning_of
 from reference.authors import GENESIS
+from support.approvals import decoded_meaning
 
 from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
@@ -54,14 +56,18 @@ from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
 from gossipbook.peer.invitation import Invitation
 from gossipbook.protocol.messages import decode_message, encode_message
-from gossipbook.replica.levels import level_of, withdrawn_by
-from gossipbook.replica.listing import decode_listing
-from gossipbook.replica.member_changes import Demote
-from gossipbook.replica.membership import decode_change, encode_change
+from gossipbook.replica.approval_payload import (
+    LegacyListing,
+    SignedListing,
+    decode_approval,
+    decode_statements,
+    encode_change,
+    encode_statements,
+)
+from gossipbook.replica.member_changes import MemberChange
 from gossipbook.replica.names.directory import find_member
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.revisions.revising import revised
-from gossipbook.replica.statements import decode_statements, encode_statements
 from gossipbook.services.web.decoding import decode_body
 from gossipbook.services.web.requests import NewOrder
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape
@@ -194,13 +200,13 @@ def statements(data: bytes) -> None:
 
 def listing(data: bytes) -> None:
     """Check that a listing approval is canonical, and that an engine can run its market."""
-    try:
-        market, base, is_legacy = decode_listing(data)
-    except EncodingError:
-        return
-    fields = (
-        [3, market.fields()] if is_legacy else [4, market.fields(), 0 if base is None else base + 1]
-    )
+    match decode_approval(data):
+        case LegacyListing(market):
+            fields = [3, market.fields()]
+        case SignedListing(market, base):
+            fields = [4, market.fields(), 0 if base is None else base + 1]
+        case _:
+            return
     assert encode(fields) == data, "accepted a non-canonical encoding"
     try:
         begin = revised(ledger_targets.TRADED, ledger_targets.FUNDED, market, sealed_ms=9_000)
@@ -213,15 +219,13 @@ def listing(data: bytes) -> None:
 
 
 def approval(data: bytes) -> None:
-    """Check that whatever release 0.5 cannot decode needs level 2, and that nothing else does."""
-    meanings = [2] if withdrawn_by(data) is not None else []
-    with suppress(EncodingError):
-        change = decode_change(data)
+    """Check that an approval means what it meant to release 0.6, from the same level on."""
+    *found, level = decoded_meaning(data)
+    *expected, expected_level = meaning_of(data)
+    assert found == expected, "an approval has changed its meaning"
+    assert level == expected_level, "an approval counts at the wrong level"
+    if isinstance(change := decode_approval(data), MemberChange):
         assert encode_change(change, GENESIS) == data, "accepted a non-canonical encoding"
-        meanings.append(2 if isinstance(change, Demote) else 1)
-    with suppress(EncodingError):
-        meanings.append(2 if decode_listing(data).market.max_open_orders else 1)
-    assert meanings in ([], [level_of(data)]), "an approval counts at the wrong level"
 
 
 def last_word(data: bytes) -> None:

@@ -18,12 +18,8 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.replica.statements import (
-    Claim,
-    Kind,
-    Statement,
-    encode_statements,
-)
+from gossipbook.replica.approval_payload import encode_statements
+from gossipbook.replica.statements import Claim, Kind, Statement
 
 pytestmark = pytest.mark.long
 

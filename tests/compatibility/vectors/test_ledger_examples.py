@@ -20,13 +20,13 @@ from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block, pack_references, unpack_references
 from gossipbook.log.seal import Seal
 from gossipbook.protocol.messages import Ping, encode_message
-from gossipbook.replica.extension import Extension
-from gossipbook.replica.listing import (
+from gossipbook.replica.approval_payload import (
     UPGRADE_APPROVAL,
     SignedListing,
-    decode_listing,
+    decode_approval,
     encode_listing,
 )
+from gossipbook.replica.extension import Extension
 
 ALICE, BOB, NETWORK = BLOCKS["alice"], BLOCKS["bob"], BLOCKS["sealed-network-id"]
 AAA, BBB = [b"AAA", b"1", b"1", 0], [b"BBB", b"1", b"1", 0]
@@ -112,8 +112,8 @@ def test_approvals_round_trip() -> None:
     new, finer = Market("BBB"), Market("AAA", tick_size="0.5")
     assert encode_listing(new, examples.SEALED) == BLOCKS["new-market"]
     assert encode_listing(finer, examples.SEALED) == BLOCKS["finer-market"]
-    assert decode_listing(BLOCKS["new-market"]) == SignedListing(new, None)
-    assert decode_listing(BLOCKS["finer-market"]) == SignedListing(finer, 0)
+    assert decode_approval(BLOCKS["new-market"]) == SignedListing(new, None)
+    assert decode_approval(BLOCKS["finer-market"]) == SignedListing(finer, 0)
     assert BLOCKS["upgrade-request"] == UPGRADE_APPROVAL
 
 

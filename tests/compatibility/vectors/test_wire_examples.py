@@ -38,10 +38,14 @@ from gossipbook.log.frontier import Frontier, Head, pack_heads, unpack_heads
 from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree
 from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
+from gossipbook.replica.approval_payload import (
+    LegacyListing,
+    decode_approval,
+    decode_change,
+    encode_change,
+)
 from gossipbook.replica.checkpoint import Checkpoint, Contents
-from gossipbook.replica.listing import SignedListing, decode_listing
 from gossipbook.replica.member_changes import Admit
-from gossipbook.replica.membership import decode_change, encode_change
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.storage.tape import TapeReader, write_tape
 from gossipbook.transport.handshake import Hello, Transcript, decode_hello, decode_proof
@@ -238,7 +242,7 @@ def test_continued_genesis_follows_specification() -> None:
     """
     listed = [b"BBB", b"1", b"1", 0]
     assert BLOCKS["listing"] == cbor2.dumps([3, listed])
-    assert decode_listing(BLOCKS["listing"]) == SignedListing(Market("BBB"), None, is_legacy=True)
+    assert decode_approval(BLOCKS["listing"]) == LegacyListing(Market("BBB"))
     first_part = cbor2.loads(BLOCKS["first-part"])
     first_part[2] = BLOCKS["checkpoint.hash"]
     parts = cbor2.dumps(first_part), BLOCKS["market-part"], b""

@@ -24,7 +24,7 @@ from gossipbook.genesis import network
 from gossipbook.genesis.file import checksum
 from gossipbook.genesis.funds import MAX_FUNDED_KEYS
 from gossipbook.genesis.timestamps import EPOCH, MAX_START_MS, time_at
-from gossipbook.replica.listing import decode_listing, encode_listing
+from gossipbook.replica.approval_payload import decode_approval, encode_listing
 
 ALICE, BOB = sorted(gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in (1, 2))
 NINE, TEN, NOON = (datetime(2030, 1, 31, hour, tzinfo=UTC) for hour in (9, 10, 12))
@@ -237,15 +237,13 @@ def row(key: bytes = b"", cash: int = 1, lots: int = 1) -> bytes:
 )
 def test_invalid_or_non_canonical_terms_are_rejected(terms: list[Any]) -> None:
     fields = [*PLAIN.fields(), *terms]
-    with pytest.raises(EncodingError):
-        decode_listing(encode([4, fields, 0]))
+    assert decode_approval(encode([4, fields, 0])) is None
     with pytest.raises(EncodingError):
         gb.Genesis.decode(encode([3, b"club", 0, [fields], [ALICE], [ALICE], 0, 100]))
 
 
 def test_old_format_listing_with_funds_or_hours_is_rejected() -> None:
-    with pytest.raises(EncodingError):
-        decode_listing(encode([3, FULL.fields()]))
+    assert decode_approval(encode([3, FULL.fields()])) is None
 
 
 @pytest.mark.parametrize("size", [b"0.000000000000000001", b"%d" % MAX_INTEGER])

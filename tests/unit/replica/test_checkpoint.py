@@ -18,6 +18,7 @@ from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import NO_ENTRY, signed_header
 from gossipbook.log.fork import ForkProof, prove_fork
 from gossipbook.log.seal import NO_SEAL, STATE, SealId, Vote
+from gossipbook.replica.approval_payload import encode_change
 from gossipbook.replica.calls import Call
 from gossipbook.replica.checkpoint import (
     CHUNK_BYTES,
@@ -32,7 +33,7 @@ from gossipbook.replica.checkpoint import (
     proven,
 )
 from gossipbook.replica.member_changes import Remove
-from gossipbook.replica.membership import Membership, encode_change
+from gossipbook.replica.membership import Membership
 
 MARKETS = [Market("AAA"), Market("BBB")]
 KEYS = [TestAuthor(number).author for number in range(1, 7)]

@@ -13,14 +13,9 @@ from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import KIND_APPROVAL
+from gossipbook.replica.approval_payload import decode_change, encode_change
 from gossipbook.replica.member_changes import Admit, MemberChange, Remove, Replace
-from gossipbook.replica.membership import (
-    MAX_APPROVALS,
-    Membership,
-    approvals_in,
-    decode_change,
-    encode_change,
-)
+from gossipbook.replica.membership import MAX_APPROVALS, Membership, approvals_in
 
 MARKETS = [Market("ONE")]
 

@@ -6,15 +6,8 @@ from support.trio_peers import keypair
 
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import MAX_INTEGER, encode
-from gossipbook.replica.statements import (
-    REPEAT_REQUEST,
-    STATEMENTS_PER_ENTRY,
-    Claim,
-    Kind,
-    Statement,
-    decode_statements,
-    encode_statements,
-)
+from gossipbook.replica.approval_payload import REPEAT_REQUEST, decode_statements, encode_statements
+from gossipbook.replica.statements import STATEMENTS_PER_ENTRY, Claim, Kind, Statement
 
 OLD, NEW = b"\x01" * 32, b"\x02" * 32
 NAMED = Statement(Kind.NAME, OLD, Claim(1, b"gina"))

@@ -115,8 +115,7 @@ def test_change_beyond_the_rate_is_announced_when_its_retry_is_due(monkeypatch):
     witness, outbox = cluster.peers[1], Mock()
     announcer = approval_requests.ApprovalRequests(
         Mock(own_id=witness.peer_id, replica=witness.replica, outbox=outbox),
-        own=Mock(unsealed_approvals=[]),
-        renewals=Mock(),
+        approvals=witness.running.own_approvals,
     )
     for now_us, count in ((0, 1), (4_999_999, 1), (5_000_000, 2)):
         outbox.now_us = now_us

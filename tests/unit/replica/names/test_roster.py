@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
+from gossipbook.replica.approval_payload import encode_statements
 from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, Roster, statements_needed
 from gossipbook.replica.statements import (
@@ -16,7 +17,6 @@ from gossipbook.replica.statements import (
     Claim,
     Kind,
     Statement,
-    encode_statements,
 )
 
 KEYS = [number.to_bytes(32) for number in range(MAX_STATEMENTS + 10)]

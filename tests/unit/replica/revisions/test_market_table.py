@@ -11,7 +11,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Placement
 from gossipbook.encoding import encode
 from gossipbook.gossip.interface import Submit
-from gossipbook.replica.approvals.own_listings import OwnListings
+from gossipbook.replica.approvals.own_approvals import OwnApprovals
 from gossipbook.replica.checkpointer import MAX_HISTORY_INTERVALS
 from gossipbook.replica.membership import approvals_in
 from gossipbook.replica.replica import Replica
@@ -310,7 +310,7 @@ def test_market_with_funds_needs_no_conversion_while_no_key_is_replaced():
 def test_pending_approval_is_behind_only_until_new_revisions_are_followed():
     cluster = cluster_of(2, witnesses=2)
     approve(cluster, FINER)
-    listings = OwnListings(cluster.peers[0].replica, cluster.peers[0].peer_id)
+    listings = OwnApprovals(cluster.peers[0].replica, cluster.peers[0].peer_id, list).listings
     assert not listings.is_behind
     approve(cluster, SOL, witnesses=(0, 1))
     assert listings.is_behind

@@ -1,0 +1,267 @@
+"""The payloads of approvals: their one decoder, and their encoders.
+
+    [0, key, witness]    Admit
+    [1, key]             Remove
+    [2, old, new]        Replace
+    [3, market]          LegacyListing, which ends the network (``revisions/legacy_listing.py``)
+    [4, market, base]    SignedListing; ``base`` is 1 + the revision that it replaces, or 0
+    [5, level]           Upgrade: a witness's consent, which only its own peer reads
+    [6, statement, ...]  Statements; without any, a request that the witnesses repeat theirs
+    [7, key]             Withdrawal
+    [8, symbol]          Withdrawal
+    [9, key]             Demote
+
+Peers relay and seal any other payload, and ignore it. Which payloads count is a replicated rule.
+"""
+
+from collections.abc import Collection, Container, Iterable, Iterator
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import lru_cache
+from typing import Final, TypeAlias
+
+from gossipbook.book.payload import MAX_PAYLOAD_BYTES
+from gossipbook.encoding import Encodable, Item, decode, encode
+from gossipbook.errors import EncodingError, UsageError
+from gossipbook.genesis import Genesis, Market
+from gossipbook.identity import PeerId, is_valid_peer_id
+from gossipbook.log.entry import KIND_APPROVAL, Entry
+from gossipbook.log.seal import LEVEL
+from gossipbook.replica.listing import Upgrade
+from gossipbook.replica.member_changes import Admit, Demote, MemberChange, Remove, Replace
+from gossipbook.replica.statements import Statement, read_statement
+
+MAX_WITHDRAWAL_BYTES: Final = 64
+
+
+class Tag(IntEnum):
+    """The first field of a payload."""
+
+    ADMIT = 0
+    REMOVE = 1
+    REPLACE = 2
+    LEGACY_LISTING = 3
+    LISTING = 4
+    CONSENT = 5
+    STATEMENTS = 6
+    WITHDRAW_KEY = 7
+    WITHDRAW_SYMBOL = 8
+    DEMOTE = 9
+
+
+ALL_TAGS: Final = frozenset(Tag)
+MEMBER_TAGS: Final = frozenset([Tag.ADMIT, Tag.REMOVE, Tag.REPLACE, Tag.DEMOTE])
+
+
+@dataclass(frozen=True, slots=True)
+class SignedListing:
+    """An approval of a market."""
+
+    market: Market
+    base: int | None
+    """The number of the market revision that this listing replaces; None for a new symbol."""
+
+    @staticmethod
+    def of(market: Market, genesis: Genesis) -> "SignedListing":
+        """Return the approval of ``market`` that is based on its revision in ``genesis``."""
+        is_listed = genesis.lists(market.symbol)
+        return SignedListing(market, genesis.revision_of(market.symbol) if is_listed else None)
+
+
+@dataclass(frozen=True, slots=True)
+class LegacyListing:
+    """An approval of a market by release 0.3. It counts only before activation."""
+
+    market: Market
+
+
+@dataclass(frozen=True, slots=True)
+class Statements:
+    """The valid statements of one approval."""
+
+    rows: tuple[Statement, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Withdrawal:
+    """Ends a witness's pending approvals about a key, or about the market with a symbol."""
+
+    subject: PeerId | str
+
+    def ends(self, approved: MemberChange | Market | Statement) -> bool:
+        """Return whether this ends an earlier approval of the same witness."""
+        return self.subject in subjects_of(approved)
+
+    def encode(self) -> bytes:
+        if isinstance(self.subject, str):
+            return _encode(Tag.WITHDRAW_SYMBOL, self.subject.encode())
+        if not is_valid_peer_id(self.subject):
+            raise UsageError(f"invalid subject {self.subject!r:.80}; give a peer_id or a symbol")
+        return _encode(Tag.WITHDRAW_KEY, self.subject)
+
+
+Payload: TypeAlias = (
+    MemberChange | SignedListing | LegacyListing | Upgrade | Statements | Withdrawal
+)
+
+
+def subjects_of(approved: MemberChange | Market | Statement) -> tuple[PeerId | str, ...]:
+    """Return the keys or the symbol that something is about."""
+    match approved:
+        case Market():
+            return (approved.symbol,)
+        case Replace(old, new):
+            return old, new
+    return (approved.key,)
+
+
+# ---------------------------------------------------------------- decoding
+
+
+def decode_approval(
+    data: bytes, tags: Container[int] = ALL_TAGS, *, max_size: int = MAX_PAYLOAD_BYTES
+) -> Payload | None:
+    """Return what a payload means; None if it is invalid, or its tag is not among ``tags``.
+
+    Ask only for the tags that you need: decoding a large table of funds takes about 0.1 s.
+    """
+    try:
+        match decode(data, max_size=max_size):
+            case [int(tag), *fields] if tag in tags:
+                return _read(tag, fields, data)
+    except (EncodingError, UnicodeDecodeError):
+        pass
+    return None
+
+
+def _read(tag: int, fields: list[Item], data: bytes) -> Payload | None:
+    match tag, *fields:
+        case Tag.ADMIT, bytes(key), 0 | 1 as witness if is_valid_peer_id(key):
+            return Admit(PeerId(key), bool(witness))
+        case Tag.REMOVE, bytes(key) if is_valid_peer_id(key):
+            return Remove(PeerId(key))
+        case Tag.DEMOTE, bytes(key) if is_valid_peer_id(key):
+            return Demote(PeerId(key))
+        case Tag.REPLACE, bytes(old), bytes(new) if old != new:
+            if is_valid_peer_id(old) and is_valid_peer_id(new):
+                return Replace(PeerId(old), PeerId(new))
+        case Tag.LEGACY_LISTING, [_, _, _, _]:
+            return LegacyListing(_market_in(data))
+        case Tag.LISTING, _, int(base):
+            return SignedListing(_market_in(data), base - 1 if base else None)
+        case Tag.CONSENT, int(level):
+            return Upgrade(level=level)
+        case Tag.STATEMENTS, *_:
+            return Statements(tuple(filter(None, map(read_statement, fields))))
+        case Tag.WITHDRAW_KEY, bytes(key) if key and len(data) <= MAX_WITHDRAWAL_BYTES:
+            return Withdrawal(PeerId(key))
+        case Tag.WITHDRAW_SYMBOL, bytes(symbol) if symbol and len(data) <= MAX_WITHDRAWAL_BYTES:
+            return Withdrawal(symbol.decode())
+    return None
+
+
+@lru_cache(maxsize=4)  # all witnesses sign the same bytes
+def _market_in(listing: bytes) -> Market:
+    fields = decode(listing, max_size=len(listing))
+    assert isinstance(fields, list)
+    return Market.read_strictly(fields[1])
+
+
+def decode_approvals(
+    entries: Iterable[Entry],
+    tags: Container[int] = ALL_TAGS,
+    *,
+    authors: Collection[PeerId] | None = None,
+    level: int = LEVEL,
+) -> Iterator[tuple[Entry, Payload]]:
+    """Yield each valid approval with one of these tags, by one of these authors, that counts at
+    ``level``. Older releases ignore those of a higher level, so we must.
+    """
+    for entry in entries:
+        if entry.kind == KIND_APPROVAL and (authors is None or entry.author in authors):
+            payload = decode_approval(entry.payload, tags)
+            if payload is not None and level_of(payload) <= level:
+                yield entry, payload
+
+
+def level_of(payload: Payload | None) -> int:
+    """Return the lowest level at which an approval counts."""
+    has_cap = isinstance(payload, SignedListing) and payload.market.max_open_orders is not None
+    return 2 if has_cap or isinstance(payload, Withdrawal | Demote) else 1
+
+
+def decode_change(data: bytes) -> MemberChange:
+    """Decode a payload that must be a membership change. Raises EncodingError."""
+    change = decode_approval(data, MEMBER_TAGS)
+    if not isinstance(change, MemberChange):
+        raise EncodingError(
+            "invalid membership change: expected [0, key, witness], [1, key], [2, old key, new "
+            "key] or [9, key]"
+        )
+    return change
+
+
+def decode_statements(data: bytes, *, max_size: int = MAX_PAYLOAD_BYTES) -> list[Statement]:
+    """Return the statements in a payload; none if it is an approval of something else."""
+    payload = decode_approval(data, [Tag.STATEMENTS], max_size=max_size)
+    return list(payload.rows) if isinstance(payload, Statements) else []
+
+
+# ---------------------------------------------------------------- encoding
+
+
+def encode_change(change: MemberChange, genesis: Genesis) -> bytes:
+    """Encode a membership change. Raises UsageError for an invalid key."""
+    match change:
+        case Admit(key, witness):
+            all_decide = genesis.members is None or genesis.witnesses == genesis.members
+            is_witness = all_decide if witness is None else witness
+            return _encode(Tag.ADMIT, _checked(key), int(is_witness))
+        case Remove(key):
+            return _encode(Tag.REMOVE, _checked(key))
+        case Demote(key):
+            return _encode(Tag.DEMOTE, _checked(key))
+        case Replace(old, new) if old == new:
+            raise UsageError("a key cannot replace itself; give a different new key")
+        case Replace(old, new):
+            return _encode(Tag.REPLACE, _checked(old), _checked(new))
+    raise UsageError(
+        f"{change!r:.200} is not a membership change; "
+        "approve an Admit, a Remove, a Replace or a Demote"
+    )
+
+
+def encode_listing(market: Market, genesis: Genesis) -> bytes:
+    """Encode an approval of ``market``, based on its current revision in ``genesis``."""
+    base = SignedListing.of(market, genesis).base
+    return _encode(Tag.LISTING, market.fields(), 0 if base is None else base + 1)
+
+
+def encode_upgrade(upgrade: Upgrade) -> bytes:
+    """Encode a witness's consent to a level. Raises UsageError if the level is unknown."""
+    if type(level := upgrade.level) is not int or not 1 <= level <= LEVEL:
+        raise UsageError(f"protocol level {level!r:.40} is unknown; give 1 to {LEVEL}")
+    return _encode(Tag.CONSENT, level)
+
+
+def encode_statements(statements: Iterable[Statement]) -> bytes:
+    """Encode statements. An entry has room for ``STATEMENTS_PER_ENTRY`` of them."""
+    rows: list[Encodable] = [[int(kind), key, *claim] for kind, key, claim in statements]
+    return _encode(Tag.STATEMENTS, *rows)
+
+
+def _encode(tag: Tag, *fields: Encodable) -> bytes:
+    return encode([tag.value, *fields])
+
+
+def _checked(key: PeerId) -> PeerId:
+    if not is_valid_peer_id(key):
+        raise UsageError(f"{key!r:.80} is not a public key; give the peer_id of a peer")
+    return key
+
+
+UPGRADE_APPROVAL: Final = encode_upgrade(Upgrade(level=1))
+"""An approval without any effect, since level 1 needs no consent."""
+
+CONSENT: Final = encode_upgrade(Upgrade(level=LEVEL))
+REPEAT_REQUEST: Final = encode_statements([])

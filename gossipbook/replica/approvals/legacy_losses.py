@@ -1,0 +1,60 @@
+"""Tracks a witness's approvals of listings that would be lost before activation.
+
+Checkpoints from before activation drop pending approvals, and approvals in a store of release 0.3
+do not count after it. The witness's log is not a sufficient record, because state sync may prune
+the log if the witness was offline. ``signing/legacy_approvals.py`` signs them again.
+"""
+
+from gossipbook.genesis import Market
+from gossipbook.identity import PeerId
+from gossipbook.replica.approval_payload import LegacyListing, SignedListing, Withdrawal
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.revisions.market_table import MAX_PENDING
+from gossipbook.util.limits import drop_oldest
+
+_NOT_SIGNED = -1
+
+
+class LegacyLosses:
+    """The approvals of ``witness`` that a checkpoint has dropped, or may still drop."""
+
+    def __init__(self, replica: Replica, witness: PeerId) -> None:
+        self._replica = replica
+        self._witness = witness
+        self.markets: dict[Market, int] = {}
+        """The position of each market's latest approval in the witness's log."""
+
+    def record(self, payload: SignedListing | LegacyListing | Withdrawal, seq: int) -> None:
+        """Record the next listing or withdrawal in the witness's log."""
+        if isinstance(payload, Withdrawal):
+            for market in list(filter(payload.ends, self.markets)):
+                del self.markets[market]
+            return
+        replica = self._replica
+        plain = [checkpoint for checkpoint in replica.checkpoints if checkpoint.extension is None]
+        is_dropped = bool(plain) and seq < plain[-1].length_of(self._witness)
+        self.markets.pop(payload.market, None)
+        if isinstance(payload, LegacyListing):
+            self.markets[payload.market] = _NOT_SIGNED
+        elif is_dropped or not replica.is_upgraded:
+            self.markets[payload.market] = seq
+        drop_oldest(self.markets, MAX_PENDING)
+
+    def dropped(self) -> list[Market]:
+        """Return the markets that must be approved again. Also stop tracking each approval that has
+        taken effect, or that checkpoints now preserve.
+        """
+        replica, table = self._replica, self._replica.table
+        dropped_length = replica.checkpoints[-1].length_of(self._witness)
+        counted = {approval.market for approval in table.approvals_of(self._witness)}
+        markets = []
+        for market, seq in list(self.markets.items()):
+            if market in counted and not replica.is_upgraded:
+                continue
+            if market in counted or table.has_taken_effect(
+                SignedListing.of(market, replica.genesis.origin)
+            ):
+                del self.markets[market]
+            elif seq < dropped_length:
+                markets.append(market)
+        return markets

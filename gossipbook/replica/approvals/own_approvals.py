@@ -1,0 +1,224 @@
+"""The one reader of a witness's own approvals, of every kind.
+
+It decodes each approval in the witness's log once, and answers what the witness has signed and what
+has become of it. An approval is in one of these states::
+
+    queued --> unsealed --> counted --> made        a quorum has approved the change
+                  ^            |------> withdrawn   by a later entry of the witness
+                  |            |------> overruled   another change of the same term was made
+                  '- renewed --|------> ended       by a demotion, or to make room for others
+
+Only listings are renewed (``own_listings.py``). The replicated state counts the other kinds.
+
+Nothing here is stored but the consent to a level. After a restart, the reader begins with the
+approvals in the oldest retained checkpoint, and reads the log from there. So every rule must
+follow from retained history, and none from what this process has happened to see.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from gossipbook.genesis import Market
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import Entry
+from gossipbook.log.seal import LEVEL
+from gossipbook.replica.approval_payload import (
+    LegacyListing,
+    Payload,
+    SignedListing,
+    Statements,
+    Withdrawal,
+    decode_approval,
+    decode_approvals,
+)
+from gossipbook.replica.approvals.legacy_losses import LegacyLosses
+from gossipbook.replica.approvals.own_listings import Overruled, OwnListings
+from gossipbook.replica.listing import Upgrade
+from gossipbook.replica.member_changes import MemberChange
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.statements import Statement
+
+
+class Signed(NamedTuple):
+    """An approval in the witness's log."""
+
+    entry: Entry
+    payload: Payload
+
+
+class Withdrawn(NamedTuple):
+    """An approval, and the entry that has withdrawn it."""
+
+    approval: Signed
+    withdrawal: Entry
+
+
+class OwnApprovals:
+    """The approvals of ``witness``. ``queue`` returns those that are not in its log yet."""
+
+    def __init__(self, replica: Replica, witness: PeerId, queue: Callable[[], list[bytes]]) -> None:
+        self._replica = replica
+        self._witness = witness
+        self._queue = queue
+        self._listings = OwnListings(replica, witness)
+        self._legacy = LegacyLosses(replica, witness)
+        self._retained: list[Signed] = []
+        self._read_length = 0
+        self._unfollowed: list[Signed] = []  # read, but not yet passed to ``_listings``
+        self._read_log()
+        self._listings.follow_revisions()
+        self._listings.take_overruled()  # reported before the restart
+
+    # ---------------------------------------------------------------- the log
+
+    def _read_log(self) -> None:
+        """Read the witness's new entries, and forget the pruned ones."""
+        log = self._replica.logs.get(self._witness)
+        if log is None:
+            return
+        if self._read_length < log.first:
+            self._unfollowed.clear()
+            self._listings.read_checkpoint(seq=log.first - 1)
+        for entry, payload in decode_approvals(log.between(self._read_length, log.length)):
+            self._record(Signed(entry, payload))
+        self._read_length = max(self._read_length, log.length)
+        if self._retained and self._retained[0].entry.seq < log.first:
+            self._retained = [signed for signed in self._retained if signed.entry.seq >= log.first]
+        self._pass_on_listings(log.sealed_length)
+
+    def _record(self, signed: Signed) -> None:
+        entry, payload = signed
+        self._retained.append(signed)
+        if payload == Upgrade(level=LEVEL):
+            self._replica.pruned_history.has_consented = True
+        if isinstance(payload, SignedListing | LegacyListing | Withdrawal):
+            self._legacy.record(payload, entry.seq)
+            self._unfollowed.append(signed)
+
+    def _pass_on_listings(self, sealed_length: int) -> None:
+        """Pass listings and withdrawals on in order. A log that was recovered ahead of the seals
+        may have a listing whose base is still unknown: it and all later ones wait.
+        """
+        while self._unfollowed:
+            entry, payload = self._unfollowed[0]
+            if isinstance(payload, Withdrawal):
+                self._listings.withdraw(payload)
+            elif isinstance(payload, SignedListing):
+                if self._listings.knows_base_of(payload):
+                    self._listings.record(payload, entry.seq)
+                elif entry.seq >= sealed_length:
+                    return
+            del self._unfollowed[0]
+
+    def signed_since(self, seq: int) -> list[Payload]:
+        """Return the retained approvals from this position of the log on."""
+        self._read_log()
+        return [payload for entry, payload in self._retained if entry.seq >= seq]
+
+    def queued(self) -> list[Payload]:
+        """Return the approvals that were submitted, and are not in the log yet."""
+        return [payload for payload in map(decode_approval, self._queue()) if payload is not None]
+
+    def unsealed(self) -> list[Payload]:
+        """Return the approvals that were submitted, and are not sealed yet."""
+        log = self._replica.logs.get(self._witness)
+        return self.signed_since(log.sealed_length if log else 0) + self.queued()
+
+    def withdrawn(self) -> list[Withdrawn]:
+        """Return the retained approvals that the witness has withdrawn, and not signed again."""
+        self._read_log()
+        standing: dict[bytes, Signed] = {}
+        withdrawn: dict[bytes, Withdrawn] = {}
+        for signed in self._retained:
+            entry, payload = signed
+            if isinstance(payload, Withdrawal):
+                for data, earlier in list(standing.items()):
+                    if any(map(payload.ends, approved_in(earlier.payload))):
+                        withdrawn[data] = Withdrawn(standing.pop(data), entry)
+            else:
+                standing[entry.payload] = signed
+                withdrawn.pop(entry.payload, None)
+        return list(withdrawn.values())
+
+    # ---------------------------------------------------------------- members, names and levels
+
+    @property
+    def is_witness(self) -> bool:
+        return self._witness in self._replica.sealed.membership.witnesses
+
+    @property
+    def has_consented(self) -> bool:
+        """Whether the witness has ever approved ``LEVEL``."""
+        self._read_log()
+        return self._replica.pruned_history.has_consented
+
+    def member_changes(self) -> list[MemberChange]:
+        """Return the membership changes whose approvals are counted or unsealed."""
+        proposals = self._replica.sealed.membership.proposals
+        counted = [change for change, approved_by, _ in proposals if self._witness in approved_by]
+        return counted + [change for change in self.unsealed() if isinstance(change, MemberChange)]
+
+    def proposals_to_repeat(self) -> list[Statement]:
+        """Return the counted proposals for the roster that the witness is not withdrawing."""
+        withdrawals = [payload for payload in self.unsealed() if isinstance(payload, Withdrawal)]
+        return [
+            proposal
+            for proposal in self._replica.roster.own_proposals()
+            if not any(withdrawal.ends(proposal) for withdrawal in withdrawals)
+        ]
+
+    # ---------------------------------------------------------------- listings
+
+    @property
+    def listings(self) -> OwnListings:
+        """The open market changes, as of the end of the log."""
+        self._read_log()
+        return self._listings
+
+    @property
+    def legacy(self) -> LegacyLosses:
+        """The listings that activation may lose, as of the end of the log."""
+        self._read_log()
+        return self._legacy
+
+    def expected(self, symbol: str) -> Market | None:
+        """Return a market as it will be if all of the witness's changes are made; None if it is
+        neither listed nor approved.
+        """
+        return self.listings.expected(symbol, _listings_among(self.queued()))
+
+    def unsealed_listings(self) -> list[SignedListing]:
+        return _listings_among(self.unsealed())
+
+    def pending_markets(self) -> set[Market]:
+        """Return the markets whose approvals are counted or unsealed."""
+        counted = {approval.market for approval in self._replica.table.approvals_of(self._witness)}
+        return counted | {listing.market for listing in self.unsealed_listings()}
+
+    def follow_revisions(self) -> tuple[list[Market], list[Overruled]]:
+        """Return the markets to approve in place of outdated approvals, and the changes that were
+        overruled since the last call. Nothing may be queued, since it could supersede them.
+        """
+        listings = self.listings
+        listings.follow_revisions()
+        return listings.renewals(), listings.take_overruled()
+
+
+def approved_in(payload: Payload) -> Iterable[MemberChange | Market | Statement]:
+    """Return the things in a payload that a withdrawal can end."""
+    match payload:
+        case SignedListing(market) | LegacyListing(market):
+            return [market]
+        case Statements(rows):
+            return rows
+        case Upgrade() | Withdrawal():
+            return []
+    return [payload]
+
+
+def statements_among(payloads: Iterable[Payload]) -> list[Statement]:
+    return [row for payload in payloads if isinstance(payload, Statements) for row in payload.rows]
+
+
+def _listings_among(payloads: Iterable[Payload]) -> list[SignedListing]:
+    return [payload for payload in payloads if isinstance(payload, SignedListing)]
