@@ -58,7 +58,8 @@ class LimitOrder(_Command):
       cancels the rest, "fok" trades the whole quantity at once or is rejected.
     - `post_only`: reject the order if it would trade on arrival.
     - `expires`: when the order expires, even if its author is offline: a `datetime` with a time
-      zone, or a `timedelta` counted from when the order is signed.
+      zone, or a `timedelta` counted from when the order is signed. If its market is due to close
+      sooner, the order is signed with that time instead, so that it stays in its round.
 
     Raises `InvalidCommand`.
     """

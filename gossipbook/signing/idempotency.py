@@ -10,6 +10,7 @@ from gossipbook.replica.calls import Call, calls_in
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.pruned_orders import PrunedOrders, expiry_matches
+from gossipbook.signing.round_cap import may_have_been_capped
 
 
 class OwnCalls:
@@ -69,6 +70,7 @@ class OwnCalls:
     ) -> bool:
         log = self._replica.logs[self._author]
         (entry,) = log.between(call.seq, call.seq + 1)
+        signed_ms = hlc_milliseconds(entry.hlc)
         # A re-signed entry was first signed before any entry of this network.
         continues = self._replica.genesis.continues is not None
         first_signed_by_ms = log.entries[0].time_ms if continues else None
@@ -79,11 +81,14 @@ class OwnCalls:
                 continue
             if command._replace(expires_ms=0) != original._replace(expires_ms=0):
                 return False
-            if not expiry_matches(
+            is_same_expiry = expiry_matches(
                 command.expires_ms,
                 stored_ms=original.expires_ms,
-                signed_ms=hlc_milliseconds(entry.hlc),
+                signed_ms=signed_ms,
                 first_signed_by_ms=first_signed_by_ms,
+            )
+            if not is_same_expiry and not may_have_been_capped(
+                command, self._replica.genesis, stored_ms=original.expires_ms, signed_ms=signed_ms
             ):
                 return False
         return True
