@@ -131,7 +131,7 @@ class Roster:
                 for statement in self._proposed_by(witness, kind)[-MAX_APPROVALS:]:
                     backers = self._backers(statement, membership.witnesses)
                     missing = max(1, needed - len(backers))
-                    proposals[statement] = RosterProposal(_as_change(statement), backers, missing)
+                    proposals[statement] = RosterProposal(as_change(statement), backers, missing)
         return list(proposals.values())
 
     def proposed_name(self, key: PeerId, witnesses: Iterable[PeerId]) -> str | None:
@@ -278,7 +278,8 @@ def _is_plausible(statement: Statement, number: int, is_retired: Callable[[PeerI
     return is_sealed or version <= number
 
 
-def _as_change(statement: Statement) -> RosterChange:
+def as_change(statement: Statement) -> RosterChange:
+    """Return the change that a statement proposes."""
     kind, key, (_, value) = statement
     if kind.held is Kind.NAME:
         return Name(key, value.decode())

@@ -1,5 +1,7 @@
 """A witness is notified once of each change that awaits it, at a limited rate."""
 
+import pickle
+from datetime import UTC, datetime
 from unittest.mock import Mock
 
 import pytest
@@ -12,6 +14,7 @@ from gossipbook.sim import Cluster
 
 KEY, OTHER = keypair(8).peer_id, keypair(9).peer_id
 GENESIS = gb.Genesis("club", [gb.Market("TEA", "0.1", funds={KEY: gb.Funds(5, 500)})])
+LATER = datetime(2100, 1, 1, tzinfo=UTC)
 HALT = gb.ListMarket(gb.Market("TEA", closes=gb.HALTED))
 REOPEN = gb.ListMarket(gb.Market("TEA"), clear="closes")
 RAISE = gb.ListMarket(gb.Market("TEA", funds={KEY: gb.Funds(5, 900)}))
@@ -129,3 +132,124 @@ def test_halt_that_also_restores_a_default_does_not_hide_a_plain_halt():
     approve(cluster, [0], gb.ListMarket(gb.Market("TEA", self_trade="allow", closes=gb.HALTED)))
     approve(cluster, [1], HALT)
     assert requests(cluster.peers[3])[-1].approved_by == (cluster.peers[1].peer_id,)
+
+
+# ---------------------------------------------------------------- answers
+
+
+def answer(cluster, witnesses, position=0):
+    for index in witnesses:
+        change = requests(cluster.peers[index])[position].change
+        cluster.approve(index, pickle.loads(pickle.dumps(change)))
+    cluster.run_for(1)
+
+
+def policy(name, tick_size="0.1"):
+    return gb.ListMarket(gb.Market("TEA", tick_size, self_trade=name))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("asked", "meanwhile", "terms"),
+    [
+        (policy("allow"), HALT, ("0.1", "allow", gb.HALTED)),
+        (policy("cancel-both", "0.01"), policy("allow"), ("0.01", "allow", None)),
+    ],
+)
+def test_late_answers_make_the_requested_change_alone(asked, meanwhile, terms):
+    cluster = cluster_of()
+    approve(cluster, [0, 1, 2], policy("cancel-both"))
+    approve(cluster, [0], asked)
+    answers = {index: requests(cluster.peers[index])[-1].change for index in (1, 2)}
+    approve(cluster, [1, 2, 3], meanwhile)
+    cluster.run_for(40)
+    for index, change in answers.items():
+        approve(cluster, [index], pickle.loads(pickle.dumps(change)))
+    market = cluster.genesis.market("TEA")
+    assert (str(market.tick_size), market.self_trade, market.closes) == terms
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_answer_to_an_ended_halt_does_not_approve_the_next_one(is_restarted):
+    cluster = cluster_of(2)
+    approve(cluster, [0], HALT)
+    (request,) = requests(cluster.peers[1])
+    approve(cluster, [1], HALT)
+    approve(cluster, [0, 1], REOPEN)
+    approve(cluster, [0], HALT)
+    if is_restarted:
+        restart(cluster, 1)
+    approve(cluster, [1], request.change)
+    assert cluster.genesis.market("TEA").closes is None
+
+
+@pytest.mark.long
+def test_answer_about_a_new_market_does_not_approve_its_reopening():
+    cluster = cluster_of()
+    approve(cluster, [0], gb.ListMarket(gb.Market("JAM")))
+    approve(cluster, [1, 2], gb.ListMarket(gb.Market("JAM")))
+    approve(cluster, [0, 1, 2], gb.ListMarket(gb.Market("JAM", closes=gb.HALTED)))
+    approve(cluster, [0, 1], gb.ListMarket(gb.Market("JAM"), clear="closes"))
+    answer(cluster, [3])
+    assert cluster.genesis.market("JAM").closes == gb.HALTED
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "winner", [gb.Market("TEA", closes=gb.HALTED), gb.Market("TEA", opens=LATER.replace(day=2))]
+)
+def test_answer_to_an_overruled_request_signs_nothing(winner):
+    cluster = cluster_of()
+    approve(cluster, [0], gb.ListMarket(gb.Market("TEA", opens=LATER)))
+    approve(cluster, [1, 2, 3], gb.ListMarket(winner))
+    answer(cluster, [3])
+    assert cluster.peers[3].replica.head(cluster.peers[3].peer_id).length == 1
+
+
+def restart(cluster, index):
+    cluster.crash(index)
+    cluster.restart(index)
+    cluster.run_for(3)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("change", "subject"), [(HALT, "TEA"), (gb.Remove(KEY), KEY)], ids=str)
+@pytest.mark.parametrize("is_proposed_anew", [False, True])
+def test_witness_that_withdrew_is_asked_after_a_restart_only_if_proposed_anew(
+    change, subject, is_proposed_anew
+):
+    cluster = cluster_of()
+    approve(cluster, [0, 1], change)
+    cluster.withdraw_approvals(1, subject)
+    cluster.run_for(1)
+    cluster.crash(1)
+    if is_proposed_anew:
+        cluster.withdraw_approvals(0, subject)
+        approve(cluster, [0], change)
+    cluster.restart(1)
+    cluster.run_for(3)
+    asked = cluster.peers[1].running.approval_requests.announced()
+    assert [request.change for request in asked] == ([change] if is_proposed_anew else [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [HALT, REOPEN, HALT],
+        [gb.ListMarket(gb.Market(symbol)) for symbol in "ABC"],
+        [gb.Remove(keypair(number).peer_id) for number in (7, 8, 9)],
+    ],
+)
+def test_request_counts_against_the_rate_unless_its_change_is_made(monkeypatch, changes):
+    monkeypatch.setattr(approval_requests, "AT_ONCE", 1)
+    cluster = cluster_of(2)
+    for change in changes:
+        approve(cluster, [0], change)
+        answer(cluster, [1], -1)
+    assert len(requests(cluster.peers[1])) == 3
+    for number in range(4):
+        approve(cluster, [0], gb.ListMarket(gb.Market("TEA", max_open_orders=number + 1)))
+        cluster.withdraw_approvals(0, "TEA")
+    assert len(requests(cluster.peers[1])) == 3 + 2  # the second by the tokens of a few seconds

@@ -1,0 +1,109 @@
+"""What an approval is meant to bring about, and whether the replicated state shows it.
+
+``OwnApprovals.outcome`` decides whether a goal that has not been reached can still be.
+"""
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+from gossipbook.errors import UsageError
+from gossipbook.genesis import Genesis, Market
+from gossipbook.genesis.market import REQUIRED_TERMS
+from gossipbook.replica.approval_payload import (
+    Payload,
+    SignedListing,
+    Statements,
+    decode_change,
+    encode_change,
+)
+from gossipbook.replica.listing import ListMarket, Upgrade
+from gossipbook.replica.member_changes import Admit, Demote, MemberChange, Remove, Replace
+from gossipbook.replica.names.roster import NO_CLAIM, Name
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.revisions.market_change import MarketChange, Term
+from gossipbook.replica.statements import Kind, Statement
+
+
+@dataclass(frozen=True, slots=True)
+class ListingGoal:
+    """The change that a listing makes. A renewal makes the same change with another market."""
+
+    signed: Market
+    change: MarketChange
+    first_revision: int
+    """The number of revisions when the listing was signed."""
+
+    @staticmethod
+    def of(market: Market, genesis: Genesis) -> "ListingGoal":
+        if genesis.lists(market.symbol):
+            change = MarketChange.between(genesis.market(market.symbol), market)
+        else:
+            required: dict[Term, Any] = {name: getattr(market, name) for name in REQUIRED_TERMS}
+            optional = MarketChange.between(Market(market.symbol), market).values
+            change = MarketChange({**required, **optional})
+        return ListingGoal(market, change, len(genesis.revisions))
+
+    def remaining(self, genesis: Genesis) -> MarketChange:
+        """Return the terms that no revision has had since. A later one may have changed the others
+        again before the waiting task could look.
+        """
+        change = self.change
+        for revision in genesis.revisions[self.first_revision :]:
+            if revision.symbol == self.signed.symbol:
+                change = change.lacking_in(revision)
+        return change
+
+
+Goal: TypeAlias = ListingGoal | MemberChange | Statement | Upgrade
+
+
+def goal_of(payload: Payload | None, genesis: Genesis) -> Goal:
+    """Return the goal of an approval that is about to be signed for a caller."""
+    if isinstance(payload, SignedListing):
+        return ListingGoal.of(payload.market, genesis)
+    if isinstance(payload, Statements):
+        return payload.rows[0]
+    assert isinstance(payload, MemberChange | Upgrade)
+    return payload
+
+
+def is_in_effect(change: MemberChange | Name | ListMarket | Upgrade, replica: Replica) -> bool:
+    """Return whether a change is in effect now, whoever has approved it."""
+    genesis = replica.genesis
+    if isinstance(change, ListMarket):
+        with suppress(UsageError):
+            return change.applied_to(genesis) in genesis.markets
+        return False
+    if isinstance(change, Name):
+        return replica.roster.claim(Kind.NAME, change.key).value == change.name.encode()
+    if isinstance(change, Admit):  # its role may be left to the network
+        change = decode_change(encode_change(change, genesis))
+    return is_reached(change, replica)
+
+
+def is_reached(goal: Goal, replica: Replica) -> bool:
+    """Return whether a goal has been reached at this replica."""
+    witnesses = replica.sealed.membership.witnesses
+    match goal:
+        case ListingGoal():
+            return not goal.remaining(replica.genesis)
+        case Upgrade():
+            return replica.is_upgraded and replica.table.level >= goal.level
+        case Statement(kind, key, claim):
+            held = replica.roster.claim(kind, key)
+            return held != NO_CLAIM and held.value == claim.value
+        case Admit(key, as_witness):
+            is_member = replica.may_write(key) and not replica.is_closed(key)
+            return is_member and (key in witnesses or not as_witness)
+        case Demote(key):
+            return key not in witnesses
+        case Remove(key):
+            return replica.is_closed(key) or not replica.may_write(key)
+        case Replace(old, new):
+            successor = replica.roster.claim(Kind.SUCCESSOR, old)
+            if successor == NO_CLAIM:  # state sync has skipped the seal
+                is_replaced = replica.is_retired(old) and replica.may_write(new)
+            else:
+                is_replaced = successor.value == new
+            return is_replaced and not replica.has_endowment(old)
