@@ -6,7 +6,7 @@ Modules, in reading order::
     inputs in, outputs out      driver.py, submissions.py
     the driver's network tasks  dialer.py, connections.py, forwarder.py
     the driver's disk tasks     writer.py, ledger_io.py
-    waiting                     waiting.py, waits.py
+    waiting                     waiting.py, waits.py, approving.py
     notifying the program       subscriptions.py, event_log.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, approvals.py
     for cli and services        inspection.py, member_lookup.py

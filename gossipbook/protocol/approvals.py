@@ -3,9 +3,12 @@
 A listing is checked against the books, so the caller applies pending entries first.
 """
 
-from typing import TypeAlias
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple, TypeAlias
 
 from gossipbook.errors import (
+    GossipbookError,
     UsageError,
 )
 from gossipbook.genesis import Market
@@ -22,9 +25,11 @@ from gossipbook.replica.approval_payload import (
 from gossipbook.replica.approvals.approving import (
     approval_of,
     is_pending,
+    omission_note,
     require_can_follow,
     require_room,
 )
+from gossipbook.replica.approvals.goals import Goal, goal_of, is_in_effect
 from gossipbook.replica.approvals.own_approvals import statements_among
 from gossipbook.replica.approvals.stating import (
     name_approval,
@@ -37,7 +42,59 @@ from gossipbook.replica.member_changes import Admit, MemberChange, new_key
 from gossipbook.replica.names.roster import Name
 from gossipbook.replica.replica import Replica
 
-Approvable: TypeAlias = MemberChange | Name | ListMarket | Upgrade | Withdrawal
+Change: TypeAlias = MemberChange | Name | ListMarket | Upgrade
+Approvable: TypeAlias = Change | Withdrawal
+
+
+class Plan(NamedTuple):
+    """What a call of ``approve`` has to sign, wait for and warn of."""
+
+    payload: bytes
+    goal: Goal
+    warning: str | None
+
+
+def plan_approval(
+    protocol: GossipProtocol, change: Change, encode: Callable[[Change], bytes], *, wait: bool
+) -> Plan | None:
+    """Return the plan for a change; None if there is nothing to do. ``encode`` checks and encodes
+    a change, as ``encode_approval`` does.
+
+    A caller that waits wants the change in effect. So it gets no error if it is so already, and
+    gets GossipbookError if it answers a request that has ended otherwise.
+    """
+    replica, requests = protocol.replica, protocol.approval_requests
+    has_ended, change = requests.has_ended(change), requests.as_of_now(change)
+    if has_ended:
+        if wait and not is_in_effect(change, replica):
+            raise GossipbookError(
+                f"the request to {change} has ended, and its change is not in effect; to propose "
+                "it anew, approve a new change"
+            )
+        return None
+    try:
+        payload = encode(change)
+    except UsageError:
+        if wait and replica.has_witnesses and _needs_no_approval(protocol, change):
+            return None
+        raise
+    warning = omission_note(change, replica.genesis) if isinstance(change, ListMarket) else None
+    return Plan(payload, goal_of(decode_approval(payload), replica.genesis), warning)
+
+
+def _needs_no_approval(protocol: GossipProtocol, change: Change) -> bool:
+    """Return whether a change is in effect. Raises UsageError if it is invalid, or if a pending
+    listing of this witness would undo it.
+    """
+    if isinstance(change, Upgrade):
+        encode_upgrade(change)
+    elif not isinstance(change, Name | ListMarket):
+        encode_change(change, protocol.genesis)
+    if not is_in_effect(change, protocol.replica):
+        return False
+    if isinstance(change, ListMarket):
+        market_to_list(protocol, change)
+    return True
 
 
 def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool) -> bytes:
@@ -46,8 +103,9 @@ def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool
     """
     replica = protocol.replica
     if isinstance(change, ListMarket):
-        market = market_to_list(protocol, change, force=force)
-        data = approval_of(market, replica)
+        with _naming_omissions(change, replica):
+            market = market_to_list(protocol, change, force=force)
+            data = approval_of(market, replica)
     elif isinstance(change, Upgrade):
         data = encode_upgrade(change)
     elif isinstance(change, Withdrawal):
@@ -72,6 +130,17 @@ def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool
         data = _member_approval(protocol, data, force=force)
     require_supersedes(data, statements_among(protocol.own_approvals.unsealed()))
     return data
+
+
+@contextmanager
+def _naming_omissions(change: ListMarket, replica: Replica) -> Iterator[None]:
+    """Add to a refusal which values the listing changes only by omitting them."""
+    try:
+        yield
+    except UsageError as error:
+        if isinstance(change.market, Market) and (note := omission_note(change, replica.genesis)):
+            error.args = (f"{error}. Note that {note}",)
+        raise
 
 
 def _member_approval(protocol: GossipProtocol, data: bytes, *, force: bool) -> bytes:

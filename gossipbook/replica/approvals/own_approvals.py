@@ -16,6 +16,7 @@ follow from retained history, and none from what this process has happened to se
 """
 
 from collections.abc import Callable, Iterable
+from enum import Enum, auto
 from typing import NamedTuple
 
 from gossipbook.genesis import Market
@@ -31,11 +32,13 @@ from gossipbook.replica.approval_payload import (
     decode_approval,
     decode_approvals,
 )
+from gossipbook.replica.approvals.goals import Goal, ListingGoal, is_reached
 from gossipbook.replica.approvals.legacy_losses import LegacyLosses
 from gossipbook.replica.approvals.own_listings import Overruled, OwnListings
 from gossipbook.replica.listing import Upgrade
 from gossipbook.replica.member_changes import MemberChange
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.revisions.market_table import MAX_PENDING
 from gossipbook.replica.statements import Statement
 
 
@@ -53,12 +56,21 @@ class Withdrawn(NamedTuple):
     withdrawal: Entry
 
 
+class Outcome(Enum):
+    """What has become of a goal. The value of a failure says why."""
+
+    OPEN = auto()
+    REACHED = auto()
+    NOT_A_WITNESS = "this peer is no longer a witness, so its approval has ended"
+    LOST = "it was overruled by another change, or this witness's approval was withdrawn"
+
+
 class OwnApprovals:
     """The approvals of ``witness``. ``queue`` returns those that are not in its log yet."""
 
     def __init__(self, replica: Replica, witness: PeerId, queue: Callable[[], list[bytes]]) -> None:
         self._replica = replica
-        self._witness = witness
+        self.witness = witness
         self._queue = queue
         self._listings = OwnListings(replica, witness)
         self._legacy = LegacyLosses(replica, witness)
@@ -73,7 +85,7 @@ class OwnApprovals:
 
     def _read_log(self) -> None:
         """Read the witness's new entries, and forget the pruned ones."""
-        log = self._replica.logs.get(self._witness)
+        log = self._replica.logs.get(self.witness)
         if log is None:
             return
         if self._read_length < log.first:
@@ -121,7 +133,7 @@ class OwnApprovals:
 
     def unsealed(self) -> list[Payload]:
         """Return the approvals that were submitted, and are not sealed yet."""
-        log = self._replica.logs.get(self._witness)
+        log = self._replica.logs.get(self.witness)
         return self.signed_since(log.sealed_length if log else 0) + self.queued()
 
     def withdrawn(self) -> list[Withdrawn]:
@@ -144,7 +156,7 @@ class OwnApprovals:
 
     @property
     def is_witness(self) -> bool:
-        return self._witness in self._replica.sealed.membership.witnesses
+        return self.witness in self._replica.sealed.membership.witnesses
 
     @property
     def has_consented(self) -> bool:
@@ -155,7 +167,7 @@ class OwnApprovals:
     def member_changes(self) -> list[MemberChange]:
         """Return the membership changes whose approvals are counted or unsealed."""
         proposals = self._replica.sealed.membership.proposals
-        counted = [change for change, approved_by, _ in proposals if self._witness in approved_by]
+        counted = [change for change, approved_by, _ in proposals if self.witness in approved_by]
         return counted + [change for change in self.unsealed() if isinstance(change, MemberChange)]
 
     def proposals_to_repeat(self) -> list[Statement]:
@@ -192,8 +204,19 @@ class OwnApprovals:
 
     def pending_markets(self) -> set[Market]:
         """Return the markets whose approvals are counted or unsealed."""
-        counted = {approval.market for approval in self._replica.table.approvals_of(self._witness)}
+        counted = {approval.market for approval in self._replica.table.approvals_of(self.witness)}
         return counted | {listing.market for listing in self.unsealed_listings()}
+
+    @property
+    def is_making_room(self) -> bool:
+        """Whether the witness is at its limit of pending listings only because its own seals and
+        renewals are still to come.
+        """
+        sealed = self._replica.sealed
+        if sealed.membership.witnesses != (self.witness,):
+            return False
+        is_busy = sealed.checkpoint_is_due or self.listings.is_behind or self.unsealed_listings()
+        return bool(is_busy) and len(self.pending_markets()) >= MAX_PENDING
 
     def follow_revisions(self) -> tuple[list[Market], list[Overruled]]:
         """Return the markets to approve in place of outdated approvals, and the changes that were
@@ -202,6 +225,45 @@ class OwnApprovals:
         listings = self.listings
         listings.follow_revisions()
         return listings.renewals(), listings.take_overruled()
+
+    # ---------------------------------------------------------------- outcomes
+
+    def outcome(self, goal: Goal) -> Outcome:
+        """Return what has become of the goal of an approval that the witness has submitted."""
+        if is_reached(goal, self._replica):
+            return Outcome.REACHED
+        if self._replica.sealed.checkpoint_is_due:  # which makes revisions, and passes funds on
+            return Outcome.OPEN
+        if not self.is_witness:
+            return Outcome.NOT_A_WITNESS
+        if isinstance(goal, ListingGoal):
+            is_open = self._may_list(goal)
+        elif isinstance(goal, Statement):
+            is_open = goal in (
+                *self._replica.roster.own_proposals(),
+                *statements_among(self.unsealed()),
+            )
+        else:
+            is_open = isinstance(goal, Upgrade) or goal in self.member_changes()
+        return Outcome.OPEN if is_open else Outcome.LOST
+
+    def _may_list(self, goal: ListingGoal) -> bool:
+        """Return whether an approval of a listing may count, or will be signed again."""
+        table, lacking = self._replica.table, goal.remaining(self._replica.genesis)
+        for known in self.listings.open_changes(goal.signed.symbol):
+            lacking = lacking.without(known.change)
+        if not lacking or goal.signed in self.legacy.markets:
+            return True
+        # A listing that a later one has superseded, or its renewal, may still take effect first.
+        counted = [
+            approval.market
+            for approval in table.approvals_of(self.witness)
+            if table.why_void(approval) is None
+        ]
+        return any(
+            market.symbol == goal.signed.symbol and not lacking.lacking_in(market)
+            for market in (*counted, *[listing.market for listing in self.unsealed_listings()])
+        )
 
 
 def approved_in(payload: Payload) -> Iterable[MemberChange | Market | Statement]:
