@@ -4,7 +4,7 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import NamedTuple
 
-from gossipbook.book.events import Event, Trade
+from gossipbook.book.events import Event, Fill, Trade
 from gossipbook.errors import PositionUnknown
 from gossipbook.genesis import Market
 from gossipbook.genesis.notation import record_repr
@@ -15,7 +15,7 @@ from gossipbook.replica.trade_sums import Forgotten
 
 
 class Position(NamedTuple):
-    """The totals of one author's trades in one market.
+    """The totals of one author's trades in one market; in a bill, those of one member's.
 
     ``spent`` and ``received`` are prices times quantities. All amounts are exact, whatever the
     caller's decimal context. An average price is exact if it has at most 40 digits, and otherwise
@@ -66,6 +66,13 @@ def position_of(market: Market, totals: tuple[int, int, int, int]) -> Position:
         multiply(spent, amount),
         multiply(received, amount),
     )
+
+
+def position_of_fill(fill: Fill) -> Position:
+    amount = multiply(fill.quantity, fill.price)
+    if fill.side == "buy":
+        return Position(bought=fill.quantity, spent=amount)
+    return Position(sold=fill.quantity, received=amount)
 
 
 class Positions(Aggregate[dict[PeerId, Position]]):
@@ -120,12 +127,7 @@ class Positions(Aggregate[dict[PeerId, Position]]):
         if not isinstance(event, Trade):
             return
         for fill in event.fills:
-            quantity, amount = fill.quantity, multiply(fill.quantity, fill.price)
-            if fill.side == "buy":
-                traded = Position(bought=quantity, spent=amount)
-            else:
-                traded = Position(sold=quantity, received=amount)
-            self._change(fill.order_id.author, traded, count)
+            self._change(fill.order_id.author, position_of_fill(fill), count)
 
     def _change(
         self, author: PeerId, traded: Position, count: Callable[[Decimal, Decimal], Decimal]
