@@ -133,7 +133,7 @@ async def open_folder(
     """Resume any member's folder at once, without an invitation or another peer::
 
         async with gb.open_folder("bob") as peer:
-            print(peer.position("KWH", final=True))
+            print(await peer.bill("KWH"))
 
     - ``folder`` comes from ``start_market``, ``join_market`` or the command line.
     - ``listen`` is that of ``TlsTransport``, or False to only dial. By default the peer listens

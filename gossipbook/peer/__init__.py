@@ -8,6 +8,7 @@ Modules, in reading order::
     the driver's disk tasks     writer.py, ledger_io.py
     waiting                     waiting.py, waits.py, approving.py
     notifying the program       subscriptions.py, event_log.py
+    bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, approvals.py
     for cli and services        inspection.py, member_lookup.py
     keys without their stores   reused_keys.py

@@ -74,6 +74,11 @@ def has_started_alone(peer: Peer) -> bool:
     return peer.running.first_state is FirstState.ALONE
 
 
+def is_up_to_date(peer: Peer) -> bool:
+    """Return whether nothing suggests that other peers have later seals."""
+    return peer._billing.is_up_to_date
+
+
 def lacks_quorum(peer: PeerView) -> bool:
     return peer.running.consensus.witness_monitor.lacks_quorum
 

@@ -88,7 +88,11 @@ class Export:
                 yield f"in {symbol}, {trades} not final yet, and not exported"
         if state.stall is not None:
             yield state.stall
-        if state.is_stopped and before is not None and time_at(state.sealed_ms) < before:
+        if before is None:
+            may_lack_later = not state.is_sole_witness
+        else:
+            may_lack_later = time_at(state.sealed_ms) < before
+        if state.is_stopped and may_lack_later:
             yield (
                 f"the store has nothing final after {exact(time_at(state.sealed_ms))}; if the peer "
                 "is stopped, start it to get any later trades"

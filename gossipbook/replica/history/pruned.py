@@ -260,6 +260,11 @@ class PrunedHistory:
         return totals.since, self._digest[1]
 
     @property
+    def since(self) -> int:
+        """The checkpoint from which the trade totals are counted; 0 if they cover all trades."""
+        return self._at[max(self._at)].totals.since
+
+    @property
     def since_ms(self) -> int:
         """The time from which the trade totals are counted, in Unix milliseconds."""
         return self._at[max(self._at)].totals.since_ms

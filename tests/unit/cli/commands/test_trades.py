@@ -151,7 +151,9 @@ def test_tentative_trade_is_left_out_with_a_warning(tmp_path: Path) -> None:
     in_virtual_time(main)
     result = run("trades", tmp_path / "me.db")
     assert rows_of(result) == []
-    assert result.stderr == "warning: in TEA, 1 trade is not final yet, and not exported\n"
+    tentative, stopped = result.stderr.splitlines()
+    assert tentative == "warning: in TEA, 1 trade is not final yet, and not exported"
+    assert "the peer is stopped" in stopped
 
 
 def test_decimal_comma_changes_only_amounts_and_separators(store: Path) -> None:
@@ -364,7 +366,7 @@ async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> N
         assert (await run_in_thread("trades", store)).stdout == stopped[0]
         async with control_socket.answer_clients(peer, str(store)):
             running = [(await run_in_thread("trades", store, *options)).stdout for options in calls]
-            assert "has not caught up" in (await run_in_thread("trades", store)).stderr
+            assert (await run_in_thread("trades", store)).stderr == "", "alice makes all seals"
     assert running == stopped
 
 

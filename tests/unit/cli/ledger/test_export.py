@@ -360,6 +360,17 @@ def test_period_that_ends_after_a_stopped_peer_gets_a_warning(store, written):
     assert run("trades", store, "--before", datetime(2000, 1, 1, tzinfo=UTC)).stderr == ""
 
 
+@pytest.mark.long
+def test_store_of_a_stopped_member_gets_a_warning_without_a_period(store, tmp_path):
+    async def main():
+        async with gb.open_peer(CO_OP, keypair(2), store=tmp_path / "bob.db", alone=True):
+            pass
+
+    in_virtual_time(main)
+    assert "the peer is stopped" in run("trades", tmp_path / "bob.db", "--net").stderr
+    assert run("trades", store, "--net").stderr == "", "a sole witness has every final trade"
+
+
 async def export_while_running(store, *options):
     async with (
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
@@ -378,7 +389,15 @@ def test_stall_of_a_running_peer_is_in_its_snapshot():
             return await ledger_requests.answer_request(bob, ledger_requests.SNAPSHOT_REQUEST)
 
     state = ledger_requests.read_state(in_virtual_time(main))
+    assert state.is_behind, "bob is caught up, but only with himself"
     assert state.tentative["TEA"] == 1 and state.stall.startswith("no trade becomes final")
+
+
+@needs_sockets
+@real_time
+async def test_peer_that_is_behind_is_reported(store, monkeypatch):
+    monkeypatch.setattr("gossipbook.peer.inspection.is_up_to_date", lambda _: False)
+    assert "warning: the peer has not caught up" in (await export_while_running(store)).stderr
 
 
 @needs_sockets

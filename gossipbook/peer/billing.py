@@ -1,0 +1,262 @@
+"""Billing: decides when a member's bill is complete, and warns of reads that may not be.
+
+A bill would be short if this peer lacked any of these, so ``Peer.bill`` waits for each in turn::
+
+    the latest seals      unless none of them can concern its own bill (``_is_own_bill_settled``)
+    its own orders        those that it had signed by then must be sealed
+    the member's keys     a state sync skips successions, until the witnesses repeat the roster
+    the trades            the totals of the pruned ones, or the ledger up to ``start``
+"""
+
+from collections.abc import Callable
+from math import inf
+
+import trio
+
+from gossipbook.book.payload import Cancellation
+from gossipbook.errors import HistoryForgotten, UsageError
+from gossipbook.identity import PeerId, short
+from gossipbook.ledger.query import Query, Reading, Snapshot
+from gossipbook.log.entry import MAX_SEQ
+from gossipbook.market_data.bills import Bills
+from gossipbook.market_data.positions import Position
+from gossipbook.peer.driver import Driver
+from gossipbook.peer.event_log import REPEATED_WARNING_S
+from gossipbook.peer.member_lookup import find_key
+from gossipbook.peer_view import PeerView
+from gossipbook.replica.approval_payload import UPGRADE_APPROVAL
+from gossipbook.replica.own_orders import exposure_of
+
+PATIENCE_S = 10.0
+"""How long a bill waits before it logs why. Catching up and sealing normally take less."""
+
+NEW_MEMBER_S = 2.0
+"""How long a bill waits for an unknown member. The seal with its admission may be in transit, and
+after a state sync the one that repeats its name.
+"""
+
+
+class Billing:
+    """The bills of one running peer, and its warnings about incomplete reads."""
+
+    def __init__(self, peer: PeerView, driver: Driver) -> None:
+        self._peer = peer
+        self._driver = driver
+        self._protocol = driver.protocol
+        self._replica = driver.protocol.replica
+        self._stored_seal = self._replica.sealed.number
+        self._warned_of_keys: set[str] = set()
+        self._warned_of_ledger_s: dict[str, float] = {}
+
+    async def bill(self, symbol: str, start: int | None, member: PeerId | str | None) -> Position:
+        """Run ``Peer.bill``."""
+        peer = self._peer
+        start = Query(start=start).start or 0
+        if not (member is None or isinstance(member, str) or _is_key(member)):
+            raise UsageError(f"invalid member={member!r:.80}: give a member's peer_id or name")
+        peer._require_witnesses()
+        await trio.lowlevel.checkpoint()
+
+        def is_settled() -> bool:
+            return peer.peer_id in self._keys_if_known(member) and self._is_own_bill_settled(symbol)
+
+        def lacks_seals() -> str | None:
+            return None if self.has_caught_up or is_settled() else "this peer has not caught up"
+
+        await self._wait(symbol, lacks_seals)
+        if not is_settled():
+            length = await self._length_to_seal(symbol)
+            await self._wait(symbol, lambda: self._lacks_trades(symbol, start, length))
+        await self._driver.waits.at_most(NEW_MEMBER_S, lambda: self._keys_if_known(member))
+        key = self._key_of(member)
+        await self._wait(symbol, lambda: self._lacks_sums(symbol, key))
+        if start:
+            return await self._sum_of_ledger(symbol, start, key)
+        self._require_all_totals(symbol)
+        return peer._position_over(symbol, peer.keys_of(key), final=True)
+
+    async def _wait(self, symbol: str, obstacle: Callable[[], str | None]) -> None:
+        """Wait until there is no obstacle, and log one that lasts."""
+        with trio.move_on_after(PATIENCE_S):
+            await self._driver.waits.until(lambda: obstacle() is None)
+        if reason := obstacle():
+            self._driver.log.incomplete(f"a bill of {symbol} is waiting: {reason}", symbol)
+            await self._driver.waits.until(lambda: obstacle() is None)
+
+    # ---------------------------------------------------------------- the member
+
+    def _key_of(self, member: PeerId | str | None) -> PeerId:
+        """Return one of the member's keys. Raises UsageError if there is no such member."""
+        if member is None:
+            return self._peer.peer_id
+        key = find_key(self._peer, member) if isinstance(member, str) else member
+        if not (self._replica.may_write(key) or key in self._replica.logs):
+            raise UsageError(f"unknown member {key.hex()}: that key has never been a member")
+        return key
+
+    def _keys_if_known(self, member: PeerId | str | None) -> tuple[PeerId, ...]:
+        try:
+            return self._peer.keys_of(self._key_of(member))
+        except UsageError:
+            return ()
+
+    # ---------------------------------------------------------------- the latest seals
+
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether this peer has caught up with at least one other, or makes all seals itself."""
+        if self._protocol.sole_witness.makes_all_seals and self._driver.had_all_seals:
+            return True
+        return self._protocol.caught_up and self._protocol.is_linked
+
+    def _is_own_bill_settled(self, symbol: str) -> bool:
+        """Return whether this peer has seen a close, and has no order that could still trade."""
+        replica, own_id = self._replica, self._peer.peer_id
+        if not (self._knows_own_log and replica.may_write(own_id)):
+            return False
+        closes_ms = (
+            market.closes_ms
+            for market in reversed(replica.genesis.revisions)
+            if market.symbol == symbol
+        )
+        if not any(0 < time_ms <= replica.sealed.not_before_ms for time_ms in closes_ms):
+            return False
+        market = self._peer._current_replica(final=True).market(symbol)
+        from_seq = market.first_deferred_seq(own_id)
+        unsealed = self._protocol.own.unsealed_commands(or_from_seq=from_seq)
+        signed = [(key, command) for key, command in unsealed if key is not None]
+        return not any(exposure_of(market, own_id, signed).values())
+
+    @property
+    def _knows_own_log(self) -> bool:
+        """Whether this peer has all orders of its key. Without a link, it trusts an intact store,
+        but not the history that it has fetched since: that may end at an earlier round's close.
+        """
+        if self._protocol.is_linked:
+            return self._protocol.caught_up
+        guard = self._protocol.own.guard
+        if self._driver.had_all_seals and guard.is_confirmed:
+            return self._replica.sealed.number > 0
+        return self._replica.sealed.number == self._stored_seal > 0 and not guard.is_log_corrupt
+
+    async def _length_to_seal(self, symbol: str) -> int:
+        """Return the length of the own log that must be sealed: up to its last order.
+
+        Peers that have caught up only with each other may all be behind. So a peer without a link
+        to a witness awaits the seal of a new entry, unless the market has closed.
+        """
+        replica, own_id = self._replica, self._peer.peer_id
+        has_closed = 0 < self._peer.genesis.market(symbol).closes_ms <= replica.sealed.not_before_ms
+        if not (has_closed or self._reaches_witness):
+            if replica.head(own_id).length == self._sealed_length:
+                await self._driver.submit((), UPGRADE_APPROVAL)  # which has no effect
+            return replica.head(own_id).length
+        unsealed = self._protocol.own.unsealed_commands(or_from_seq=MAX_SEQ)
+        seqs = [key[1] for key, command in unsealed if key and type(command) is not Cancellation]
+        return max(seqs, default=-1) + 1
+
+    @property
+    def _reaches_witness(self) -> bool:
+        """Whether this peer is linked to a witness, or is the only one."""
+        witnesses = self._replica.sealed.membership.witnesses
+        is_linked = any(link.peer_id in witnesses for link in self._protocol.links)
+        return is_linked or self._protocol.sole_witness.is_this_peer
+
+    @property
+    def _sealed_length(self) -> int:
+        log = self._replica.logs.get(self._peer.peer_id)
+        return 0 if log is None else log.sealed_length
+
+    def _lacks_trades(self, symbol: str, start: int, length: int) -> str | None:
+        """Return why the own log is not sealed up to ``length``, or the ledger up to ``start``."""
+        if self._sealed_length < length and not self._replica.is_closed(self._peer.peer_id):
+            return "the witnesses have not sealed this peer's latest entries"
+        if start and (end := self._snapshot(symbol).end) < start:
+            return f"start={start} lies beyond this peer's ledger, which has {end} trades"
+        return None
+
+    # ---------------------------------------------------------------- keys and sums
+
+    def _lacks_sums(self, symbol: str, key: PeerId) -> str | None:
+        """Return why the sealed trades of this key's member cannot be summed yet, or None."""
+        peer = self._peer
+        replica = peer._current_replica(final=True)
+        if replica.has_work_before_tail or not replica.pruned_history.is_certified:
+            return "this peer does not have the totals of all final trades yet"
+        for retired in replica.unstated_keys():
+            keys = peer.keys_of(retired)
+            has_traded = any(peer._position_over(symbol, keys, final=True))
+            if key in keys or has_traded or self._lacks_first_totals(symbol):
+                return (
+                    f"the key {short(retired)} is retired, but no successor is known; the "
+                    f"witnesses approve Replace or Remove of {retired.hex()} to state whether it "
+                    "has one"
+                )
+        return None
+
+    def _lacks_first_totals(self, symbol: str) -> bool:
+        """Return whether trades from before the ledger may have been pruned without totals."""
+        return self._replica.pruned_history.since > 0 and self._snapshot(symbol).first > 0
+
+    def _require_all_totals(self, symbol: str) -> None:
+        if self._lacks_first_totals(symbol):
+            raise HistoryForgotten(
+                f"the whole bill of {symbol} is unknown: the network has pruned its first trades "
+                f"without their totals. Give start={self._snapshot(symbol).first}, where the "
+                "ledger begins"
+            )
+
+    async def _sum_of_ledger(self, symbol: str, start: int, key: PeerId) -> Position:
+        directory = self._replica.roster.directory  # immutable, unlike the roster
+        keys, bills = directory.keys_of(key), Bills(directory.keys_of)
+        reading = Reading(self._snapshot(symbol), Query(start=start, keys=keys))
+        while True:
+            reference = reading.advance()
+            bills.add(trade for _, trade in reading.take())
+            if reference is None:
+                return bills.by_member.get(keys[0], Position())
+            reading.supply(await self._driver.ledger.load(reference))
+
+    def _snapshot(self, symbol: str) -> Snapshot:
+        return self._peer._current_replica(final=True).queries.ledger(symbol)
+
+    # ---------------------------------------------------------------- warnings
+
+    @property
+    def is_up_to_date(self) -> bool:
+        """Whether nothing suggests that other peers have later seals."""
+        lacks_witness = self._protocol.sole_witness.needs_our_link and not self._reaches_witness
+        return self.has_caught_up and not lacks_witness
+
+    def check_ledger(self, symbol: str, reading: Reading) -> None:
+        """Warn, at most once a minute, if a finished read may lack final trades."""
+        if not reading.is_open_ended or self.is_up_to_date:
+            return
+        now_s = trio.current_time()
+        if now_s < self._warned_of_ledger_s.get(symbol, -inf) + REPEATED_WARNING_S:
+            return
+        self._warned_of_ledger_s[symbol] = now_s
+        self._driver.log.incomplete(
+            f"this read of the ledger of {symbol} may lack the newest final trades: this peer has "
+            "not caught up with the witnesses. Read again once it has, or use Peer.bill, which "
+            "waits for that",
+            symbol,
+        )
+
+    def check_position(self, symbol: str, author: PeerId) -> None:
+        """Warn, once for each market, if an author's position omits its member's earlier trades."""
+        keys = self._peer.keys_of(author)
+        earlier = keys[keys.index(author) + 1 :]
+        if not earlier or symbol in self._warned_of_keys:
+            return
+        if any(self._peer._position_over(symbol, earlier, final=True)):
+            self._warned_of_keys.add(symbol)
+            self._driver.log.incomplete(
+                f"the position in {symbol} covers only the key {short(author)}, but its member has "
+                f"also traded as {', '.join(map(short, earlier))}; Peer.bill covers all its keys",
+                symbol,
+            )
+
+
+def _is_key(value: object) -> bool:
+    return type(value) is bytes and len(value) == 32
