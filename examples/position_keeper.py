@@ -24,11 +24,14 @@ GENESIS = gb.Genesis("positions", [TEA], members=MEMBERS, witnesses=[MEMBERS["bo
 
 async def keep_positions(peer: gb.Peer, value: Decimal) -> None:
     """Print every position that changes, until the peer is closed."""
-    async with peer.subscribe("TEA", aggregate=Positions()) as changes:
+    positions = Positions()
+    async with peer.subscribe("TEA", aggregate=positions) as changes:
         async for changed in changes:
-            for author, position in changed.items():
-                held, gain = position.quantity, position.profit(value)
-                print(f"{GENESIS.names[author]:<5} holds {held:+}, gain {gain:+.2f}")
+            for author in changed:
+                by_key = [positions[key] for key in peer.keys_of(author)]  # also replaced keys
+                held = sum(position.quantity for position in by_key)
+                gain = sum(position.profit(value) for position in by_key)
+                print(f"{peer.all_names[author]:<5} holds {held:+}, gain {gain:+.2f}")
 
 
 async def main() -> None:

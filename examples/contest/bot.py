@@ -41,7 +41,7 @@ async def main(invitation: str, folder: str) -> None:
             with trio.move_on_after(5, shield=True):
                 await peer.cancel_orders()
         await peer.wait_until_closed("KWH")
-        name, bill = peer.all_names[peer.peer_id], peer.position("KWH", final=True)
+        name, bill = peer.all_names[peer.peer_id], await peer.bill("KWH")
         print(f"bill of {name}: {bill.quantity:+} kWh, cash {bill.cash:+}")
 
 

@@ -1,4 +1,4 @@
-"""The host of a trading contest: invites bots, sets the closing time, and bills from the ledger.
+"""The host of a trading contest: invites bots, sets the closing time, and prints their bills.
 
     python examples/contest/host.py host --bots 2 --seconds 20
 
@@ -8,7 +8,6 @@ killed, the same command resumes the contest.
 
 import argparse
 import logging
-from collections import Counter
 from contextlib import suppress
 from datetime import timedelta
 
@@ -42,15 +41,10 @@ async def wait_for_bots(peer: gb.Peer, bots: int) -> None:
 
 
 async def print_bills(peer: gb.Peer) -> None:
-    energy, cash = Counter(), Counter()
-    for trade in await peer.ledger("KWH"):
-        for fill in trade.fills:
-            sign = 1 if fill.side == "buy" else -1
-            energy[fill.order_id.author] += sign * trade.quantity
-            cash[fill.order_id.author] -= sign * trade.quantity * trade.price
     for key in peer.membership.members:
         if key != peer.peer_id:
-            print(f"bill of {peer.all_names[key]}: {energy[key]:+} kWh, cash {cash[key]:+}")
+            bill = await peer.bill("KWH", member=key)
+            print(f"bill of {peer.all_names[key]}: {bill.quantity:+} kWh, cash {bill.cash:+}")
 
 
 if __name__ == "__main__":
