@@ -27,6 +27,7 @@ from gossipbook.ledger.tree import Reference, block_id, decode_block
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.approvals.own_approvals import OwnApprovals
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, restored
@@ -111,6 +112,9 @@ class StoredPeer(PeerView):
         replica = restored(self._genesis, loaded, local_ms=local_ms, owner=self.peer_id)
         replica.apply_pending(now_us=0, local_ms=local_ms)
         return replica
+
+    def _own_approvals(self) -> OwnApprovals:
+        return OwnApprovals(self.replica, self.peer_id, queue=list)
 
     def _current_replica(self, *, final: bool = False) -> Replica:
         return self.replica
