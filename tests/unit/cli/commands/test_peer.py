@@ -353,7 +353,7 @@ def test_service_answers_on_control_socket_and_reopens_log(files: Files) -> None
         wait_for(log)
         assert status_after(signal.SIGTERM, alice) == 0
     assert "is closed" in log.read_text()
-    with pytest.raises(gb.UsageError, match="no peer answers"):
+    with pytest.raises(gb.UsageError, match="has no open control socket"):
         exchange(str(store), "health")
 
 

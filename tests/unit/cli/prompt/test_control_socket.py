@@ -115,7 +115,14 @@ def test_missing_store_or_peer_is_reported_with_remedy(store: Path) -> None:
     store.touch()
     result = CliRunner().invoke(gossipbook, ["ask", str(store), "--json", "health"])
     assert result.exit_code == 1 and "`gossipbook peer --serve" in result.stderr
-    assert "no peer answers" in json.loads(result.stdout)["error"]
+    assert "has no open control socket" in json.loads(result.stdout)["error"]
+
+
+@real_time
+async def test_error_for_a_running_python_peer_names_that_cause(store: Path) -> None:
+    async with gb.open_peer(GENESIS, ALICE, store=store):
+        with pytest.raises(gb.UsageError, match="or runs in a Python program, which opens none"):
+            control_socket.exchange(str(store), "health")
 
 
 def test_client_times_out_on_hanging_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
