@@ -31,6 +31,12 @@ _OFFSET = re.compile(
         (?P<digits> [0-9]{1,2} (?: :[0-9]{2} ){0,2} | (?:[0-9]{2}){2,3} )""",
     re.VERBOSE,
 )
+_UNITS = {
+    "s": timedelta(seconds=1),
+    "m": timedelta(minutes=1),
+    "h": timedelta(hours=1),
+    "d": timedelta(days=1),
+}
 _UTC_NAMES = ("Z", "UTC", "GMT")
 _MAX_OFFSET = timedelta(hours=14)
 # Listed one by one, because any other is probably the end of a range, as in 09:00-09:45.
@@ -55,6 +61,32 @@ def parse_time(text: str, *, require_zone: bool = False) -> datetime:
     raise UsageError(
         f"invalid time {text[:60]!r}: {cause}; write 2030-01-31T17:30+01:00, or {in_utc} for UTC"
     )
+
+
+def parse_hours(text: str, *, now: datetime) -> datetime:
+    """Parse an opening or closing time: one with a zone, or a duration from ``now``, such as +5m.
+    The latter is rounded up to a whole second. Raises UsageError with the cause.
+    """
+    if not re.fullmatch(r"\+.*|-?[0-9.]+ ?[smhd][a-z]*", text.lower()):
+        return parse_time(text, require_zone=True)
+    cause = "a time from now is a +, one positive number, and its unit"
+    try:
+        if text.startswith("+"):
+            time = now + parse_duration(text[1:])
+            return time + timedelta(microseconds=-time.microsecond % 1_000_000)
+    except UsageError:
+        pass
+    except OverflowError:
+        cause = "it is after the year 9999"
+    raise UsageError(f"invalid time {text[:60]!r}: {cause}; write +30s, +5m, +1.5h or +1d")
+
+
+def parse_duration(text: str) -> timedelta:
+    """Parse a positive duration such as 30s, 10m, 2h or 1d. Raises UsageError."""
+    match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)([smhd])", text.lower())
+    if match and float(match[1]):
+        return float(match[1]) * _UNITS[match[2]]
+    raise UsageError(f"{text[:60]!r} is not a duration; write 30s, 10m, 2h or 1d")
 
 
 def restore_plus(text: str) -> str:

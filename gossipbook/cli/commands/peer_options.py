@@ -10,10 +10,10 @@ from typing import Literal
 import click
 
 import gossipbook as gb
-from gossipbook.cli.prompt.arguments import read_duration
 from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer.invitation import ANY_NAME
 from gossipbook.transport.address import parse
+from gossipbook.util.times import parse_duration
 
 LEVEL = click.Choice(["debug", "info", "warning", "error"], case_sensitive=False)
 
@@ -56,7 +56,7 @@ _OPTIONS = (
     click.option(
         "--keep-trades",
         metavar="DURATION",
-        callback=lambda context, param, text: None if text is None else read_duration(None, text),
+        callback=lambda context, param, text: None if text is None else parse_duration(text),
         help="How long the ledger retains final trades, such as 90d. Default: forever.",
     ),
     click.option(

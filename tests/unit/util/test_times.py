@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 import gossipbook as gb
 from gossipbook.cli.common.terms import format_time
 from gossipbook.services.json_fields import exact
-from gossipbook.util.times import parse_time, restore_plus
+from gossipbook.util.times import parse_hours, parse_time, restore_plus
 
 HALF_PAST_FOUR = datetime(2030, 1, 31, 16, 30, tzinfo=UTC)  # the Thursday of week 5
 MINUTES = st.integers(0, 840) | st.sampled_from([*range(-660, 0, 60), -150, -210, -570])
@@ -132,3 +132,24 @@ def test_every_time_that_gossipbook_prints_is_read_back():
     for printed in (time, time + timedelta(milliseconds=120)):
         for write in (exact, format_time, str):
             assert parse_time(write(printed), require_zone=True) == printed
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [("+30s", 30), ("+5M", 300), ("+1.5h", 5_400), ("+1d", 86_400), ("+0.001s", 1)],
+)
+def test_hours_from_now_are_rounded_up_to_a_second(text: str, seconds: int) -> None:
+    assert parse_hours(text, now=HALF_PAST_FOUR) == HALF_PAST_FOUR + timedelta(seconds=seconds)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        *[(text, "one positive number") for text in ("15m", "-5m", "+5", "+0s", "+1h30m", "5 min")],
+        ("+999999999d", "after the year 9999"),
+        ("2030-01-31T16:30", "no time zone"),
+    ],
+)
+def test_invalid_hours_are_refused_with_the_cause(text: str, cause: str) -> None:
+    with pytest.raises(gb.UsageError, match=cause):
+        parse_hours(text, now=HALF_PAST_FOUR)

@@ -6,7 +6,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line
-from gossipbook.cli.prompt.arguments import Command, converter, read_duration
+from gossipbook.cli.prompt.arguments import Command, convert_duration
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
 from gossipbook.peer.invitation import ANY_NAME, Invitation
@@ -22,7 +22,7 @@ from gossipbook.transport.address import is_loopback
     "lifetime",
     default="1d",
     metavar="DURATION",
-    callback=converter(read_duration),
+    callback=convert_duration,
     help="How long it is valid. Default: 1d.",
 )
 @click.option("--lost-key", is_flag=True, help="The guest replaces the key of the member NAME.")

@@ -15,13 +15,13 @@ from gossipbook.cli.common.terms import explain_rejection
 from gossipbook.cli.prompt.arguments import (
     COUNT,
     Command,
+    convert_duration,
     converter,
     find_open_order,
     in_market,
     offer_optional,
     offer_orders,
     order_argument,
-    read_duration,
     read_number,
     require_open,
 )
@@ -37,7 +37,7 @@ with_expiry = click.option(
     "--for",
     "expires",
     metavar="TIME",
-    callback=converter(read_duration),
+    callback=convert_duration,
     help="Expiry, such as 10m.",
 )
 with_id = click.option(
