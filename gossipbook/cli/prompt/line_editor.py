@@ -44,6 +44,7 @@ async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store:
         patch_stdout(raw=True),  # output appears above the line that is being typed
     ):
         session = Session(peer, store, lambda notice: print_lines([notice.line]))
+        session.prefer_open_market()
         print_lines((await session.answer("whoami")).lines)
         print_lines(
             [Line(f"store    {store}: {peer.entry_count:,} entries"), *map(Line, startup_messages)]

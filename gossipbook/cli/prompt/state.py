@@ -26,6 +26,14 @@ class SessionState:
         """The symbols of the markets that are currently listed."""
         return [market.symbol for market in self.peer.genesis.markets]
 
+    def prefer_open_market(self) -> None:
+        """Select the first open market, if there is one. This is only for a user who sees the
+        selection: a script's orders must not go to another market during a halt.
+        """
+        now = inspection.local_time(self.peer)
+        symbols = [market.symbol for market in self.peer.genesis.markets if market.is_open(now)]
+        self.market = symbols[0] if symbols else self.market
+
     def best_prices(self, symbol: str) -> list[str | None]:
         return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]
 

@@ -90,6 +90,18 @@ async def test_typed_commands_run_and_errors_are_shown() -> None:
         assert terminal.peer.entry_count == 2
 
 
+@pytest.mark.parametrize(("halted", "selected"), [("", "A"), ("A", "B"), ("AB", "C"), ("ABC", "A")])
+async def test_only_a_terminal_begins_in_the_first_open_market(halted: str, selected: str) -> None:
+    markets = [gb.Market(name, closes=gb.HALTED if name in halted else None) for name in "ABC"]
+    async with gb.open_peer(gb.Genesis("rounds", markets), keypair(1)) as peer:
+        with (
+            patch.object(line_editor, "LineEditor", autospec=True) as editor,
+            create_app_session(output=DummyOutput()),
+        ):
+            await line_editor.run_at_terminal(peer, [], "me.db")
+        assert (editor.call_args.args[0].market, Session(peer).market) == (selected, "A")
+
+
 async def test_tab_completes_command_name() -> None:
     async with open_terminal() as terminal:
         await terminal.type("whoa\t")
