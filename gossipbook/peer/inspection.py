@@ -293,6 +293,11 @@ def member_position(
     return peer._position_over(symbol, keys, final=final)
 
 
+def key_position(peer: PeerView, symbol: str, key: PeerId, *, final: bool) -> Position:
+    """Return ``position`` without its warning about the member's other keys."""
+    return peer._position_over(symbol, [key], final=final)
+
+
 def market_totals(peer: PeerView, symbol: str) -> Totals:
     return peer._current_replica().market(symbol).engine.totals
 

@@ -5,7 +5,6 @@ from typing import Any
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, table
 from gossipbook.cli.prompt.ledger_page import with_page_hints
-from gossipbook.identity import short
 from gossipbook.services.json_fields import (
     extent_fields,
     fill_fields,
@@ -26,13 +25,16 @@ FILL_HEADS = "time (UTC)", "order", "side", ">price", ">quantity", "role", "coun
 def answer_position(
     peer: gb.Peer, symbol: str | None, author: gb.PeerId | None, *, final: bool
 ) -> Answer:
-    """Return a member's position in one or all markets. Raises ``position_fields``'s errors."""
+    """Return a member's position in one or all markets. The table covers all its keys, like the
+    JSON field `all_keys`. Raises the errors of ``position_fields``.
+    """
     symbols = [market.symbol for market in peer.genesis.markets] if symbol is None else [symbol]
     positions = [position_fields(peer, listed, author, final=final) for listed in symbols]
-    rows = [[position[key] for key in POSITION_COLUMNS.values()] for position in positions]
+    totals = [position | position.get("all_keys", {}) for position in positions]
+    rows = [[total[key] for key in POSITION_COLUMNS.values()] for total in totals]
     lines = table(list(POSITION_COLUMNS), rows)
-    answer = Answer(lines, {"positions": positions} if symbol is None else positions[0])
-    return _with_other_keys(answer, peer, author or peer.peer_id)
+    fields = {"positions": positions} if symbol is None else positions[0]
+    return Answer(lines, fields | other_keys_fields(peer, author or peer.peer_id))
 
 
 async def answer_fills(
@@ -59,16 +61,3 @@ async def answer_fills(
     lines += table(FILL_HEADS, rows) if rows else []
     lines = with_page_hints(lines, peer, symbol, page, bounds)
     return Answer(lines, {"fills": fills, **extent_fields(page)})
-
-
-def _with_other_keys(answer: Answer, peer: gb.Peer, author: gb.PeerId) -> Answer:
-    """Add a warning to an answer about one key, if its member has others."""
-    others = [key for key in peer.keys_of(author) if key != author]
-    if not others:
-        return answer
-    text = (
-        f"this covers only the key {short(author)}, not {', '.join(map(short, others))}; "
-        f"`gossipbook trades STORE --net --member {Names(peer).peer(author)}` covers all of them"
-    )
-    fields = {**answer.fields, **other_keys_fields(peer, author)}
-    return Answer([*answer.lines, Line(text, "bad")], fields)

@@ -153,7 +153,7 @@ class LedgerPages:
         try:
             if not keys or peer.position_since(market) > ledger_begins:
                 return None
-            positions = [peer.position(market, key, final=True) for key in keys]
+            positions = [inspection.key_position(peer, market, key, final=True) for key in keys]
         except gb.PositionUnknown:
             return None
         return Fraction(sum(Fraction(held.bought) + Fraction(held.sold) for held in positions))

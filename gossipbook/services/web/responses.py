@@ -143,14 +143,11 @@ class FillsPage(_Page):
     fills: list[Fill]
 
 
-class Position(TypedDict):
-    """A member's position in a market. `quantity` is `bought` minus `sold`, and `cash` is
-    `received` minus `spent`.
+class Totals(TypedDict):
+    """Sums of trades. `quantity` is `bought` minus `sold`, and `cash` is `received` minus
+    `spent`.
     """
 
-    market: str
-    peer_id: Key
-    name: str | None
     quantity: Amount
     cash: Amount
     bought: Amount
@@ -159,9 +156,18 @@ class Position(TypedDict):
     received: Amount
     average_buy_price: Amount | None
     average_sell_price: Amount | None
+
+
+class Position(Totals):
+    """The totals of one key in a market. With `other_keys`, `all_keys` has those of its member."""
+
+    market: str
+    peer_id: Key
+    name: str | None
     final: bool
     next: Cursor | None
     other_keys: NotRequired[OtherKeys]
+    all_keys: NotRequired[Totals]
 
 
 Positions = list[Position] | Position

@@ -49,6 +49,11 @@ export class Account {
     this.fills = new Resource(() => this.#loadFills(), redraw);
   }
 
+  refresh() {
+    this.position.refresh();
+    this.fills.refresh();
+  }
+
   // Refresh what a message about the chosen market has made stale, before the view applies it.
   follow({ type, trades = [], busted = [], final = [] }) {
     const isOwn = (id) => this.#state.view?.ownTrades.has(id);

@@ -1,11 +1,12 @@
-// The position in the chosen market, tentative trades included.
+// The member's position in the chosen market, over all its keys, tentative trades included.
 
 import { digitsOf, divide, grouped, isZero } from "./decimals.js";
 import { $, write } from "./elements.js";
 
 export function drawPosition({ market, account }) {
   const { value, error } = account.position;
-  const position = !error && value?.market === market?.market ? value : null;
+  const isKnown = !error && value && value.market === market?.market;
+  const position = isKnown ? (value.all_keys ?? value) : null;
   const missing = error ? "unknown" : "…";
   write($("#position"), position ? signed(position.quantity) : missing);
   write($("#net-cash"), position ? signed(position.cash) : missing);

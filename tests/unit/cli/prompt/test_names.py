@@ -179,7 +179,6 @@ async def test_successor_of_a_removed_key_keeps_the_name_but_gets_no_funds() -> 
         assert members["bob"]["earlier_keys"] == [BOB.peer_id.hex()]
         answer = await alice.do("position member bob")
         assert answer.fields["other_keys"] == [BOB.peer_id.hex()]
-        assert "--member bob` covers all of them" in answer.lines[-1].text
         with pytest.raises(gb.UsageError, match="bob has this key already"):
             await alice.do(f"replace-key bob {ERIN.hex()}")
 

@@ -44,6 +44,18 @@ async def test_position_includes_pruned_trades_for_each_market_and_member() -> N
 
 
 @virtual_time
+async def test_position_shows_the_totals_of_all_keys_of_a_member() -> None:
+    async with alice_and_bob(gb.MemoryNetwork()) as (alice, bob):
+        await deal(alice, bob, "buy", "2.50", "10")
+        await Session(alice).answer(f"replace-key bob {keypair(9).peer_id.hex()}")
+        for command in ("position member bob", "position in TEA member bob"):
+            answer = await Session(alice).answer(command)
+            assert answer.lines[1].text.split() == ["TEA", "10", "-25.00", "10", "0"]
+            assert answer.fields["other_keys"] == [bob.peer_id.hex()]
+        assert (answer.fields["bought"], answer.fields["all_keys"]["bought"]) == ("0", "10")
+
+
+@virtual_time
 async def test_tentative_trade_affects_the_position_but_not_final_fills() -> None:
     network = gb.MemoryNetwork()
     async with alice_and_bob(network) as (alice, bob):
