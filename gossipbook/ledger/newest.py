@@ -69,6 +69,11 @@ class Search:
         first = 0 if self._unseen_volume == 0 else self._first
         return Newest(first, self._end, self._found[::-1])
 
+    @property
+    def unsearched(self) -> list[Reference | Segment]:
+        """The remaining parts of the ledger that begin before the result."""
+        return [part for part in self._stack if part.span.first < self._first]
+
     def advance(self) -> Reference | None:
         """Continue the search, and return a reference to the next block that the caller must
         ``supply``. Returns None once the search has ended.

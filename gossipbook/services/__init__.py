@@ -6,7 +6,7 @@ individually, as in ``gossipbook.services.metrics``.
 
 Modules, in reading order::
 
-    the page and the HTTP API  web/, json_fields.py
+    the page and the HTTP API  web/, json_fields.py, recent_trades.py
     monitoring                 health.py, metrics.py, systemd.py
     discovery                  lan.py
     listening sockets          ports.py

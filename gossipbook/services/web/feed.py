@@ -5,12 +5,16 @@ A ``MarketFeed`` accumulates the updates of a subscription, and returns the chan
 does no I/O and reads no clock, so it also runs in the simulator. A reader that follows the four
 rules in docs/guides/web.md mirrors the peer's state.
 
+The feed remembers the newest final trades, so that its snapshots and candles outlast pruning.
+
 After a state sync the peer has skipped trades, so the next message is a snapshot. Some of the
 peer's own orders may have closed during the skipped trades. A later change message reports those
 orders, once ledger backfill has found their outcome.
 """
 
+from collections import OrderedDict
 from collections.abc import Iterable
+from datetime import datetime
 
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import Event, Trade
@@ -21,6 +25,7 @@ from gossipbook.peer import inspection
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.market import Update
 from gossipbook.services.json_fields import Fields, funds_fields, order_fields, trade_fields
+from gossipbook.services.recent_trades import Recent, recall_recent
 
 LEVELS = 200
 """The number of price levels sent per side of the book. A level that drops below this depth is
@@ -40,10 +45,13 @@ Prices = dict[str, str]
 class MarketFeed:
     """The feed of one market at a peer, from the time of its creation.
 
-    ``candle`` is the candle interval, such as "1m".
+    ``candle`` is the candle interval, such as "1m". ``recent`` has the newest trades, if the
+    caller has read more than the peer retains.
     """
 
-    def __init__(self, peer: PeerView, market: str, candle: str) -> None:
+    def __init__(
+        self, peer: PeerView, market: str, candle: str, recent: Recent | None = None
+    ) -> None:
         self.number = 0
         """The sequence number of the latest change message."""
         self._peer, self._market, self._candle = peer, market, candle
@@ -59,22 +67,35 @@ class MarketFeed:
         self._seal = 0
         self._units = inspection.applied_terms(peer, market)
         self._missed: list[OrderId] = []
-        self._has_gap = False
-        self._chart()
+        self.has_gap = False
+        """Whether the peer has skipped trades, so that the next message is a snapshot."""
+        self._remembered: OrderedDict[str, Trade] = OrderedDict()
+        self._omitted_until: datetime | None = None
+        self.restart_from(recent or recall_recent(peer, market, CHARTED_TRADES))
         self.changes()
 
-    def _chart(self) -> None:
-        """Rebuild the candles from the newest trades, omitting windows that may be incomplete."""
-        trades = self._peer.trades(self._market, CHARTED_TRADES)
+    def restart_from(self, recent: Recent) -> None:
+        """Replace the remembered trades and the candles, omitting windows that may be incomplete.
+        Readers get the result with their next snapshot.
+        """
+        trades, self._omitted_until = recent
+        self._remembered = OrderedDict((trade.id, trade) for trade in trades if trade.final)
         self._candles, self._charted = Candles(self._candle), len(trades)
-        if len(trades) == CHARTED_TRADES:
-            # Late trades follow newer ones in the list, so the first trade's time is not a bound.
-            self._candles.forget(inspection.latest_time_up_to(self._peer, trades[0]))
-        if (latest := inspection.latest_pruned_trade(self._peer, self._market)) is not None:
-            self._candles.forget(latest)
+        if self._omitted_until is not None:
+            self._candles.forget(self._omitted_until)
         for trade in trades:
             self._candles.add(trade)
         self._candles.changes()
+
+    def _recent(self, count: int) -> Recent:
+        remembered = Recent(list(self._remembered.values()), self._omitted_until)
+        return recall_recent(self._peer, self._market, count, remembered)
+
+    def _remember(self, trade: Trade) -> None:
+        self._remembered[trade.id] = trade
+        if len(self._remembered) > CHARTED_TRADES:
+            _, oldest = self._remembered.popitem(last=False)
+            self._omitted_until = max(oldest.time, self._omitted_until or oldest.time)
 
     def note(self, update: Update) -> None:
         """Record an update of the market for the next call of ``changes``.
@@ -86,8 +107,8 @@ class MarketFeed:
         if update.forgotten is not None:
             for event in (*update.undone, *update.events):
                 self._touch(event)
-            self._has_gap = True
-            self._chart()
+            self.has_gap = True
+            self.restart_from(recall_recent(self._peer, self._market, CHARTED_TRADES))
             return
         for event in update.undone:
             self._touch(event)
@@ -106,7 +127,10 @@ class MarketFeed:
                     self._candles.add(event)
                     self._charted += 1
                 self._trades[event.id] = event
-        self._final += [event.id for event in update.final if isinstance(event, Trade)]
+        for event in update.final:
+            if isinstance(event, Trade):
+                self._final.append(event.id)
+                self._remember(event)
 
     def changes(self) -> Fields | None:
         """Return the next message for readers: a change, a snapshot after a gap, or None."""
@@ -127,11 +151,11 @@ class MarketFeed:
         changed: Fields = {name: value for name, value in found.items() if value}
         if available != self._available:
             changed["available"] = self._available = available
-        if not (changed or self._has_gap):
+        if not (changed or self.has_gap):
             return None
         self.number += 1
-        if self._has_gap:
-            self._has_gap, snapshot = False, self.snapshot()
+        if self.has_gap:
+            self.has_gap, snapshot = False, self.snapshot()
             # An order that closed in the gap may be older than those of a snapshot.
             orders = {
                 order["id"]: order for order in changed.get("orders", []) + snapshot["orders"]
@@ -149,7 +173,7 @@ class MarketFeed:
             "number": self.number,
             "bids": list(self._bids.items()),
             "asks": list(self._asks.items()),
-            "trades": self._trade_fields(peer.trades(market, NEWEST_TRADES)),
+            "trades": self._trade_fields(self._recent(NEWEST_TRADES).trades),
             "candles_of": self._candle,
             "candles": self.candles(CANDLES),
             "orders": self._orders(order.order_id for order in own),
@@ -182,7 +206,7 @@ class MarketFeed:
         changed = self._candles.changes() or []
         if self._charted > MAX_CHARTED:
             newest = self.candles(1)
-            self._chart()
+            self.restart_from(self._recent(CHARTED_TRADES))
             if newest and not self.candles(1):  # it would be incomplete from now on: remove it
                 changed.append(Candle(newest[0].ms, None, None, None, None, 0.0))
         return changed

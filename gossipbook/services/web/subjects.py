@@ -28,7 +28,8 @@ from gossipbook.services.json_fields import (
     stall_fields,
     terms_fields,
 )
-from gossipbook.services.web.feed import MarketFeed
+from gossipbook.services.recent_trades import Recent, read_recent
+from gossipbook.services.web.feed import CHARTED_TRADES, MarketFeed
 
 PAUSE_S = 0.1
 """The minimum interval between change messages. The first change is sent at once."""
@@ -81,19 +82,25 @@ class MarketSubject(Subject):
 
     async def _follow(self) -> None:
         async with self._peer.subscribe(self._market, history=False, buffer=4_096) as updates:
-            self.feed = feed = MarketFeed(self._peer, self._market, self._candle)
+            recent = await self._read_recent()
+            self.feed = feed = MarketFeed(self._peer, self._market, self._candle, recent)
             self.publish_snapshot()
             while True:
                 with trio.move_on_after(self._poll_s()):
                     if (update := await next_despite_exclusion(updates)) is None:
                         return
                     feed.note(update)
+                if feed.has_gap:
+                    feed.restart_from(await self._read_recent())
                 if (changes := feed.changes()) is None:
                     continue
                 self._publish(changes, False)
                 with trio.move_on_after(PAUSE_S):
                     while (update := await next_despite_exclusion(updates)) is not None:
                         feed.note(update)
+
+    async def _read_recent(self) -> Recent:
+        return await read_recent(self._peer, self._market, CHARTED_TRADES)
 
 
 class PeerSubject(Subject):

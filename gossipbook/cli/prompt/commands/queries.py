@@ -34,6 +34,7 @@ from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
 from gossipbook.peer.member_lookup import find_key, known_keys
 from gossipbook.services.json_fields import market_fields, pick
+from gossipbook.services.recent_trades import read_recent
 
 optional_market = click.argument(
     "market", required=False, callback=converter(find_market), shell_complete=offer_markets
@@ -180,7 +181,8 @@ async def trades(session: SessionState, count: int, market: str | None) -> Answe
     be busted (rolled back), for example if an earlier order arrives late, or an order expires.
     """
     names, symbol = session.names, market or session.market
-    trades, total = session.peer.trades(symbol, last=count), session.trade_count(symbol)
+    trades, _ = await read_recent(session.peer, symbol, count)
+    total = session.trade_count(symbol)
     rows, fields = [], []
     for trade in trades:
         verb = "buys from" if trade.taker_side == "buy" else "sells to"
@@ -238,8 +240,9 @@ async def position(
 ) -> Answer:
     """Show your position and cash, in all markets or in one.
 
-    The position is bought minus sold, and the cash is received minus paid. Tentative trades count,
-    unless you write `position final`. `member bob` shows bob's.
+    The position is bought minus sold, and the cash is received minus paid. They cover all of a
+    member's keys. Tentative trades count, unless you write `position final`. `member bob` shows
+    bob's.
     """
     return answer_position(session.peer, market, author, final=which == "final")
 

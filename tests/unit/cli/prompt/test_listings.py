@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -85,6 +86,46 @@ async def test_new_peer_can_trade_in_a_market_added_after_the_genesis(
         async with desk(BOB, gb.Genesis.load(tmp_path / file), **options) as bob:
             await bob.do("wait caught-up")
             assert (await bob.output("buy 1 2.5 in sol"))[0] == "#1 bought 1 at 2.5 from alice"
+
+
+# ------------------------------------------------------------------ rounds
+
+
+async def test_hours_from_now_count_from_the_peers_clock() -> None:
+    async with desk(ALICE, ALICE_DECIDES, clock=lambda: 2e9 + trio.current_time()) as alice:
+        now = alice.peer.now()
+        await alice.do("list opens +30s closes +5m BTC-USD")
+        market = alice.peer.genesis.market("BTC-USD")
+        assert timedelta(seconds=30) <= market.opens - now < timedelta(seconds=31)
+        assert market.closes - market.opens == timedelta(seconds=270)
+        with pytest.raises(gb.UsageError, match=r"invalid time '\+5 min': .* write \+30s"):
+            await alice.do("list BTC-USD closes +5 min")
+
+
+async def test_other_witnesses_approve_the_same_time_as_the_one_who_typed_it_from_now() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
+        answer = await alice.do("list btc-usd closes +5m")
+        (pending,) = alice.peer.listings
+        await trio.sleep(10)
+        (notice,) = bob.notice_texts("members")
+        assert f"{pending.market.closes:%Y-%m-%dT%H:%M:%SZ}" in notice
+        await bob.do(notice.split("`")[1])
+        assert (await carol.do(answer.fields["change"])).fields["done"]
+        assert carol.peer.genesis.market("BTC-USD") == pending.market
+
+
+@pytest.mark.long
+async def test_trades_command_shows_a_trade_that_listings_have_pruned() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        for line in (
+            "sell 1 50",
+            "buy 1 50",
+            *[f"list BTC-USD max-open-orders {cap}" for cap in range(1, 21)],
+        ):
+            await alice.do(line)
+        assert alice.peer.trades("BTC-USD") == []
+        title, _, row = await alice.output("trades")
+        assert (title, row.split()[2:4]) == ("BTC-USD: 1 trade", ["50.0", "1.0"])
 
 
 # ------------------------------------------------------------------ the activation

@@ -369,7 +369,8 @@ async def test_streams_survive_market_listings_and_report_gaps_in_history() -> N
             "the order is filled",
             lambda got: reader_of(got).orders.get(order_id, {}).get("state") == "filled",
         )
-        assert await site.ask("/api/candles?market=TEA&interval=1d") == (200, [])
+        _, candles = await site.ask("/api/candles?market=TEA&interval=1d")
+        assert sum(candle[5] for candle in candles) == 5, "the ledger has the skipped trade"
     for thread, messages in zip(threads, streams, strict=True):
         await trio.to_thread.run_sync(thread.join, 20)
         assert len(of_type("snapshot", messages)) == 2

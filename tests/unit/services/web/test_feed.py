@@ -21,6 +21,9 @@ class Stream:
         self.reader = WebReader()
         self._peer, self._feed = peer, feed.MarketFeed(peer, "TEA", candle)
         self._noted = len(peer.updates)
+        self.reload()
+
+    def reload(self) -> None:
         self.reader.read(json.dumps(self._feed.snapshot()))
 
     def next_message(self) -> Any:
@@ -140,6 +143,68 @@ def test_candles_that_may_lack_pruned_trades_are_left_out() -> None:
     assert [trade.quantity for trade in witness.trades("TEA")] == [2]
     assert Stream(witness, "1d").volumes() == []
     assert Stream(witness, "5s").volumes() == [2], "only JAM was pruned in this window"
+
+
+@pytest.mark.long
+def test_snapshot_and_rebuilt_candles_keep_the_newest_pruned_trades(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    for name, number in (("NEWEST_TRADES", 3), ("CHARTED_TRADES", 3), ("MAX_CHARTED", 4)):
+        monkeypatch.setattr(feed, name, number)
+    cluster = co_op()
+    witness, _ = cluster.peers
+    self_trade(witness, 1)
+    stream, reloaded = Stream(witness), []
+    for quantity in (2, 3, 4, 5):
+        cluster.run_for(1)
+        self_trade(witness, quantity)
+        pass_checkpoints(witness)
+        assert witness.trades("TEA") == []
+        stream.next_message()
+        stream.reload()
+        assert all(trade["final"] for trade in stream.reader.trades.values())
+        quantities = [int(trade["quantity"]) for trade in stream.reader.trades.values()]
+        reloaded.append((quantities, stream.volumes()))
+    assert reloaded == [
+        ([1, 2], [1, 2]),
+        ([1, 2, 3], [1, 2, 3]),
+        ([2, 3, 4], [1, 2, 3, 4]),
+        ([3, 4, 5], [3, 4, 5]),
+    ]
+
+
+@pytest.mark.long
+def test_rebuilt_candle_is_omitted_if_its_first_trade_is_no_longer_remembered(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    for name, number in (("CHARTED_TRADES", 2), ("MAX_CHARTED", 2)):
+        monkeypatch.setattr(feed, name, number)
+    witness, _ = co_op().peers
+    stream, volumes = Stream(witness, "1d"), []
+    for _ in range(3):
+        self_trade(witness, 1)
+        pass_checkpoints(witness)
+        stream.next_message()
+        volumes.append(stream.volumes())
+    assert volumes == [[1], [2], []]
+
+
+def test_snapshot_omits_a_trade_that_was_busted() -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    offer = witness.place(tea("sell", "10.00", 1))
+    cluster.run_for(1)
+    cluster.partition([1])
+    cluster.submit(0, gb.CancelOrder(offer.order.order_id))
+    cluster.submit(1, tea("buy", "10.00", 1))
+    cluster.run_for(1)
+    stream = Stream(member)
+    assert len(stream.reader.trades) == 1
+    cluster.heal()
+    cluster.run_until_converged()
+    stream.next_message()
+    stream.reload()
+    assert stream.reader.trades == {}
 
 
 # ---------------------------------------------------------------- gaps

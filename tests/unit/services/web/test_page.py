@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from time import time
 from typing import TYPE_CHECKING
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from support.browser import chromium, pages, place
 from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
-from support.trio_peers import keypair, linked_peers
+from support.trio_peers import keypair, linked_peers, until
 
 import gossipbook as gb
 
@@ -136,6 +136,56 @@ def test_page_stays_current_after_market_changes_and_state_sync(browser: Browser
         portal.call(network.heal)
         expect(page.locator("#orders .state")).to_have_text(re.compile("^filled"))
         expect(bids).to_have_count(0)
+
+
+def test_page_opens_on_an_open_market_with_the_trades_and_totals_of_earlier_rounds(
+    browser: Browser,
+) -> None:
+    ann, old, new = (keypair(number) for number in (1, 2, 3))
+    markets = [gb.Market("JAM", closes=gb.HALTED), CO_OP.market("TEA")]
+    rounds = [gb.Market("JAM", closes=gb.HALTED, max_open_orders=cap) for cap in range(1, 21)]
+    members = {"ann": ann.peer_id, "bob": old.peer_id}
+    genesis, network = (
+        gb.Genesis("class", markets, members, witnesses=[ann.peer_id]),
+        gb.MemoryNetwork(),
+    )
+
+    def join(key: gb.Keypair) -> AbstractAsyncContextManager[gb.Peer]:
+        transport = network.transport(key.peer_id.hex())
+        return gb.open_peer(genesis, key, transport=transport, bootstrap=["ann"])
+
+    async def relist(host: gb.Peer, *markets: gb.Market) -> None:
+        for market in markets:
+            await host.approve(gb.ListMarket(market))
+            await until(lambda market=market: market in host.genesis.markets, "it is listed")
+
+    @asynccontextmanager
+    async def classroom() -> AsyncIterator[gb.Peer]:
+        async with gb.open_peer(genesis, ann, transport=network.transport("ann")) as host:
+            await host.place(tea("sell", "40.00", 9))
+            async with join(old) as bob:
+                await bob.place(tea("buy", "40.00", 3))
+            await host.approve(gb.Replace(old.peer_id, new.peer_id))
+            await relist(host, FINER_TEA, *rounds)
+            async with join(new) as bob:
+                await bob.wait_until_caught_up()
+                assert bob.trades("TEA") == []
+                yield bob
+
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(classroom()) as bob,
+        portal.wrap_async_context_manager(web.serve(bob, port=0)) as link,
+        pages(browser, link) as (page,),
+    ):
+        expect(page.locator("#market")).to_have_value("TEA")
+        expect(page.locator("#bought")).to_have_text(re.compile(r"^3(\.0)? at 40\.000?$"))
+        expect(page.locator("#trades tbody tr")).to_have_count(1)
+        place(page, "buy", "0.5", "40")
+        expect(page.locator("#trades tbody tr.final")).to_have_count(2)
+        page.reload()
+        expect(page.locator("#position")).to_have_text("+3.5")
+        expect(page.locator("#trades tbody tr.final")).to_have_count(2)
 
 
 def test_page_shows_funds_and_uses_the_peers_clock_for_trading_hours(

@@ -74,7 +74,8 @@ async def test_order_number_survives_pruning() -> None:
             await alice.do("buy 1 50")
             await trio.sleep(1)
         before = await alice.do("status")
-        assert (await alice.output("trades 100"))[0].endswith("of 15 trades")
+        assert len(alice.peer.trades("BTC-USD")) < 15
+        assert (await alice.output("trades 14"))[0] == "BTC-USD: 14 of 15 trades"
     async with desk(ALICE, genesis, store=store) as again:
         status = (await again.do("status")).fields
         assert status["checkpoint"] == before.fields["checkpoint"] == again.peer.checkpoint

@@ -1,0 +1,88 @@
+"""A market's newest trades for display: those that the peer retains, extended from the ledger.
+
+The retained history can be seconds old, because each listing ends a checkpoint interval.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import NamedTuple
+
+import trio
+
+from gossipbook.book.events import Trade
+from gossipbook.errors import PeerClosed
+from gossipbook.genesis import time_at
+from gossipbook.ledger.newest import Search
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import Reference, Segment
+from gossipbook.peer import inspection
+from gossipbook.peer.peer import Peer
+from gossipbook.peer_view import PeerView
+
+LEDGER_WAIT_S = 2.0
+"""Somebody is watching, and a block that other peers must send can take 20 s."""
+MAX_FROM_LEDGER = 10_000
+
+
+class Recent(NamedTuple):
+    """A market's newest trades, without a gap."""
+
+    trades: Sequence[Trade] = ()
+    """Oldest first."""
+    omitted_until: datetime | None = None
+    """An upper bound on the times of all earlier trades; None if there are none."""
+
+
+async def read_recent(peer: Peer, market: str, count: int) -> Recent:
+    """Return the newest ``count`` trades, or fewer if a ledger block is missing or late."""
+    retained = recall_recent(peer, market, count)
+    if retained.omitted_until is None or len(retained.trades) == count:
+        return retained
+    final = await _search_ledger(peer, market, min(count, MAX_FROM_LEDGER))
+    return recall_recent(peer, market, count, final)
+
+
+def recall_recent(peer: PeerView, market: str, count: int, final: Recent | None = None) -> Recent:
+    """Return the newest ``count`` trades among the retained ones and ``final``, which has final
+    trades that reach up to the retained ones.
+    """
+    trades = peer.trades(market, count)
+    bounds = [inspection.latest_pruned_trade(peer, market)]
+    if len(trades) == count:
+        # Late trades follow newer ones in the list, so the first trade's time is not a bound.
+        bounds.append(inspection.latest_time_up_to(peer, trades[0]))
+    elif final is not None:
+        retained = {trade.id for trade in trades}
+        if pruned := [trade for trade in final.trades if trade.id not in retained]:
+            return newest_of(Recent([*pruned, *trades], final.omitted_until), count)
+    return Recent(trades, max(filter(None, bounds), default=None))
+
+
+def newest_of(recent: Recent, count: int) -> Recent:
+    """Omit all but the newest ``count`` trades."""
+    bounds = [recent.omitted_until, *[trade.time for trade in recent.trades[:-count]]]
+    return Recent(recent.trades[-count:], max(filter(None, bounds), default=None))
+
+
+async def _search_ledger(peer: Peer, market: str, count: int) -> Recent:
+    (snapshot,) = inspection.ledger_snapshots(peer, market)
+    search = Search(snapshot, count=count)
+    with trio.move_on_after(LEDGER_WAIT_S), suppress(PeerClosed):
+        while (reference := search.advance()) is not None:
+            if (block := await inspection.load_block(peer, reference)) is None:
+                break
+            search.supply(block)
+    first, _, found = search.result
+    bounds = [_latest_before(first, part) for part in search.unsearched]
+    if snapshot.first:
+        bounds.append(time_at(snapshot.origin.latest_ms))
+    return Recent([trade for _, trade in found], max(bounds, default=None))
+
+
+def _latest_before(number: int, part: Reference | Segment) -> datetime:
+    """Return an upper bound on the times of a part's trades before the one with this number."""
+    if isinstance(part, Reference) or part.span.end <= number:
+        return time_at(part.span.latest_ms)
+    rows = Rows.decode(part.rows)
+    return max(rows.trade(place).time for place in range(number - rows.first))
