@@ -3,6 +3,8 @@
 A state sync restores a checkpoint, and skips the log entries before that checkpoint.
 """
 
+import trio
+
 import gossipbook as gb
 from gossipbook.peer import inspection
 
@@ -16,6 +18,7 @@ class MissedOrderWatch:
     def __init__(self, peer: gb.Peer) -> None:
         self._peer = peer
         self._waiting = set(inspection.missed_orders(self._peer))  # from before a restart
+        self._noted = trio.Event()
 
     def note(self, update: gb.Update) -> None:
         """If a state sync caused ``update``, track the own orders that the update rolls back."""
@@ -26,11 +29,19 @@ class MissedOrderWatch:
                 if isinstance(event, gb.Carried | gb.Accepted)
                 and event.order_id.author == self._peer.peer_id
             }
+            self._noted.set()
 
-    def take_known(self) -> list[gb.OrderId]:
-        """Remove and return the orders whose status is now known, oldest first."""
-        if not self._waiting:
-            return []
-        ready = self._waiting - set(inspection.missed_orders(self._peer))
-        self._waiting -= ready
-        return sorted(filter(self._peer.order, ready), key=lambda order_id: order_id[2:])
+    async def take_known(self) -> list[gb.OrderId]:
+        """Wait until the status of tracked orders is known. Remove and return them, oldest first.
+        Raises the errors of ``inspection.wait_until``.
+        """
+        while not self._waiting:  # meanwhile, the peer's steps need not wake this task
+            self._noted = trio.Event()
+            await self._noted.wait()
+        await inspection.wait_until(self._peer, self._known)
+        known = self._known()
+        self._waiting -= known
+        return sorted(filter(self._peer.order, known), key=lambda order_id: order_id[2:])
+
+    def _known(self) -> set[gb.OrderId]:
+        return self._waiting - set(inspection.missed_orders(self._peer))

@@ -18,9 +18,9 @@ from gossipbook.cli.prompt.arguments import (
     read_number,
 )
 from gossipbook.cli.prompt.state import SessionState
+from gossipbook.peer import inspection
 from gossipbook.services.health import why_behind
 
-POLL_S = 0.02
 STATES = ("caught-up", "equal")
 AWAITED = click.Choice(["seconds", "peers", "entries", "trades", "closed", *STATES])
 
@@ -59,14 +59,15 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
         return Answer([Line(text, "dim")], {"what": text, "waited_s": seconds})
     awaited = find_order(session, value or "") if what == "closed" else value or ""
     started_s = trio.current_time()
-    with trio.move_on_after(float(within)):
-        while not (state := check(session, what, awaited))[0]:
-            await trio.sleep(POLL_S)
-        waited_s = round(trio.current_time() - started_s, 3)
-        return Answer([Line(state[1], "dim")], {"what": state[1], "waited_s": waited_s})
-    raise gb.UsageError(
-        f"timed out after {within} s: {state[1]}; wait longer with `within SECONDS`"
-    )
+    with trio.move_on_after(float(within)) as timeout:
+        await inspection.wait_until(session.peer, lambda: check(session, what, awaited)[0])
+    holds, state = check(session, what, awaited)
+    if timeout.cancelled_caught and not holds:  # with `within 0`, this is the only check
+        raise gb.UsageError(
+            f"timed out after {within} s: {state}; wait longer with `within SECONDS`"
+        )
+    waited_s = round(trio.current_time() - started_s, 3)
+    return Answer([Line(state, "dim")], {"what": state, "waited_s": waited_s})
 
 
 def check(session: SessionState, what: str, value: Any) -> tuple[bool, str]:

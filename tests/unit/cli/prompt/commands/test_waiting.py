@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 from support.virtual_time import virtual_time
-from unit.cli.desks import ALICE, BOB, FAST_LINK, desk, linked
+from unit.cli.desks import ALICE, BOB, FAST_LINK, GENESIS, desk, linked
 
 import gossipbook as gb
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
@@ -54,3 +54,14 @@ async def test_waiting_for_equal_entries_lasts_until_the_peer_catches_up() -> No
         await alice.do("wait entries 1")
         with pytest.raises(gb.UsageError, match=r"1 of 1 linked peers .* has not caught up yet"):
             await alice.do("wait equal within 5")
+
+
+async def test_wait_without_time_checks_its_condition_once() -> None:
+    async with desk(ALICE) as alice:
+        assert await alice.output("wait caught-up within 0") == ["caught up"]
+
+
+async def test_wait_ends_when_an_order_expires_at_an_idle_peer() -> None:
+    async with desk(ALICE, GENESIS.changed(witnesses=[])) as alice:
+        await alice.do("sell 1 50 for 2.5s")
+        assert 2.4 <= (await alice.do("wait closed 1")).fields["waited_s"] < 2.7
