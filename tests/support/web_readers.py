@@ -1,4 +1,4 @@
-"""A reference client of the web stream, which follows the four rules in docs/guides/web.md.
+"""A reference client of the web stream, which follows the four rules in docs/reference/http_api.md.
 
 ``WebReaders`` runs one for each peer and market of a cluster. At every check, the client's prices,
 trades, candles and open orders must equal the peer's.
@@ -23,7 +23,7 @@ CANDLE = timedelta(seconds=1)
 
 
 class WebReader:
-    """A stream client that implements the four rules of docs/guides/web.md."""
+    """A stream client that implements the four rules of docs/reference/http_api.md."""
 
     def __init__(self) -> None:
         self.number = -1

@@ -3,7 +3,7 @@ funds.
 
 A ``MarketFeed`` accumulates the updates of a subscription, and returns the changes on request. It
 does no I/O and reads no clock, so it also runs in the simulator. A reader that follows the four
-rules in docs/guides/web.md mirrors the peer's state.
+rules in docs/reference/http_api.md mirrors the peer's state.
 
 The feed remembers the newest final trades, so that its snapshots and candles outlast pruning.
 
