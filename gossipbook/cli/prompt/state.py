@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Names
+from gossipbook.cli.common.terms import state_of
 from gossipbook.cli.prompt.notifications import News, Notice
 from gossipbook.peer import inspection
 
@@ -27,12 +28,15 @@ class SessionState:
         return [market.symbol for market in self.peer.genesis.markets]
 
     def prefer_open_market(self) -> None:
-        """Select the first open market, if there is one. This is only for a user who sees the
-        selection: a script's orders must not go to another market during a halt.
+        """Leave a halted or closed market for the first open one. This is only for a user who sees
+        the selection: a script's orders must not go to another market during a halt.
         """
-        now = inspection.local_time(self.peer)
-        symbols = [market.symbol for market in self.peer.genesis.markets if market.is_open(now)]
-        self.market = symbols[0] if symbols else self.market
+        states = {
+            market.symbol: state_of(self.peer, market) for market in self.peer.genesis.markets
+        }
+        open_symbols = [symbol for symbol, state in states.items() if state == "open"]
+        if open_symbols and states[self.market] in ("halted", "closed"):
+            self.market = open_symbols[0]
 
     def best_prices(self, symbol: str) -> list[str | None]:
         return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]

@@ -10,6 +10,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -90,9 +91,25 @@ async def test_typed_commands_run_and_errors_are_shown() -> None:
         assert terminal.peer.entry_count == 2
 
 
-@pytest.mark.parametrize(("halted", "selected"), [("", "A"), ("A", "B"), ("AB", "C"), ("ABC", "A")])
-async def test_only_a_terminal_begins_in_the_first_open_market(halted: str, selected: str) -> None:
-    markets = [gb.Market(name, closes=gb.HALTED if name in halted else None) for name in "ABC"]
+@pytest.mark.parametrize(
+    ("states", "selected"),
+    [
+        ("open open open", "A"),
+        ("halted open open", "B"),
+        ("closed pre-open open", "C"),
+        ("pre-open open open", "A"),
+        ("halted closed halted", "A"),
+    ],
+)
+async def test_only_a_terminal_leaves_a_closed_first_market(states: str, selected: str) -> None:
+    hours = {
+        "open": {},
+        "pre-open": {"opens": datetime(2999, 1, 1, tzinfo=UTC)},
+        "closed": {"closes": datetime(2020, 1, 1, tzinfo=UTC)},
+        "halted": {"closes": gb.HALTED},
+    }
+    symbols = dict(zip("ABC", states.split(), strict=True))
+    markets = [gb.Market(symbol, **hours[state]) for symbol, state in symbols.items()]
     async with gb.open_peer(gb.Genesis("rounds", markets), keypair(1)) as peer:
         with (
             patch.object(line_editor, "LineEditor", autospec=True) as editor,
