@@ -1,15 +1,14 @@
-"""A classroom double auction in two rounds, with endowments and trading hours.
+"""A classroom double auction in two rounds, each with fresh funds and its own bills.
 
     python examples/classroom_auction.py
 
 Buyers get cash and a private value per mug. Sellers get mugs and a private cost per mug.
-The teacher is the only witness: she opens and closes the rounds, and raises the funds for the
-second. Bots play the students. Sid also tries to sell mugs that he does not have, and to sell after
-the close. Every peer rejects that, so the settlement from the ledger overdraws nobody.
+The teacher is the only witness: she opens and closes the rounds. Bots play the students. Sid also
+tries to sell mugs that he does not have, and to sell after the close. Every peer rejects that, so
+no bill overdraws anybody.
 """
 
-from collections import Counter
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import trio
 
@@ -23,20 +22,16 @@ ROUND = timedelta(minutes=5)
 
 MUG = gb.Market("MUG", closes=gb.HALTED)  # closed until the first round
 GENESIS = gb.Genesis("class", [MUG], members=IDS, witnesses=[IDS["teacher"]])
+FUNDS = {IDS[name]: gb.Funds(cash=15) for name in VALUES}
+FUNDS |= {IDS[name]: gb.Funds(quantity=2) for name in COSTS}
 
 
-def endowments(round_number: int) -> dict[gb.PeerId, gb.Funds]:
-    """Return the cumulative funds: each round adds 15 in cash per buyer, and 2 mugs per seller."""
-    buyers = {IDS[name]: gb.Funds(cash=15 * round_number) for name in VALUES}
-    sellers = {IDS[name]: gb.Funds(quantity=2 * round_number) for name in COSTS}
-    return buyers | sellers
-
-
-async def change_terms(peers: dict[str, gb.Peer], terms: gb.Market) -> None:
-    """Approve new terms as the teacher, and wait until every peer has applied them."""
-    await peers["teacher"].approve(gb.ListMarket(terms))
-    while any(peer.genesis.market("MUG").closes != terms.closes for peer in peers.values()):
-        await trio.sleep(0.01)
+async def open_round(teacher: gb.Peer) -> None:
+    """Give everybody exactly ``FUNDS``. The first listing forgets what they have traded."""
+    halted = gb.Market("MUG", closes=gb.HALTED)
+    await teacher.approve(gb.ListMarket(halted, clear="funds"), wait=True)
+    opened = gb.Market("MUG", funds=FUNDS, closes=teacher.now() + ROUND)
+    await teacher.approve(gb.ListMarket(opened), wait=True)
 
 
 async def quote(name: str, peer: gb.Peer, margin: int) -> None:
@@ -51,10 +46,10 @@ async def quote(name: str, peer: gb.Peer, margin: int) -> None:
         await peer.place(gb.LimitOrder("MUG", "sell", price=COSTS[name] + margin, quantity=1))
 
 
-async def play_round(peers: dict[str, gb.Peer], number: int) -> None:
-    print(f"round {number}")
-    closes = datetime.now(UTC) + ROUND
-    await change_terms(peers, gb.Market("MUG", funds=endowments(number), closes=closes))
+async def play_round(peers: dict[str, gb.Peer]) -> None:
+    teacher = peers["teacher"]
+    await open_round(teacher)
+    await gb.wait_until_equal(peers.values())
     oversold = await peers["sid"].place(gb.LimitOrder("MUG", "sell", price=7, quantity=1_000))
     print(f"  sid oversells: {oversold}")
 
@@ -63,40 +58,34 @@ async def play_round(peers: dict[str, gb.Peer], number: int) -> None:
             await quote(name, peers[name], margin)
             await gb.wait_until_equal(peers.values())
 
-    # The round would end by itself at `closes`. The bots are done, so the teacher ends it now.
-    await change_terms(peers, gb.Market("MUG", closes=gb.HALTED))
+    # The round would end by itself. The bots are done, so the teacher ends it now.
+    await teacher.approve(gb.ListMarket(gb.Market("MUG", closes=gb.HALTED)), wait=True)
+    await teacher.wait_until_closed("MUG")
     late = await peers["sid"].place(gb.LimitOrder("MUG", "sell", price=1, quantity=1))
     print(f"  sid is late: {late}")
 
 
-async def settle(peer: gb.Peer) -> None:
-    """Print the final trades and each member's totals. Any peer gives the same result."""
-    mugs, cash = Counter(), Counter()
-    print("ledger")
-    for trade in await peer.ledger("MUG"):
-        names = {fill.side: GENESIS.names[fill.order_id.author] for fill in trade.fills}
-        print(f"  {names['sell']} sells {trade.quantity} to {names['buy']} at {trade.price}")
-        for side, sign in (("buy", 1), ("sell", -1)):
-            mugs[names[side]] += sign * trade.quantity
-            cash[names[side]] -= sign * trade.quantity * trade.price
-
-    print("settlement")
+async def print_bills(peer: gb.Peer, start: int) -> None:
+    """Print each student's totals from ledger trade ``start`` on. Any peer gives the same."""
     for name, limit in (VALUES | COSTS).items():
-        given = peer.genesis.market("MUG").funds[IDS[name]]
-        left = gb.Funds(given.quantity + mugs[name], given.cash + cash[name])
+        bill, given = await peer.bill("MUG", start, member=name), FUNDS[IDS[name]]
+        left = gb.Funds(given.quantity + bill.quantity, given.cash + bill.cash)
         assert left == peer.available("MUG", IDS[name])  # the close has released all reserves
         print(
-            f"  {name}: mugs {mugs[name]:+} ({left.quantity} now), cash {cash[name]:+} "
-            f"({left.cash} now), profit {mugs[name] * limit + cash[name]}"
+            f"  {name}: mugs {bill.quantity:+} ({left.quantity} left), cash {bill.cash:+} "
+            f"({left.cash} left), profit {bill.profit(limit)}"
         )
 
 
 async def main() -> None:
     async with gb.open_peers(GENESIS, len(KEYS), keypairs=list(KEYS.values())) as running:
         peers = dict(zip(KEYS, running, strict=True))
+        teacher, start = peers["teacher"], 0
         for number in (1, 2):
-            await play_round(peers, number)
-        await settle(peers["teacher"])
+            print(f"round {number}, from trade {start}")
+            await play_round(peers)
+            await print_bills(teacher, start)
+            start = (await teacher.ledger("MUG", start)).next
 
 
 if __name__ == "__main__":

@@ -115,19 +115,14 @@ the treasurer comes online
   alice owes bob 16\.00
 """,
     "classroom_auction.py": r"""
-(round [12]
+(round (1, from trade 0|2, from trade 3)
   sid oversells: sell 1000 at 7 in MUG: REJECTED, your available funds do not cover it
   sid is late: sell 1 at 1 in MUG: REJECTED, the market is closed
-){2}ledger
-(  sam sells 1 to bea at 7
-  sam sells 1 to bea at 8
-  sid sells 1 to ben at 7
-){2}settlement
-  bea: mugs \+4 \(4 now\), cash -30 \(0 now\), profit 10
-  ben: mugs \+2 \(2 now\), cash -14 \(16 now\), profit 2
-  sam: mugs -4 \(0 now\), cash \+30 \(30 now\), profit 14
-  sid: mugs -2 \(2 now\), cash \+14 \(14 now\), profit 2
-""",
+  bea: mugs \+2 \(2 left\), cash -15 \(0 left\), profit 5
+  ben: mugs \+1 \(1 left\), cash -7 \(8 left\), profit 1
+  sam: mugs -2 \(0 left\), cash \+15 \(15 left\), profit 7
+  sid: mugs -1 \(1 left\), cash \+7 \(7 left\), profit 1
+?){2}""",
     "three_processes.py": r"""
 alice sees (\d+) trades, (\d+) orders, ([0-9a-f]{16})
 bob   sees \1 trades, \2 orders, \3
