@@ -126,6 +126,12 @@ async def list_and_trade(witnesses: Sequence[gb.Peer]) -> None:
     (trade,) = await maker.ledger("BTC-USD", trade_count)
     assert (trade.price, trade.quantity) == (price, QUANTITY)
     assert maker.position("BTC-USD").sold == sold + QUANTITY
+    assert (await maker.bill("BTC-USD", trade_count)).sold == QUANTITY
+    if maker.replica.pruned_history.since:
+        with pytest.raises(gb.HistoryForgotten, match="without their totals"):
+            await maker.bill("BTC-USD")
+    else:
+        assert (await maker.bill("BTC-USD")).sold == sold + QUANTITY
 
 
 async def settlement(peer: gb.Peer) -> list[Any]:

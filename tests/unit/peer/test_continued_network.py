@@ -46,6 +46,7 @@ async def test_network_can_be_continued_after_losing_its_quorum(
     async with linked_peers(5, genesis=following, stores=stores, alone=None) as peers:
         assert [peer.position("TEA") for peer in peers] == positions
         assert [await peer.ledger("TEA") for peer in peers] == [[trade]] * 5
+        assert [await peer.bill("TEA") for peer in peers] == positions
         again = await peers[4].submit(limit("sell", 5, 10, market="TEA"), client_id=7)
         assert again == resting.receipt, "placed once"
         assert (await peers[3].place(limit("buy", 5, 2, market="TEA"))).state == "filled"
