@@ -213,6 +213,7 @@ def test_page_shows_funds_and_uses_the_peers_clock_for_trading_hours(
 
         ahead_s = 3_600
         expect(hours).to_have_text(re.compile("^Open until "))
+        expect(send).to_be_enabled()  # after its clock has jumped, a peer signs nothing at first
         place(page, "buy", "2", "100")
         expect(funds).to_have_text(["5", "300"])
         expect(page.locator("[name=quantity]")).to_be_empty()
