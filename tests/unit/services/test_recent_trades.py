@@ -49,6 +49,7 @@ async def test_pruned_trades_precede_retained_and_tentative_ones() -> None:
         assert (await read_recent(member, "TEA", 3)).omitted_until == trades[0].time
 
 
+@pytest.mark.long
 async def test_bound_lies_between_the_omitted_trades_and_the_others() -> None:
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,):
         trades = []
@@ -69,6 +70,7 @@ async def test_at_most_so_many_trades_are_read_from_the_ledger(monkeypatch) -> N
         assert await quantities(peer, 10) == [2, 3]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("fault", "wait_s"), [("missing", 0), ("late", 2), ("closed", 0)])
 async def test_trades_end_at_a_block_that_is_unavailable(monkeypatch, fault, wait_s) -> None:
     load_block = inspection.load_block

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+import pytest
 import trio
 from support.co_op import CO_OP, pass_live_checkpoints, tea
 from support.virtual_time import virtual_time
@@ -33,6 +34,7 @@ async def snapshots_of(peer: gb.Peer) -> AsyncIterator[list[Any]]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_snapshots_have_trades_that_were_pruned_or_skipped_by_state_sync() -> None:
     network = gb.MemoryNetwork()
     opening = gb.open_peers(CO_OP, 2, witnesses=1, network=network)
