@@ -6,7 +6,7 @@ import trio
 
 from gossipbook.errors import IdentityForked, Unreachable, UsageError
 from gossipbook.folder.resuming import Member
-from gossipbook.peer.peer import POLL_S, Peer
+from gossipbook.peer.peer import Peer
 from gossipbook.signing.first_state import FolderState
 from gossipbook.transport.handshake import OTHER_NETWORK
 
@@ -27,11 +27,15 @@ async def catch_up(peer: Peer, member: Member, *, limit_s: float) -> bool:
     """
     if peer.running.sole_witness.makes_all_seals and peer.running.first_state.signs_at_once:
         return True
-    started_s = trio.current_time()
-    while not (peer.caught_up and peer.can_submit):
-        if trio.current_time() - started_s > (limit_s if peer.peers() else LINK_S):
-            return False
-        await trio.sleep(POLL_S)
+    waits = peer._driver.waits
+
+    def is_ready() -> bool:
+        return peer.caught_up and peer.can_submit
+
+    if not await waits.at_most(min(limit_s, LINK_S), is_ready):
+        await waits.at_most(limit_s - LINK_S, lambda: is_ready() or not peer.peers())
+    if not is_ready():
+        return False
     member.forget_checkpoint()
     return True
 

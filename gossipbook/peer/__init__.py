@@ -9,7 +9,7 @@ Modules, in reading order::
     waiting                     waiting.py, waits.py, approving.py
     notifying the program       subscriptions.py, event_log.py
     bills                       billing.py
-    admitting guests            invitation.py, invitation_table.py, inviter.py, approvals.py
+    admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py
     keys without their stores   reused_keys.py
     stores of older releases    legacy_stores.py

@@ -20,11 +20,12 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair, PeerId, short
-from gossipbook.peer.approvals import name_to_admit, pending_guest, wait_until_sealed
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.invitation import ANY_NAME, Invitation, address_for_guests, lost_key_request
 from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
 from gossipbook.peer.member_lookup import find_key
+from gossipbook.peer.pending_guests import name_to_admit, pending_guest
+from gossipbook.peer.waits import until_log_is_sealed
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.approvals.own_approvals import statements_among
 from gossipbook.replica.member_changes import Admit, MemberChange, Replace, new_key
@@ -113,13 +114,13 @@ class Inviter:
         async with self._redeeming:  # an approval in progress must be signed first
             self._table.turn_away(guest)
             await self._driver.submit((), withdrawal)
-        await wait_until_sealed(peer)  # the other witnesses may have been faster
+        await until_log_is_sealed(self._driver)  # the other witnesses may have been faster
         name = peer.replica.roster.claim(Kind.NAME, guest).value.decode()
         is_refused = not (self._is_approved(guest) or peer.replica.is_closed(guest))
         if is_refused and name and not name.endswith(short(guest)):
             renaming = Name(guest, with_suffix(name, guest))
             await self._driver.submit((), peer._approval(renaming, force=False))
-            await wait_until_sealed(peer)
+            await until_log_is_sealed(self._driver)
 
     def require_able(self) -> None:
         """Raise UsageError if this peer cannot invite."""
@@ -214,7 +215,7 @@ class Inviter:
             async with self._redeeming:
                 if obstacle := await self._redeem(issued, key, normalized_name(request.name)):
                     return Waiting(obstacle)
-            await wait_until_sealed(peer)
+            await until_log_is_sealed(self._driver)
         if peer.replica.may_write(key):
             return Welcome(peer.genesis.origin._file_text(), peer.checkpoint or "")
         return Waiting(self._describe_pending(key))

@@ -1,4 +1,4 @@
-"""What the calls of a ``Peer`` wait for: listings, seals, results and closes.
+"""What a running peer's calls wait for: listings, seals, results and closes.
 
 Each function states a condition, and hands it to the driver's ``Waits.until``. So all of them raise
 PeerClosed if the peer closes first, and NotAMember or IdentityForked if its key is excluded.
@@ -24,6 +24,7 @@ from gossipbook.errors import (
     WriteUndecided,
 )
 from gossipbook.gossip.flow_control import slowest_round_trip_us
+from gossipbook.gossip.mesh import mesh_digest
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.peer.driver import Driver
@@ -45,6 +46,9 @@ MIN_WAIT_S = 0.001
 
 CLOSING_RETRY_S = 1.0
 """The pause between two attempts to cause that seal."""
+
+SEALED_WITHIN_S = 3.0  # usually a fraction of a second
+MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping reports it
 
 
 def may_lack_seals(driver: Driver) -> bool:
@@ -229,6 +233,32 @@ async def until_recovered(driver: Driver, order_ids: Iterable[OrderId]) -> None:
         return not (is_missed and protocol.backfill.is_running)
 
     await driver.waits.until(is_recovered)
+
+
+async def until_log_is_sealed(driver: Driver) -> bool:
+    """Wait a few seconds for our own log to become final, and return whether it did."""
+    own_id = driver.protocol.own_id
+    length = driver.protocol.replica.head(own_id).length
+
+    def is_sealed() -> bool:
+        log = _final_replica(driver).logs.get(own_id)
+        return log is None or log.sealed_length >= length or log.is_closed
+
+    await trio.lowlevel.checkpoint()
+    return await driver.waits.at_most(SEALED_WITHIN_S, is_sealed)
+
+
+async def until_meshed(driver: Driver) -> None:
+    """Wait a few seconds for three or more witnesses to report links to each other."""
+    protocol = driver.protocol
+    witnesses = protocol.replica.sealed.membership.witnesses
+    mesh, others = mesh_digest(witnesses), len(witnesses) - 1
+
+    def is_meshed() -> bool:
+        return len([link for link in protocol.links if link.mesh == mesh]) >= others
+
+    if others > 1:
+        await driver.waits.at_most(MESHED_WITHIN_S, is_meshed)
 
 
 # ---------------------------------------------------------------- closes

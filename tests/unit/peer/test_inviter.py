@@ -174,6 +174,7 @@ async def test_prompt_shows_a_member_with_a_new_key_as_one_person(autojump_clock
     async with door() as ann:
         await ann.desk.do("list TEA member bob cash 900")
         await ann.ask(4, await ann.invite("bob lost-key"), "bob")
+        await trio.testing.wait_all_tasks_blocked()
         assert ann.desk.notice_texts("members") == [
             "bob no longer uses the key 8139770e, whose open orders are cancelled",
             "bob has the new key ca93ac17, and may trade from now on",

@@ -93,6 +93,7 @@ async def test_replace_key_swaps_lost_key_for_new_one() -> None:
         for witness in (alice, bob):
             answer = await witness.do(f"replace-key carol {DAVE_KEY}")
         assert answer.fields["done"]
+        await trio.sleep(0.05)  # Bob may have the seal first
         keys = [member["peer_id"] for member in (await alice.do("members")).fields["members"]]
         assert DAVE_KEY in keys and CAROL.peer_id.hex() not in keys and len(keys) == 3
 
