@@ -126,7 +126,11 @@ async def list_and_trade(witnesses: Sequence[gb.Peer]) -> None:
     (trade,) = await maker.ledger("BTC-USD", trade_count)
     assert (trade.price, trade.quantity) == (price, QUANTITY)
     assert maker.position("BTC-USD").sold == sold + QUANTITY
-    assert (await maker.bill("BTC-USD", trade_count)).sold == QUANTITY
+    for key in maker.replica.unstated_keys():  # retired before there was a roster
+        for witness in witnesses:
+            await witness.approve(gb.Remove(key))
+    with trio.fail_after(30):
+        assert (await maker.bill("BTC-USD", trade_count)).sold == QUANTITY
     if maker.replica.pruned_history.since:
         with pytest.raises(gb.HistoryForgotten, match="without their totals"):
             await maker.bill("BTC-USD")
