@@ -27,6 +27,8 @@ def main() -> int:
     parser.add_argument("ids", nargs="*", help="only these mutants")
     parser.add_argument("--seed", type=int, help="only the mutants of this draw")
     parser.add_argument("--draw", type=int, help="first add this many, with a new --seed")
+    parser.add_argument("--since", help="draw only from lines written after this commit")
+    parser.add_argument("--control", nargs="+", default=[], help="limit the control to these tests")
     parser.add_argument("--tests", nargs="+", help="try only these test files or ids")
     parser.add_argument("--budget", type=float, default=20, help="CPU seconds per survivor")
     parser.add_argument("--jobs", type=int, default=os.cpu_count())
@@ -34,7 +36,7 @@ def main() -> int:
     if options.draw and options.seed is None:
         parser.error("--draw needs a --seed")
     if options.draw and all(row.seed != options.seed for row in sample.load()):
-        sample.draw(options.draw, options.seed)
+        sample.draw(options.draw, options.seed, options.since)
     rows = [row for row in sample.load() if options.seed in (None, row.seed)]
     rows = [row for row in rows if row.mutant.id in options.ids or not options.ids]
     if len(rows) < max(1, len({*options.ids})):
@@ -71,15 +73,15 @@ def find_killers(rows: list[sample.Row], options) -> dict[str, str | None]:
     known = {row.mutant: [Candidate(row.killer)] for row in untried() if row.killer}
     run_trials(known, report_kill, options.jobs)
     if untried():
-        records = run_control(options.jobs)
+        records = run_control(options.jobs, options.control)
         plans = {row.mutant: plan(row.mutant, records, options.budget) for row in untried()}
         run_trials(plans, report, options.jobs)
     return killers
 
 
-def run_control(jobs: int) -> list[dict]:
+def run_control(jobs: int, paths: list[str]) -> list[dict]:
     """Run the tests of CI unmutated, except those that are recorded and whose file is unchanged."""
-    options = ["-q", "-p", "mutants.control", "-n", str(jobs), "-m", "not soak"]
+    options = ["-q", "-p", "mutants.control", "-n", str(jobs), "-m", "not soak", *paths]
     environment = os.environ | {"PYTHONPATH": "tests"}
     if subprocess.call([sys.executable, "-m", "pytest", *options], env=environment):
         raise SystemExit("the control has failed: make the tests pass without a mutant first")

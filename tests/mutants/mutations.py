@@ -6,6 +6,7 @@ A mutant is named by its function and text, so edits elsewhere in its file do no
 import ast
 import gc
 import importlib
+import subprocess
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from copy import copy
@@ -18,7 +19,7 @@ from typing import NamedTuple
 import gossipbook
 
 SOURCE = Path(gossipbook.__file__).parent
-PACKAGES = "log", "book", "replica", "gossip", "signing", "sync", "consensus"
+PACKAGES = "log", "book", "replica", "gossip", "signing", "sync", "consensus", "peer", "folder"
 
 
 def _both_ways(*pairs):
@@ -55,6 +56,19 @@ class Mutant(NamedTuple):
 
 def all_mutants() -> list[Mutant]:
     return [mutant for file in _files() for mutant, _, _ in _sites(file, _parse(file))]
+
+
+def rewritten_since(commit: str) -> list[Mutant]:
+    """Return the mutants on the lines that a commit's source lacks. A move is no rewrite."""
+    grep = ["git", "grep", "-h", "", commit, "--", "*.py"]
+    known = {*map(str.strip, subprocess.check_output(grep, cwd=SOURCE, text=True).splitlines())}
+    mutants = []
+    for file in _files():
+        lines = (SOURCE / file).read_text("utf-8").splitlines()
+        for mutant, node, _ in _sites(file, _parse(file)):
+            if lines[node.lineno - 1].strip() not in known:
+                mutants.append(mutant)
+    return mutants
 
 
 def exists(mutant: Mutant) -> bool:
@@ -164,7 +178,7 @@ def _nodes(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
 
 def _functions(parent: ast.Module | ast.ClassDef, prefix: str = ""):
     for node in parent.body:
-        if isinstance(node, ast.FunctionDef):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             yield prefix + node.name, node
         elif isinstance(node, ast.ClassDef):
             yield from _functions(node, f"{prefix}{node.name}.")

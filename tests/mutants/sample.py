@@ -6,7 +6,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
-from mutants.mutations import Mutant, all_mutants
+from mutants.mutations import Mutant, all_mutants, rewritten_since
 
 HERE = Path(__file__).parent
 SAMPLE = HERE / "sample.jsonl"
@@ -27,10 +27,12 @@ def save(rows: list[Row]) -> None:
     SAMPLE.write_text("".join(json.dumps([row.mutant.id, *row]) + "\n" for row in rows))
 
 
-def draw(count: int, seed: int) -> None:
-    """Add mutants to the sample, uniformly from those that it lacks."""
+def draw(count: int, seed: int, since: str | None = None) -> None:
+    """Add mutants to the sample, uniformly from those that it lacks. With the commit ``since``,
+    draw only from the code that has been rewritten after it.
+    """
     rows = load()
-    unused = set(all_mutants()) - {row.mutant for row in rows}
+    unused = set(rewritten_since(since) if since else all_mutants()) - {row.mutant for row in rows}
     shuffled = sorted(unused, key=lambda mutant: sha256(f"{seed} {mutant.id}".encode()).digest())
     save(rows + [Row(seed, mutant) for mutant in sorted(shuffled[:count])])
 
