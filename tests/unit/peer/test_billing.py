@@ -1,5 +1,6 @@
 """``Peer.bill``: what it sums, what it waits for, and the warnings of reads that do not wait."""
 
+from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 
@@ -15,6 +16,8 @@ from gossipbook.market_data import Position
 from gossipbook.peer import inspection
 from gossipbook.replica.history.pruned import PrunedHistory
 from gossipbook.replica.names.roster import Roster
+from gossipbook.replica.replica import Replica
+from gossipbook.sync.progress import CatchUp
 
 pytestmark = virtual_time
 
@@ -125,6 +128,7 @@ async def test_peer_that_knows_no_other_has_no_bill():
     halted = CLASS.changed(markets=[gb.Market("ONE", closes=gb.HALTED)])
     async with gb.open_peer(halted, keypair(2), alone=True) as bob:
         assert bob.caught_up and await waits(bob.bill("ONE"))
+        assert bob.entry_count == 0
 
 
 async def test_waiting_bill_fails_when_its_peer_closes():
@@ -294,6 +298,31 @@ async def test_empty_store_does_not_stop_at_an_earlier_close(returns_as):
         assert await bob.bill("ONE") == bought(4, 160)
 
 
+@pytest.mark.long
+async def test_history_that_was_fetched_without_catching_up_gives_no_bill(monkeypatch):
+    async with classroom("ann", "bob") as (room, _, _):
+        await leave_after_close(room)
+        await room.close("bob")
+        monkeypatch.setattr(CatchUp, "_holds_due", lambda *_: True)  # as with a slow clock
+        room.stores["bob"] = gb.MemoryStore()
+        bob = await room.start("bob", rejoin=True)
+        assert await waits(bob.bill("ONE"))
+        assert bob.genesis.market("ONE").closes == gb.HALTED
+        await room.close("ann")
+        assert await waits(bob.bill("ONE"))
+
+
+@pytest.mark.long
+async def test_key_that_knows_of_its_replacement_has_no_bill_without_a_link():
+    async with classroom("ann", "bob") as (room, _, bob):
+        await leave_after_close(room)
+        await room.approve(gb.Replace(IDS["bob"], IDS["new bob"]))
+        await room.close("ann")
+        assert bob.keys_of(bob.peer_id) == (IDS["new bob"], IDS["bob"])
+        with suppress(gb.NotAMember):  # once another peer has refused it
+            assert await waits(bob.bill("ONE"))
+
+
 # ------------------------------------------------------------------ the member's keys
 
 
@@ -327,6 +356,15 @@ async def test_bill_waits_for_the_totals_of_pruned_trades():
     async with classroom("ann") as (_, ann):
         ann.replica.pruned_history.is_certified = False
         assert await waits(ann.bill("ONE"))
+
+
+async def test_bill_waits_for_a_deferred_replay(monkeypatch):
+    async with classroom("ann") as (_, ann):
+        monkeypatch.setattr(Replica, "has_work_before_tail", True)
+        with trio.move_on_after(0.1) as scope:
+            await ann.bill("ONE")
+        monkeypatch.undo()
+        assert scope.cancelled_caught
 
 
 # ------------------------------------------------------------------ warnings
