@@ -7,6 +7,7 @@ import trio
 from gossipbook.errors import GossipbookError, UsageError
 from gossipbook.peer.driver import Driver
 from gossipbook.protocol.approvals import Change, Plan, plan_approval
+from gossipbook.replica.approvals.approving import awaits_expiries
 from gossipbook.replica.approvals.own_approvals import Outcome
 from gossipbook.replica.listing import ListMarket
 
@@ -16,7 +17,7 @@ async def approve_at(
 ) -> None:
     """Do what ``Peer.approve`` describes. ``encode`` checks and encodes a change."""
     approvals = driver.protocol.own_approvals
-    plan = await _plan_once_there_is_room(driver, change, encode, wait=wait)
+    plan = await _plan_once_possible(driver, change, encode, wait=wait)
     if plan is None:
         await trio.lowlevel.checkpoint()
         return
@@ -29,16 +30,28 @@ async def approve_at(
             raise GossipbookError(f"the proposal to {change} has failed: {outcome.value}")
 
 
-async def _plan_once_there_is_room(
+async def _plan_once_possible(
     driver: Driver, change: Change, encode: Callable[[Change], bytes], *, wait: bool
 ) -> Plan | None:
-    approvals = driver.protocol.own_approvals
+    """Return the plan, after waiting out the refusals of a listing that the next seals will end."""
+    approvals, replica = driver.protocol.own_approvals, driver.protocol.replica
     while True:
-        if driver.protocol.replica.has_work_before_tail:
+        if replica.has_work_before_tail:
             driver.apply_pending(with_tail=False)  # a sealed revision may end a request
         try:
             return plan_approval(driver.protocol, change, encode, wait=wait)
         except UsageError:
-            if not (isinstance(change, ListMarket) and approvals.is_making_room):
+            if not isinstance(change, ListMarket):
                 raise
-        await driver.waits.until(lambda: not approvals.is_making_room)
+            if not (approvals.is_making_room or (wait and awaits_expiries(change, replica))):
+                raise
+        if approvals.is_making_room:
+            await driver.waits.until(lambda: not approvals.is_making_room)
+        else:
+            await _until_next_seal(driver)
+
+
+async def _until_next_seal(driver: Driver) -> None:
+    replica = driver.protocol.replica
+    number = replica.sealed.number
+    await driver.waits.until(lambda: replica.sealed.number > number)

@@ -279,3 +279,20 @@ def test_asyncio_program_can_wait_for_a_listing():
             return (await host.genesis()).lists("JAM")
 
     assert asyncio.run(main())
+
+
+@virtual_time
+async def test_waiting_listing_outlasts_the_reserves_of_orders_that_a_halt_has_ended():
+    fresh = listing(funds=gb.Funds(1, 10), closes=LATER)
+    async with club(1) as (host,):
+        await host.place(gb.LimitOrder("TEA", "buy", price=50, quantity=1))
+        with pytest.raises(gb.UsageError, match="would overdraw"):
+            await host.approve(fresh, wait=True)  # the order is still open
+        await host.approve(HALT, wait=True)
+        with pytest.raises(gb.UsageError, match="would overdraw"):
+            await host.approve(fresh)
+        with pytest.raises(gb.UsageError, match="tick"):
+            await host.approve(listing(tick_size="0.3", funds=gb.Funds(1, 9)), wait=True)
+        with trio.fail_after(3):
+            await host.approve(fresh, wait=True)
+        assert host.available("TEA", final=True) == (1, 10)
