@@ -80,6 +80,8 @@ class World(Brief):
     """The mishaps of ``incidents.py``, in the steps "start" and "change"."""
     sleep_s: float = 10
     """How long a sleep in an incident lasts."""
+    rounds: int = 0
+    """How many rounds with fresh funds the witnesses play, in the step "change"."""
 
 
 @dataclass(frozen=True, repr=False)

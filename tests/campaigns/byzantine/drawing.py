@@ -41,8 +41,17 @@ def draw_case(seed):
     """Return the case of this seed. Every third has one witness and her guests."""
     random = Random(seed)
     if seed % 3 == 1:
-        return _with_guests(random, _draw_case(random, seed, MEMBER_PATHS))
-    return _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
+        case = _with_guests(random, _draw_case(random, seed, MEMBER_PATHS))
+    else:
+        case = _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
+    return _with_rounds(Random(f"rounds {seed}"), case)
+
+
+def _with_rounds(random, case):
+    world = case.world
+    if world.activates_late or world.resting_orders:  # a halt needs the ledger, and clears the book
+        return case
+    return replace(case, world=replace(world, rounds=random.choice([0, 0, 0, 0, 1, 2])))
 
 
 def _with_guests(random, case):

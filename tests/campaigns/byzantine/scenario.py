@@ -2,7 +2,7 @@
 
     start    the first order; before that, a host admits her guests
     trade    orders up to a checkpoint; a late witness starts
-    change   incidents; the witnesses raise the level, use its rules, and change members and markets
+    change   incidents and rounds; the witnesses raise the level, use its rules, and make changes
     restart  an honest peer crashes, perhaps loses its store, and signs again; a late activation
     join     a newcomer catches up, reads the whole ledger, and trades
     idle     traffic and memory are measured
@@ -37,6 +37,7 @@ from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET, ByzantineClust
 from campaigns.byzantine.incidents import EARLY_INCIDENTS, Incidents
 from campaigns.byzantine.motions import Motions
 from campaigns.byzantine.oracles import FINAL_S, LEVEL_S, RECOVERY_S, Violation
+from campaigns.byzantine.rounds import Rounds
 from campaigns.byzantine.watchdog import watchdog
 from support.levels import starting_at_level_1
 
@@ -182,6 +183,8 @@ class Scenario:
 
     def change(self):
         self._play_incidents(early=False)
+        if self.world.rounds:
+            Rounds(self).play(self.world.rounds)
         if self.world.upgraders:
             self._upgrade()
         for name in self.world.motions if self.level == 2 else ():
