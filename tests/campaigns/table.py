@@ -33,6 +33,7 @@ SIMULATOR = {
 IN_PROCESS = SIMULATOR | {
     "black-box": Campaign("blackbox.run:play_cases", "100 schedules on real peers per seed"),
     "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
+    "black-box-rounds": Campaign("blackbox.run:play_rounds", "50 with rounds per seed"),
     "black-box-levels": Campaign("blackbox.run:play_governed_cases", "50 with governance per seed"),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
 }

@@ -7,17 +7,22 @@ so it may be unaware of an entry that some peer lacked at the time of the loss
 
 from __future__ import annotations
 
+from collections import Counter
+from contextlib import suppress
 from itertools import product
 from math import inf
 
-from campaigns.blackbox.endings import check_closes
+from campaigns.blackbox.bills import BillChecker
+from campaigns.blackbox.closes import check_closes
 from campaigns.blackbox.funds_checks import FundsChecker
 from campaigns.blackbox.history import Attempt, History, Intent, Sample, require
 from campaigns.blackbox.ledger_checks import LedgerChecker
 from campaigns.blackbox.readers import book_rows
 from campaigns.blackbox.reference import Logged, Reference
+from campaigns.blackbox.round_checks import RoundChecker, check_terms, known_revisions, with_cap
 from campaigns.blackbox.settlement import SettlementChecker
 from campaigns.blackbox.tap import Tap
+from campaigns.blackbox.trader import FAR_FUTURE
 
 import gossipbook as gb
 from gossipbook.book.payload import Placement, Replacement, dated, to_instructions
@@ -25,7 +30,10 @@ from gossipbook.genesis import ms_at
 
 
 class Checker:
-    def __init__(self, history: History, tap: Tap, peers: list[gb.Peer]) -> None:
+    def __init__(
+        self, history: History, tap: Tap, peers: list[gb.Peer], counts: Counter[str]
+    ) -> None:
+        self._counts = counts
         self._history = history
         self._tap = tap
         self._peers = peers
@@ -34,6 +42,9 @@ class Checker:
     async def check_all(self, listings: list[gb.Market] | None) -> None:
         """Check all guarantees. ``listings`` are the run's market changes, if they are known."""
         self._check_markets(listings)
+        if self._history.terms:
+            check_terms(self._history, self.reference)
+            RoundChecker(self._history, self._tap, self.reference, self._counts).check_all()
         FundsChecker(self._history, self._peers, self.reference).check_all()
         self._check_end_state()
         self._check_forks()
@@ -41,7 +52,7 @@ class Checker:
             self._check_intent(intent)
         if self.reference.genesis.witnesses:
             self._check_cancels()
-            check_closes(self._history, self.reference)
+            check_closes(self._history, self.reference, self._counts)
             self._check_deliveries()
             self._check_polls()
             self._check_samples()
@@ -51,6 +62,9 @@ class Checker:
             await SettlementChecker(
                 self._history, self._tap, self._peers, self.reference
             ).check_all()
+        if self._history.terms:  # last, since a bill may sign
+            checker = BillChecker(self._history, self._tap, self.reference, self._counts)
+            await checker.check_all(self._peers)
 
     # ---------------------------------------------------------------- final state
 
@@ -155,9 +169,37 @@ class Checker:
         return [
             command
             for command in commands
-            if isinstance(command.instruction, Placement)
-            and command.instruction.expires_ms == ms_at(intent.command.expires)
+            if isinstance(command.instruction, Placement) and not command.client_id
+            if self._is_call_without_id(intent, command)
         ]
+
+    def _is_call_without_id(self, intent: Intent, command: Logged) -> bool:
+        """An order whose expiry was capped belongs to the last call that can have signed it."""
+        if command.instruction.expires_ms >= ms_at(FAR_FUTURE):
+            return command.instruction.expires_ms == ms_at(intent.command.expires)
+        calls = [
+            call
+            for call in self._history.intents
+            if (call.author, call.client_id) == (intent.author, None)
+            and call.created_s <= self._tap.signed_s[command.entry.id]
+            and self._is_signed_form(call, command)
+        ]
+        return bool(calls) and calls[-1] is intent
+
+    def _is_signed_form(self, intent: Intent, command: Logged) -> bool:
+        """Return whether a command is the submitted one, with the cap of its market's close."""
+        origin, revisions = self.reference.genesis, self.reference.revisions
+        genesis = origin.with_revisions(
+            revisions[len(origin.markets) : command.instruction.market + 1]
+        )
+        with suppress(gb.InvalidCommand, gb.UnknownMarket):
+            wanted = to_instructions(intent.command, genesis, intent.author)
+            (wanted,) = dated(wanted, command.signed_ms)
+            return any(
+                command.instruction == with_cap(wanted, revisions[number], command.signed_ms)
+                for number in known_revisions(command, self._tap, self.reference)
+            )
+        return False
 
     def _check_acknowledged(self, intent: Intent, attempt: Attempt, logged: list[Logged]) -> None:
         rule, receipt = "every acknowledged order is accounted for", attempt.receipt
@@ -166,13 +208,7 @@ class Checker:
             require(is_excused, rule, f"{intent.command} got {receipt}, and is at {logged}")
             return
         (command,) = logged
-        origin, revisions = self.reference.genesis, self.reference.revisions
-        genesis = origin.with_revisions(
-            revisions[len(origin.markets) : command.instruction.market + 1]
-        )
-        wanted = to_instructions(intent.command, genesis, intent.author)
-        (signed,) = dated(wanted, command.entry.hlc >> 16)
-        require(command.instruction == signed, rule, f"{intent.command} became {command}")
+        require(self._is_signed_form(intent, command), rule, f"{intent.command} became {command}")
         if (result := attempt.result) is not None:
             order_id = receipt.order_id
             fills = self.reference.fills(order_id.market, intent.author)

@@ -1,13 +1,10 @@
-"""The guarantees at an end: of a peer's block, however it is left, and of a market's hours."""
+"""The guarantee at the end of a peer's block, however it is left."""
 
 import logging
 from collections import Counter
-from contextlib import asynccontextmanager, suppress
-from itertools import takewhile
+from contextlib import asynccontextmanager
 
-import trio
-from campaigns.blackbox.history import Close, History, require
-from campaigns.blackbox.reference import Reference
+from campaigns.blackbox.history import require
 from support.endings import ENDINGS, ended_by
 
 import gossipbook as gb
@@ -66,30 +63,3 @@ class Endings:
         self._is_checked = True
         rule = "a peer that stops sends its commands, or warns"
         require(not self._silent_losses, rule, "; ".join(self._silent_losses))
-
-
-async def watch_closes(peer: gb.Peer, history: History, symbol: str) -> None:
-    """Record each close of a market."""
-    with suppress(gb.NotAMember, gb.IdentityForked, gb.PeerClosed):
-        while True:
-            await peer.wait_until_closed(symbol)
-            market = peer.genesis.market(symbol)
-            if market.opens is not None and peer.now() < market.opens:
-                continue  # these are the hours of the next round
-            history.closes.append(Close(market, peer.finality.seal, peer.final_position(symbol)))
-            while peer.genesis.market(symbol).closes == market.closes:
-                await trio.sleep(0.5)
-
-
-def check_closes(history: History, reference: Reference) -> None:
-    """Check that a market has no further trade for as long as it keeps its closing time."""
-    for market, seal, cursor in history.closes:
-
-        def keeps_close(state, market=market) -> bool:
-            hours = [(listed.symbol, listed.closes) for listed in state.markets]
-            return (market.symbol, market.closes) in hours
-
-        kept_count = len([*takewhile(keeps_close, reference.seals[seal:])])
-        last = reference.seals[: seal + kept_count + 1][-1]  # a revision follows its seal
-        later = reference.trades(market.symbol, cursor, last.command_counts[market.symbol])
-        require(not later, "no trade follows wait_until_closed", f"{later[:1]} after seal {seal}")

@@ -34,22 +34,51 @@ class FundsChecker:
             state, when = reference.seals[sample.seal], f"at seal {sample.seal}"
             for market in state.markets:
                 if shown := sample.accounts.get(market.symbol):
-                    _check_accounts(market, shown, state.predecessors, when)
+                    self._check_accounts(market, shown, sample.seal, when)
                     _compare(market, shown, state.available[market.symbol], when)
         for peer in self._peers:
             for symbol, naive in reference.markets.items():
                 if naive.market.funds:
                     self._check_positions(peer, naive.market)
                     shown, now_ms = accounts(peer, symbol, keys, final=False), present_ms(peer)
-                    _check_accounts(naive.market, shown, reference.predecessors, "at the end")
+                    self._check_accounts(naive.market, shown, -1, "at the end")
                     expected = {key: naive.available(key, now_ms) for key in keys}
                     _compare(naive.market, shown, expected, f"at the end, at {peer!r}")
 
+    def _check_accounts(
+        self, market: gb.Market, shown: Mapping[gb.PeerId, Account], seal: int, when: str
+    ) -> None:
+        for key, account in shown.items():
+            detail = f"{key.hex()[:8]} has {account} in {market.symbol} {when}"
+            require(min(account.available) >= 0, "nobody is overdrawn", detail)
+        retired = self._reference.retired_before(market.symbol, seal)
+        owned = _total(funds for key in shown if key not in retired for funds in shown[key])
+        lineages = self._lineages(market.symbol, shown, seal)
+        issued = _total(_endowment(market, lineage) for lineage in lineages)
+        detail = f"{owned} in {market.symbol} {when}, not {issued}"
+        require(owned == issued, "cash and quantity are conserved", detail)
+
+    def _lineages(self, symbol: str, keys: Iterable[gb.PeerId], seal: int) -> list[list[gb.PeerId]]:
+        """Return each member's current key and those it replaced in this round, newest first."""
+        retired = self._reference.retired_before(symbol, seal)
+        lineages = [self._reference.keys_of(key, seal) for key in keys]
+        return [
+            [old for old in lineage if old not in retired]
+            for key, lineage in zip(keys, lineages, strict=True)
+            if key == lineage[0]
+        ]
+
     def _check_positions(self, peer: gb.Peer, market: gb.Market) -> None:
-        """Check that no member has sold or spent more than its endowment, summed over its keys."""
-        for lineage in _lineages(self._history.keys, self._reference.predecessors):
+        """Check that no member has sold or spent more than its endowment, summed over its keys.
+        Trades before the present round do not count.
+        """
+        reference, symbol = self._reference, market.symbol
+        first = reference.beginning(symbol)
+        for lineage in self._lineages(symbol, self._history.keys, -1):
             quantity, cash = _endowment(market, lineage)
-            for position in [peer.position(market.symbol, key) for key in lineage]:
+            earlier = reference.bill(symbol, lineage, 0, first)
+            quantity, cash = quantity - earlier.quantity, cash - earlier.cash
+            for position in [peer.position(symbol, key) for key in lineage]:
                 quantity += position.bought - position.sold
                 cash += position.received - position.spent
             detail = f"{lineage[0].hex()[:8]} ends with {quantity} and {cash} in {market.symbol}"
@@ -82,21 +111,6 @@ class FundsChecker:
         return {trade for trades in lists for trade in trades}
 
 
-def _check_accounts(
-    market: gb.Market,
-    shown: Mapping[gb.PeerId, Account],
-    predecessors: Mapping[gb.PeerId, gb.PeerId],
-    when: str,
-) -> None:
-    for key, account in shown.items():
-        detail = f"{key.hex()[:8]} has {account} in {market.symbol} {when}"
-        require(min(account.available) >= 0, "nobody is overdrawn", detail)
-    owned = _total(funds for account in shown.values() for funds in account)
-    issued = _total(_endowment(market, lineage) for lineage in _lineages(shown, predecessors))
-    detail = f"{owned} in {market.symbol} {when}, not {issued}"
-    require(owned == issued, "cash and quantity are conserved", detail)
-
-
 def _compare(
     market: gb.Market, shown: Mapping[gb.PeerId, Account], expected: Mapping, when: str
 ) -> None:
@@ -106,17 +120,6 @@ def _compare(
             "available equals the replay",
             f"{key.hex()[:8]} has {account} in {market.symbol} {when}, not {expected[key]}",
         )
-
-
-def _lineages(
-    keys: Iterable[gb.PeerId], predecessors: Mapping[gb.PeerId, gb.PeerId]
-) -> list[list[gb.PeerId]]:
-    """Return each member's current key and the keys that it replaced, newest first."""
-    lineages = [[key] for key in keys if key not in predecessors.values()]
-    for lineage in lineages:
-        while lineage[-1] in predecessors:
-            lineage.append(predecessors[lineage[-1]])
-    return lineages
 
 
 def _endowment(market: gb.Market, lineage: list[gb.PeerId]) -> gb.Funds:

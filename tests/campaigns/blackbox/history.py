@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from decimal import Decimal
 from typing import Literal, NamedTuple
 
@@ -45,7 +46,8 @@ class Attempt:
 class Intent:
     """A command that a trader wants executed exactly once.
 
-    Without a ``client_id``, it is a limit order that is identified by a unique expiry.
+    Without a ``client_id``, it is a limit order that is identified by a unique expiry, or by its
+    time if a close has capped that.
     """
 
     author: gb.PeerId
@@ -53,6 +55,7 @@ class Intent:
     client_id: int | None
     revision_count: int
     """The number of market revisions at the trader's peer when the command was created."""
+    created_s: float = field(default_factory=trio.current_time)
     attempts: list[Attempt] = field(default_factory=list)
     denied_s: list[float] = field(default_factory=list)
     """The times at which ``receipts`` reported the command as not submitted."""
@@ -70,12 +73,42 @@ class CancelAll:
     seal: int
 
 
-class Close(NamedTuple):
-    """What a peer showed when ``wait_until_closed`` returned."""
+@dataclass
+class CloseWait:
+    """A call of ``wait_until_closed``, by the peer's latest seals."""
 
-    market: gb.Market
-    seal: int
-    cursor: int
+    symbol: str
+    first_seal: int
+    waiting_at: int | None = None
+    """A seal after which the call still waited."""
+    last_seal: int | None = None
+    """None until the call returns."""
+    cursor: int = 0
+
+
+class Terms(NamedTuple):
+    """What the listings of a round change."""
+
+    funds: Mapping[gb.PeerId | None, gb.Funds] | None
+    closes: datetime | None
+
+    @staticmethod
+    def of(market: gb.Market) -> Terms:
+        return Terms(market.funds and dict(market.funds), market.closes)
+
+
+class Bill(NamedTuple):
+    """A result of ``Peer.bill``."""
+
+    caller: gb.PeerId
+    member: gb.PeerId
+    start: int
+    position: Position
+    began_s: float
+    seals: range
+    """The seals that were the peer's latest during the call."""
+    floor: int
+    """A seal that was final before the peer started, if the peer had to learn of it."""
 
 
 @dataclass
@@ -163,7 +196,14 @@ class History:
     started_s: float | None = None
     intents: list[Intent] = field(default_factory=list)
     cancels: list[CancelAll] = field(default_factory=list)
-    closes: list[Close] = field(default_factory=list)
+    closes: list[CloseWait] = field(default_factory=list)
+    terms: list[Terms] = field(default_factory=list)
+    """The terms that the host of the rounds has listed, in order."""
+    policies: list[str] = field(default_factory=list)
+    """The self-trade policies that it has proposed."""
+    starts: list[int] = field(default_factory=lambda: [0])
+    """The numbers of the first trades after closes, as the programs have read them."""
+    bills: list[Bill] = field(default_factory=list)
     deliveries: dict[tuple[int, str], list[Delivery]] = field(default_factory=dict)
     """The deliveries by peer index and market, across restarts."""
     polls: list[Poll] = field(default_factory=list)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection
 from datetime import datetime
+from itertools import pairwise
 from typing import NamedTuple
 
 from campaigns.blackbox.tap import Tap
@@ -39,6 +40,10 @@ class Logged(NamedTuple):
     client_id: int
     entry: Entry
 
+    @property
+    def signed_ms(self) -> int:
+        return self.entry.hlc >> 16
+
 
 class AfterSeal(NamedTuple):
     log_lengths: dict[gb.PeerId, int]
@@ -50,6 +55,10 @@ class AfterSeal(NamedTuple):
     """For each replacement key, the old key that it replaced."""
     available: dict[str, dict[gb.PeerId, Amounts]]
     """Available funds by market and key. Only filled in for sampled seals."""
+    revision_count: int
+
+    def market(self, symbol: str) -> gb.Market:
+        return next(market for market in self.markets if market.symbol == symbol)
 
 
 class Reference:
@@ -103,9 +112,8 @@ class Reference:
             if naive.market.funds and len(self.seals) in self._sampled
         }
         predecessors = {new: old for old, new in successors.items()}
-        self.seals.append(
-            AfterSeal(dict(log_lengths), listed, counts, books, time_ms, predecessors, available)
-        )
+        state = dict(log_lengths), listed, counts, books, time_ms, predecessors, available
+        self.seals.append(AfterSeal(*state, sum(naive.revision_count for naive in markets)))
 
     def seal_covering(self, entry: Entry) -> int:
         """Return the number of the seal that made this entry final."""
@@ -114,6 +122,45 @@ class Reference:
             for number, state in enumerate(self.seals)
             if state.log_lengths.get(entry.author, 0) > entry.seq
         )
+
+    def seal_revising(self, revision: int) -> int:
+        """Return the number of the seal after which this market revision took effect."""
+        return next(n for n, state in enumerate(self.seals) if state.revision_count > revision)
+
+    def beginnings(self, symbol: str) -> list[int]:
+        """Return the seals after which a market got funds, while it had none: those of rounds."""
+        own = [(n, market) for n, market in enumerate(self.revisions) if market.symbol == symbol]
+        return [
+            self.seal_revising(number)
+            for (_, old), (number, new) in pairwise(own)
+            if new.funds and not old.funds
+        ]
+
+    def beginning(self, symbol: str, seal: int = -1) -> int:
+        """Return the seal after which the round of this seal began; 0 without rounds."""
+        seal = range(len(self.seals))[seal]
+        return max([first for first in self.beginnings(symbol) if first <= seal], default=0)
+
+    def retired_before(self, symbol: str, seal: int = -1) -> set[gb.PeerId]:
+        """Return the keys that were replaced before the round of this seal. They pass no funds on
+        in it, and cannot use those that ``available`` shows for them.
+        """
+        return set(self.seals[max(0, self.beginning(symbol, seal) - 1)].predecessors.values())
+
+    def start_of(self, symbol: str, seal: int) -> int:
+        """Return the number of a market's first trade after a seal."""
+        return len(self.trades(symbol, until=self.seals[seal].command_counts[symbol]))
+
+    def keys_of(self, key: gb.PeerId, seal: int = -1) -> tuple[gb.PeerId, ...]:
+        """Return a member's keys after a seal, the latest first."""
+        predecessors = self.seals[seal].predecessors
+        successors = {old: new for new, old in predecessors.items()}
+        while key in successors:
+            key = successors[key]
+        keys = [key]
+        while keys[-1] in predecessors:
+            keys.append(predecessors[keys[-1]])
+        return tuple(keys)
 
     def resting_after(self, seal: int) -> set[gb.OrderId]:
         return {row[0] for book in self.seals[seal].books.values() for row in book}
@@ -169,15 +216,26 @@ class Reference:
 
     def position(self, market: str, author: gb.PeerId, until: int | None = None) -> Position:
         """Return the author's position in a market, computed from its fills up to ``until``."""
-        fills = self.fills(market, author, until=until)
-        buys = [fill for fill in fills if fill.side == "buy"]
-        sells = [fill for fill in fills if fill.side == "sell"]
-        return Position(
-            bought=sum(fill.quantity for fill in buys),
-            sold=sum(fill.quantity for fill in sells),
-            spent=sum(fill.quantity * fill.price for fill in buys),
-            received=sum(fill.quantity * fill.price for fill in sells),
-        )
+        return _sum_of(self.fills(market, author, until=until))
+
+    def bill(
+        self, market: str, keys: Collection[gb.PeerId], start: int, seal: int | None = None
+    ) -> Position:
+        """Return the sum of these keys' fills, from trade ``start`` up to a seal."""
+        until = None if seal is None else self.seals[seal].command_counts[market]
+        fills = [fill for trade in self.trades(market, until=until)[start:] for fill in trade.fills]
+        return _sum_of([fill for fill in fills if fill.order_id.author in keys])
+
+
+def _sum_of(fills: list[gb.Fill]) -> Position:
+    buys = [fill for fill in fills if fill.side == "buy"]
+    sells = [fill for fill in fills if fill.side == "sell"]
+    return Position(
+        bought=sum(fill.quantity for fill in buys),
+        sold=sum(fill.quantity for fill in sells),
+        spent=sum(fill.quantity * fill.price for fill in buys),
+        received=sum(fill.quantity * fill.price for fill in sells),
+    )
 
 
 def _entries_up_to(tap: Tap, head_ids: list[bytes]) -> list[Entry]:

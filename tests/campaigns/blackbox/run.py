@@ -14,18 +14,22 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
+from random import Random
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 from unittest.mock import patch
 
 import trio
+from campaigns.blackbox.bills import biller
 from campaigns.blackbox.checks import Checker
-from campaigns.blackbox.endings import Endings, watch_closes
+from campaigns.blackbox.closes import watch_closes
+from campaigns.blackbox.endings import Endings
 from campaigns.blackbox.governance import Governance, GoverningPlayer, check_clocks, governances
 from campaigns.blackbox.guests import GuestCluster
 from campaigns.blackbox.history import History
 from campaigns.blackbox.readers import Recorder, ledger_reader, subscribers
 from campaigns.blackbox.reference import Reference
+from campaigns.blackbox.rounds import SYMBOL, Rounds, RoundsPlayer, draw_rounds
 from campaigns.blackbox.settlement import grant_funds, treasurer, wait_for_grants
 from campaigns.blackbox.tap import Tap
 from campaigns.blackbox.terms import lower_funds, with_changes, with_terms
@@ -62,6 +66,18 @@ NAT_NETWORKS = (
 
 GUEST_NETWORKS = ((2, 1, None), (3, 1, None), (3, 1, [0]), (4, 1, None), (4, 1, [0]))
 """A sole witness and her guests, who are often behind NAT."""
+
+ROUND_NETWORKS = (
+    (4, 2, None),
+    (4, 4, None),
+    (6, 4, None),
+    (3, 1, None),
+    (5, 3, None),
+    (4, 2, [0]),
+    (5, 4, [4]),
+    (1, 1, None),
+)
+"""Networks that play rounds. Most have a trader who is no witness, and so may lose a key."""
 
 GOVERNED_NETWORKS = (
     (4, 4, None),
@@ -109,6 +125,7 @@ class Case(NamedTuple):
     trading_begins_s: float = 0
     has_guests: bool = False
     """Whether the genesis lists only the first peer, who admits the others."""
+    rounds: Rounds | None = None
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -129,13 +146,15 @@ def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case
 
 
 @st.composite
-def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False, has_guests=False) -> Case:
+def cases(
+    draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False, has_guests=False, networks=()
+) -> Case:
     """Draw a network and a fault schedule.
 
     The schedule uses either all of ``faults`` or a small subset, often with listings added, so that
     rare faults coincide. With ``behind_nat``, only one or two peers are ever dialable.
     """
-    networks = NAT_NETWORKS if behind_nat else [(*sizes, None) for sizes in NETWORKS]
+    networks = networks or (NAT_NETWORKS if behind_nat else [(*size, None) for size in NETWORKS])
     peers, witnesses, dialable = draw(st.sampled_from(GUEST_NETWORKS if has_guests else networks))
     few = st.lists(st.sampled_from(faults), min_size=min(2, len(faults)), max_size=4, unique=True)
     kinds = draw(st.just(faults) | few)
@@ -156,6 +175,12 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False, has_guests=F
     )
     case = _draw_case(draw, schedule)
     return case._replace(has_guests=True, is_open=False) if has_guests else case
+
+
+def with_rounds(case: Case) -> Case:
+    """Add rounds to a case with witnesses. Default funds need a list of members."""
+    random = Random(repr(case))  # Hypothesis would favour the same few plans
+    return case._replace(rounds=draw_rounds(random, case.schedule), is_open=False)
 
 
 @st.composite
@@ -231,15 +256,28 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 
 
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
-    """Check ``size`` cases, of which a third have one witness and her guests.
+    """Check ``size`` cases, of which a third have one witness and her guests, and half play rounds.
     ``check_case(Case(...))`` reproduces one that fails.
     """
-    faults, guest_count = testing.FAULT_KINDS, size // 3
-    check = partial(check_cases, draw_seed=seed, shrinks=bool(shrink))
+    faults, round_count = testing.FAULT_KINDS, size // 2
     usual = st.one_of(cases(faults), cases(faults), idle_cases(faults))
-    counts = check(usual, draws=size - guest_count)
-    if guest_count:
-        counts += check(cases(faults, has_guests=True), draws=guest_count)
+    guests = cases(faults, has_guests=True)
+    return _check_shares(usual, guests, size - round_count, seed, shrink) + play_rounds(
+        seed, size=round_count, shrink=shrink
+    )
+
+
+def play_rounds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    faults = testing.FAULT_KINDS
+    usual, guests = cases(faults, networks=ROUND_NETWORKS), cases(faults, has_guests=True)
+    return _check_shares(usual.map(with_rounds), guests.map(with_rounds), size, seed, shrink)
+
+
+def _check_shares(usual, guests, size: int, seed: int, shrink: int) -> Counter[str]:
+    counts: Counter[str] = Counter()
+    for drawn, draws in ((usual, size - size // 3), (guests, size // 3)):
+        if draws:
+            counts += check_cases(drawn, draws=draws, draw_seed=seed, shrinks=bool(shrink))
     return counts
 
 
@@ -252,13 +290,13 @@ def check_cases(
 ) -> Counter[str]:
     """Draw ``draws`` cases, check each distinct schedule once, and return the summed counts."""
     counts: Counter[str] = Counter()
-    passed: set[tuple[testing.Schedule, Governance | None]] = set()
+    passed: set[tuple[testing.Schedule, Governance | None, Rounds | None]] = set()
 
     @seed(draw_seed)
     @settings(SETTINGS, max_examples=draws, phases=[Phase.generate, Phase.shrink][: 1 + shrinks])
     @given(case=strategy)
     def check(case: Case) -> None:
-        plan = case.schedule, case.governance
+        plan = case.schedule, case.governance, case.rounds
         if plan not in passed:  # Hypothesis often varies only the seed
             counts.update(check_case(case))
             passed.add(plan)
@@ -289,7 +327,6 @@ def check_case(case: Case) -> Counter[str]:
     history = _empty_history(schedule)
     indices = range(max(1, schedule.peers - 1))
     counts = Counter(type(fault).__name__ for fault in schedule.faults)
-    programs = {index: partial(_program, case, history, counts, index) for index in indices}
     counts["wipes"] = sum(getattr(fault, "store", "") == "lost" for fault in schedule.faults)
 
     listings = [
@@ -299,10 +336,10 @@ def check_case(case: Case) -> Counter[str]:
     async def check(peers: list[gb.Peer]) -> None:
         await wait_for_grants(history, tap, peers)
         endings.check()
-        checker = Checker(history, tap, peers)
+        checker = Checker(history, tap, peers, counts)
         if case.governance:
             check_clocks(case.governance, peers, counts)
-        await checker.check_all(None if case.governance else listings)
+        await checker.check_all(None if case.governance or case.rounds else listings)
         counts.update(_counts(history, checker.reference))
         counts["tunnels"] = sum(peer.statistics().relayed_tunnels for peer in peers)
 
@@ -317,10 +354,12 @@ def check_case(case: Case) -> Counter[str]:
         paths = (Path(folder, f"{number}.db") for number in count())
         is_on_disk = case.store == "sqlite"
         tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
-        history.keys = tap.owners
+        history.keys, history.running = tap.owners, tap.running
+        program = partial(_program, case, history, tap, counts)
+        programs = {index: partial(program, index) for index in indices}
         config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
         with (
-            _governed(case.governance, history, tap, counts),
+            _governed(case, history, tap, counts),
             checking_wakings(schedule, tap, counts),
         ):
             testing.run_programs(
@@ -336,14 +375,15 @@ def check_case(case: Case) -> Counter[str]:
 
 
 @contextmanager
-def _governed(plan: Governance | None, history: History, tap: Tap, counts: Counter[str]):
-    """Make ``run_programs`` also play the plan, if there is one."""
+def _governed(case: Case, history: History, tap: Tap, counts: Counter[str]):
+    """Make ``run_programs`` also play the case's governance or rounds, if it has any."""
     with ExitStack() as stack:
-        if plan is not None:
-            player = partial(GoverningPlayer, plan, history, tap, counts)
+        if plan := case.governance or case.rounds:
+            player_type = GoverningPlayer if case.governance else RoundsPlayer
+            player = partial(player_type, plan, history, tap, counts)
             stack.enter_context(patch("gossipbook.testing.runner.Player", player))
-            if plan.levels[0] == 1:
-                stack.enter_context(starting_at_level_1())
+        if case.governance and case.governance.levels[0] == 1:
+            stack.enter_context(starting_at_level_1())
         yield
 
 
@@ -362,7 +402,7 @@ def _empty_history(schedule: testing.Schedule) -> History:
 
 
 async def _program(
-    case: Case, history: History, counts: Counter[str], index: int, peer: gb.Peer
+    case: Case, history: History, tap: Tap, counts: Counter[str], index: int, peer: gb.Peer
 ) -> None:
     history.running[peer.peer_id] = peer
     subscribes = index != 1
@@ -374,6 +414,9 @@ async def _program(
             nursery.start_soon(treasurer, peer, history, index)
             for market in case.markets:
                 nursery.start_soon(watch_closes, peer, history, market.symbol)
+        if case.rounds:
+            nursery.start_soon(biller, peer, history, tap)
+            nursery.start_soon(Trader(peer, history).trade_while_open, SYMBOL)
         nursery.start_soon(lower_funds, peer, history, case.lowerings_s)
         nursery.start_soon(grant_funds, peer, history, case.grants_s)
         if (wait_s := case.trading_begins_s - history.elapsed_s()) > 0:
@@ -392,7 +435,6 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         "refusals": sum(attempt.outcome == "not placed" for attempt in attempts),
         "unknown outcomes": sum(attempt.outcome == "unknown" for attempt in attempts),
         "cancel_orders": len(history.cancels),
-        "closes": len(history.closes),
         "gaps": sum(delivery.gap is not None for delivery in deliveries),
         "trades in gaps": sum(len(delivery.recovered) for delivery in deliveries),
         "ledger pages": len(history.pages),
@@ -437,7 +479,7 @@ def _revision_counts(revisions: tuple[gb.Market, ...]) -> Counter[str]:
         counts["finer units"] += new.without_terms() != old.without_terms()
         counts["changes of hours"] += (new.opens, new.closes) != (old.opens, old.closes)
         counts["changes of the cap"] += new.max_open_orders != old.max_open_orders
-        if new.funds != old.funds:
+        if old.funds and new.funds and new.funds != old.funds:
             is_lower = any(new.funds[key] < row for key, row in old.funds.items())
             counts["lowered funds" if is_lower else "raised funds"] += 1
     return counts

@@ -157,7 +157,7 @@ class SettlementChecker:
             self._history.checked_grants += 1
 
     async def _check_members(self, peer: gb.Peer) -> None:
-        expected = {key: self._keys_of(key) for key in self._history.keys}
+        expected = {key: self._reference.keys_of(key) for key in self._history.keys}
         market = self._reference.genesis.markets[0].symbol
         rule = "every peer knows which keys belong together"
         with trio.move_on_after(ROSTER_S):
@@ -169,7 +169,7 @@ class SettlementChecker:
         require(not unresolved, rule, f"{peer!r} knows nothing about {unresolved}")
 
     def _check_books(self, whose: str, market: str, member: gb.PeerId | None, books: Books) -> None:
-        keys = set(self._history.keys if member is None else self._keys_of(member))
+        keys = set(self._history.keys if member is None else self._reference.keys_of(member))
         expected = [
             (number, trade)
             for number, trade in enumerate(self._reference.trades(market))
@@ -187,20 +187,9 @@ class SettlementChecker:
         rows = net_rows(market, await peer.ledger(market), {}, peer.keys_of)
         shown = {row.member_key: (Decimal(row.quantity), Decimal(row.cash)) for row in rows}
         expected = {}
-        for keys in {self._keys_of(key) for key in self._reference.commands}:
+        for keys in {self._reference.keys_of(key) for key in self._reference.commands}:
             positions = [self._reference.position(market, key) for key in keys]
             if any(position.bought or position.sold for position in positions):
                 quantity = sum(position.quantity for position in positions)
                 expected[keys[0].hex()] = quantity, sum(position.cash for position in positions)
         require(shown == expected, "a member's net covers all its keys", f"{shown}, not {expected}")
-
-    def _keys_of(self, key: gb.PeerId) -> tuple[gb.PeerId, ...]:
-        """Return a member's keys according to the replay, the latest first."""
-        predecessors = self._reference.predecessors
-        successors = {old: new for new, old in predecessors.items()}
-        while key in successors:
-            key = successors[key]
-        keys = [key]
-        while keys[-1] in predecessors:
-            keys.append(predecessors[keys[-1]])
-        return tuple(keys)

@@ -21,6 +21,9 @@ class Tap:
         self.seals: dict[bytes, Seal] = {}
         self.signed_s: dict[bytes, float] = {}
         self.owners: list[gb.PeerId] = []
+        self.running: dict[gb.PeerId, gb.Peer] = {}
+        self.revision_counts: dict[bytes, int] = {}
+        """By entry, the market revisions of a ``running`` author when it began to store it."""
         self._new_store = new_store
         self._stores: list[_TappedStore] = []
 
@@ -61,11 +64,18 @@ class _TappedStore:
             write = opened.write
 
             async def write_and_record(transaction) -> None:
+                self._count_revisions(transaction)
                 await write(transaction)
                 self._record(transaction)
 
             opened.write = write_and_record
             yield opened
+
+    def _count_revisions(self, transaction) -> None:
+        peer = self._tap.running.get(self.owner)
+        for entry in transaction.entries:
+            if peer is not None and entry.author == self.owner:
+                self._tap.revision_counts.setdefault(entry.id, len(peer.genesis.revisions))
 
     def _record(self, transaction) -> None:
         now_s = trio.current_time()

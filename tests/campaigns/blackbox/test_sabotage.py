@@ -379,7 +379,7 @@ CLOSE = case_of(*CUT_OFF, End(0), peers=3, witnesses=1, markets=CLOSING)
 SABOTAGES_IN_CASES = [
     (stop_silently, STOP, "a peer that stops sends its commands, or warns"),
     (give_up_retrying, FULL_DISK, "retry=True keeps trying"),
-    (close_by_the_clock, CLOSE, "no trade follows wait_until_closed"),
+    (close_by_the_clock, CLOSE, "wait_until_closed invents no close"),
     (leave_resting_orders_in_the_old_units, LISTINGS, "books equal the replay"),
     (list_finer_units_twice, LISTINGS, "each listing takes effect once"),
     (show_the_original_markets, LISTINGS, "markets equal the replay at each seal"),

@@ -37,6 +37,15 @@ class Trader:
                 with trio.move_on_after(1, shield=True), suppress(gb.WriteUndecided):
                     await self._cancel_all()
 
+    async def trade_while_open(self, symbol: str) -> None:
+        """Submit orders that mostly cross, whenever this peer takes a market to be open."""
+        while self._history.elapsed_s() < self._history.trading_ends_s:
+            if self._peer.genesis.market(symbol).is_open(self._peer.now()):
+                side, quantity = random.choice(("buy", "sell")), random.randint(1, 3)
+                order = gb.LimitOrder(symbol, side, price=100, quantity=quantity)
+                await self._submit(self._new_intent(order))
+            await trio.sleep(0.4)
+
     async def _trade(self) -> None:
         await self._recover()
         actions = {
