@@ -56,6 +56,7 @@ class Billing:
             raise UsageError(f"invalid member={member!r:.80}: give a member's peer_id or name")
         peer._require_witnesses()
         await trio.lowlevel.checkpoint()
+        self._driver.apply_pending(with_tail=False)  # which notices a sleep
 
         def is_settled() -> bool:
             return peer.peer_id in self._keys_if_known(member) and self._is_own_bill_settled(symbol)

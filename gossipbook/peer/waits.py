@@ -104,7 +104,7 @@ async def instructions_for(
         return True
 
     with trio.move_on_after(inf if retry else _catch_up_s(driver)):
-        await driver.waits.until(is_decided, on=Change.FINALITY)
+        await driver.waits.until(is_decided)
     try:
         return to_instructions(command, protocol.replica.genesis, protocol.own_id)
     except (UnknownMarket, InvalidCommand) as error:
@@ -163,6 +163,7 @@ async def until_own_listings_are_known(driver: Driver) -> None:
 
 
 async def until_caught_up(driver: Driver) -> None:
+    driver.apply_pending(with_tail=False)  # which notices a sleep
     await driver.waits.until(lambda: driver.protocol.caught_up, on=Change.FINALITY)
 
 
@@ -265,17 +266,8 @@ async def until_meshed(driver: Driver) -> None:
 
 
 async def until_closed(driver: Driver, market: str) -> None:
-    """Wait until the peer has the latest seal, and then for the market's next close, or for its
-    present one. Raises UnknownMarket.
-    """
-
-    def is_current() -> bool:
-        _final_replica(driver)
-        return not may_lack_seals(driver)
-
-    await driver.waits.until(is_current, on=Change.FINALITY)
-    protocol = driver.protocol
-    watch = CloseWatch(protocol.replica, protocol.genesis.market(market).symbol)
+    """Wait for the market's present close, or for its next one. Raises UnknownMarket."""
+    protocol, watch = driver.protocol, await _watch_once_current(driver, market)
     attempted_s = -inf
 
     def has_closed() -> bool:
@@ -283,9 +275,9 @@ async def until_closed(driver: Driver, market: str) -> None:
         return watch.has_closed()
 
     def seal_due_in_s() -> float:
-        if watch.closes_ms <= protocol.replica.sealed.not_before_ms:
+        if watch.awaited_ms <= protocol.replica.sealed.not_before_ms:
             return inf  # there is no close, or a seal has passed it
-        overdue_s = (watch.closes_ms + CLOSING_SEAL_MS - driver.local_ms()) / 1_000
+        overdue_s = (watch.awaited_ms + CLOSING_SEAL_MS - driver.local_ms()) / 1_000
         return max(overdue_s, attempted_s + CLOSING_RETRY_S - trio.current_time())
 
     while True:
@@ -298,6 +290,27 @@ async def until_closed(driver: Driver, market: str) -> None:
             return
         attempted_s = trio.current_time()
         await _cause_seal(driver)
+
+
+async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
+    """Wait until the peer has the latest seal, and return a watch that began with this call. If
+    this witness has just approved a listing, it begins after that listing.
+    """
+    protocol = driver.protocol
+    driver.apply_pending(with_tail=False)  # which notices a sleep
+    watch, called_ms = CloseWatch(protocol.replica, market), driver.local_ms()
+    has_own_listing = bool(protocol.own_approvals.unsealed_listings())
+
+    def is_current() -> bool:
+        _final_replica(driver)
+        return not may_lack_seals(driver)
+
+    await driver.waits.until(is_current)
+    protocol.genesis.market(market)  # raises UnknownMarket
+    if has_own_listing:
+        return CloseWatch(protocol.replica, market)
+    watch.skip_ends_before(called_ms)
+    return watch
 
 
 async def _cause_seal(driver: Driver) -> None:

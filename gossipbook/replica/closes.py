@@ -4,14 +4,24 @@ A market's hours change with its revisions, so a close can come and go between t
 close of a revision counts in one of two cases::
 
     it is the latest revision     every later seal dates its entries after that close
-    another has replaced it       that close had passed, and the other revision has moved it
+    another has moved it          it had passed by then, and no late order can still trade with the
+                                  orders of its round
 
-A halt is a close that has always passed. Checkpoints do not record when a revision took effect. So
-after a state sync, only the closes count that had passed at the last look.
+A halt is a close that has always passed; its round ends with its seal. Checkpoints do not record
+when a revision took effect. So after a state sync, only the closes count that had passed at the
+last look.
 """
 
-from gossipbook.genesis import Market
+from typing import NamedTuple
+
 from gossipbook.replica.replica import Replica
+
+
+class _End(NamedTuple):
+    """The end of a round. The two bounds differ only if a state sync has hidden a halt's time."""
+
+    earliest_ms: int
+    latest_ms: int
 
 
 class CloseWatch:
@@ -22,25 +32,52 @@ class CloseWatch:
         self._symbol = symbol
         self._next_revision = len(replica.genesis.revisions)
         self._sealed_ms = replica.sealed.time_ms  # at the last look
-        self._has_closed = False
-        self.closes_ms = 0
-        """The close of the latest revision at the last look; 0 if there is none."""
+        self._opens_ms = self._closes_ms = 0
         if replica.genesis.lists(symbol):
-            self.closes_ms = replica.genesis.market(symbol).closes_ms
+            market = replica.genesis.market(symbol)
+            self._opens_ms, self._closes_ms = market.opens_ms, market.closes_ms
+        self._end = _End(self._closes_ms, self._closes_ms)  # of the latest revision's round
+        self._past_ends: list[_End] = []
 
     def has_closed(self) -> bool:
         """Return whether a round has ended, and all of its trades are final and applied."""
-        replica, sealed = self._replica, self._replica.sealed
-        if replica.has_work_before_tail:
+        if self._replica.has_work_before_tail:
             return False
-        revisions = replica.genesis.revisions
-        for number in range(self._next_revision, len(revisions)):
-            if revisions[number].symbol == self._symbol:
-                self._follow(revisions[number], sealed.revised_ms.get(number, self._sealed_ms))
-        self._next_revision, self._sealed_ms = len(revisions), sealed.time_ms
-        return self._has_closed or 0 < self.closes_ms <= sealed.not_before_ms
+        self._follow_revisions()
+        # A late order is matched at its own time, but not before this one.
+        earliest_ms = self._replica.sealed.not_before_ms
+        if 0 < self._closes_ms <= earliest_ms:
+            return True
+        return any(end.latest_ms <= max(earliest_ms, self._opens_ms) for end in self._past_ends)
 
-    def _follow(self, revision: Market, revised_ms: int) -> None:
-        if revision.closes_ms != self.closes_ms and 0 < self.closes_ms <= revised_ms:
-            self._has_closed = True
-        self.closes_ms = revision.closes_ms
+    @property
+    def awaited_ms(self) -> int:
+        """The time that the seals must pass, as of the last look; 0 if no close is known."""
+        return self._past_ends[0].latest_ms if self._past_ends else self._closes_ms
+
+    def skip_ends_before(self, time_ms: int) -> None:
+        """Disregard the rounds that may have ended before this time, and were reopened."""
+        self._follow_revisions()
+        self._past_ends = [end for end in self._past_ends if end.earliest_ms >= time_ms]
+
+    def _follow_revisions(self) -> None:
+        revisions, sealed = self._replica.genesis.revisions, self._replica.sealed
+        for number in range(self._next_revision, len(revisions)):
+            revision = revisions[number]
+            if revision.symbol != self._symbol:
+                continue
+            self._opens_ms = revision.opens_ms
+            if revision.closes_ms != self._closes_ms:
+                self._move_close(
+                    revision.closes_ms,
+                    earliest_ms=sealed.revised_ms.get(number, self._sealed_ms),
+                    latest_ms=sealed.revised_ms.get(number, sealed.time_ms),
+                )
+        self._next_revision, self._sealed_ms = len(revisions), sealed.time_ms
+
+    def _move_close(self, closes_ms: int, *, earliest_ms: int, latest_ms: int) -> None:
+        """Follow a revision that has moved the close, at some time between these two."""
+        if 0 < self._closes_ms <= earliest_ms:
+            self._past_ends.append(self._end)
+        self._closes_ms = closes_ms
+        self._end = _End(max(closes_ms, earliest_ms), max(closes_ms, latest_ms))

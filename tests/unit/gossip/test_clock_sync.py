@@ -262,6 +262,32 @@ def test_only_guest_cannot_deny_that_a_sole_witness_has_slept(monkeypatch):
     assert lag_of_next_entry_s(cluster, 0) <= 0
 
 
+def test_sole_witness_outwaits_a_longer_jump_that_her_only_guest_contradicts():
+    cluster = synchronized([0, 0], witnesses=1)
+    cluster.peers[0].clock_offset_us = HOURS * 10**6
+    pending = cluster.submit_nowait(0, limit())
+    cluster.run_for(4.4)
+    assert not pending.done
+    cluster.peers[0].clock_offset_us = 0
+    cluster.run_for(0.5)
+    assert pending.done and pending.error is None
+    assert lag_of_next_entry_s(cluster, 0) == pytest.approx(0, abs=0.01)
+
+
+@pytest.mark.parametrize("slept_s", [3, 60])
+def test_peer_is_not_caught_up_after_a_sleep_until_it_has_what_it_missed(slept_s):
+    cluster = synchronized([0] * 2, witnesses=1)
+    host, guest = cluster.peers
+    cluster.sleep(1)
+    host.place(limit())
+    cluster.run_for(slept_s)
+    cluster.wake(1)
+    cluster.settle(1)
+    assert not guest.caught_up
+    cluster.run_for(5)
+    assert guest.caught_up and guest.root == host.root
+
+
 def test_two_guests_refute_a_jump_of_a_sole_witness():
     cluster = synchronized([0] * 3, witnesses=1)
     cluster.peers[0].clock_offset_us = HOURS * 10**6

@@ -207,3 +207,72 @@ async def test_order_waits_for_the_listing_that_its_witness_has_approved(tick_si
         assert 10 <= trio.current_time() - began_s < 11
         await bob.approve(gb.ListMarket(market))
         assert (await ann.submit(order)).order_id.market == market.symbol
+
+
+async def test_quick_reopening_does_not_end_the_wait_before_late_orders_have_traded():
+    async with cluster_of() as cluster:
+        host, buyer, seller = cluster.peers
+        await trio.sleep_until(3)
+        await buyer.place(limit("buy"))
+        await trio.sleep_until(4.3)
+        cluster.partition([2])
+        await seller.submit(limit("sell"))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(buyer.wait_until_closed, "ONE")
+            await trio.sleep_until(5.1)
+            await host.approve(gb.ListMarket(gb.Market("ONE", closes=at(60))), wait=True)
+            await trio.sleep_until(5.5)
+            cluster.heal()
+        assert len(await buyer.ledger("ONE")) == 1
+        assert 7 < trio.current_time() < 8.2
+
+
+@pytest.mark.parametrize(("called_s", "has_returned"), [(3, True), (9, False)])
+async def test_close_during_the_catch_up_counts_if_it_follows_the_call(called_s, has_returned):
+    async with cluster_of(2) as cluster, trio.open_nursery() as nursery:
+        await trio.sleep_until(2)
+        await cluster.leave(1)
+        cluster.partition([1])
+        bot = await cluster.restart(1)
+
+        async def wait():
+            await trio.sleep_until(called_s)
+            await bot.wait_until_closed("ONE")
+
+        nursery.start_soon(wait)
+        await trio.sleep_until(8)
+        await relist(cluster, closes=at(100))
+        await trio.sleep_until(10)
+        cluster.heal()
+        await trio.sleep(15)
+        assert bot.caught_up and (not nursery.child_tasks) == has_returned
+        nursery.cancel_scope.cancel()
+
+
+async def test_wait_outlasts_an_own_listing_whose_write_fails():
+    async with cluster_of(1, store_delay=(0.1, 0.1)) as cluster, trio.open_nursery() as nursery:
+        (host,) = cluster.peers
+        await trio.sleep_until(2)
+
+        async def fail_to_list():
+            cluster.set_store_failing(0, True)
+            with pytest.raises(gb.WriteRolledBack):
+                await host.approve(gb.ListMarket(gb.Market("JAM")))
+            cluster.set_store_failing(0, False)
+
+        nursery.start_soon(fail_to_list)
+        await trio.testing.wait_all_tasks_blocked()
+        with trio.fail_after(10):
+            await host.wait_until_closed("ONE")
+
+
+async def test_bill_after_a_sleep_has_the_trades_of_that_time():
+    async with cluster_of(2) as cluster:
+        host, guest = cluster.peers
+        await trio.sleep_until(2.5)
+        await guest.place(limit("buy"))
+        cluster.sleep(1)
+        await host.place(limit("sell"))
+        await trio.sleep(60)
+        cluster.wake(1)
+        assert (await guest.bill("ONE")).quantity == 1
