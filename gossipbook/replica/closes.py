@@ -14,6 +14,7 @@ last look.
 
 from typing import NamedTuple
 
+from gossipbook.genesis import HALTED, ms_at
 from gossipbook.replica.replica import Replica
 
 
@@ -77,7 +78,7 @@ class CloseWatch:
 
     def _move_close(self, closes_ms: int, *, earliest_ms: int, latest_ms: int) -> None:
         """Follow a revision that has moved the close, at some time between these two."""
-        if 0 < self._closes_ms <= earliest_ms:
+        if 0 < self._closes_ms <= max(earliest_ms, ms_at(HALTED)):  # even before the first seal
             self._past_ends.append(self._end)
         self._closes_ms = closes_ms
         self._end = _End(max(closes_ms, earliest_ms), max(closes_ms, latest_ms))
