@@ -263,6 +263,7 @@ class Checker:
                     command.command_id
                     for command in signed
                     if command.command_id in resting
+                    and command.client_id <= call.last_client_id
                     and call.market in (None, command.command_id.market)
                     and self._must_know(command, call.ended_s)
                 ]

@@ -71,6 +71,8 @@ class CancelAll:
     market: str | None
     ended_s: float
     seal: int
+    last_client_id: int
+    """Orders with higher ids were created after the call had begun."""
 
 
 @dataclass

@@ -154,10 +154,11 @@ class Trader:
 
     async def _cancel_all(self) -> None:
         market = random.choice((None, self._market().symbol, self._market().symbol))
+        last_id = len(self._history.intents)
         with suppress(*NOT_PLACED):
             await self._peer.cancel_orders(market)
             seal = self._peer.finality.seal if self._peer.finality else 0
-            call = CancelAll(self._peer.peer_id, market, trio.current_time(), seal)
+            call = CancelAll(self._peer.peer_id, market, trio.current_time(), seal, last_id)
             self._history.cancels.append(call)
 
     async def _cancel_during_a_write(self) -> None:
