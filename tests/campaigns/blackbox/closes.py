@@ -4,6 +4,7 @@ follows it.
 
 from collections import Counter
 from itertools import takewhile
+from math import inf
 
 import trio
 from campaigns.blackbox.history import CloseWait, History, require
@@ -29,6 +30,7 @@ async def watch_closes(peer: gb.Peer, history: History, symbol: str) -> None:
 
 
 async def _wait_and_record(peer: gb.Peer, history: History, symbol: str) -> None:
+    peer.now()  # which notices a sleep
     history.closes.append(wait := CloseWait(symbol, peer.finality.seal))
     async with trio.open_nursery() as nursery:
         if peer.caught_up and not peer.listings:  # or the call may begin after a close
@@ -44,30 +46,36 @@ async def _note_seals(peer: gb.Peer, wait: CloseWait) -> None:
         seal = peer.finality.seal
         await trio.sleep(POLL_S)
         await trio.sleep(0.001)  # after a machine's sleep, the call runs first
-        wait.waiting_at = seal
+        wait.waiting_at.append(seal)
 
 
 def check_closes(history: History, reference: Reference, counts: Counter[str]) -> None:
     for wait in history.closes:
-        if wait.waiting_at is not None:
-            states = reference.seals[wait.first_seal : wait.waiting_at + 1]
-            _check_none_missed(wait, states)
+        if wait.waiting_at:
+            _check_none_missed(wait, reference.seals)
         if wait.last_seal is not None:
             counts["closes"] += 1
             _check_return(wait, reference, counts)
 
 
-def _check_none_missed(wait: CloseWait, states: list[AfterSeal]) -> None:
-    """A state sync can hide an earlier close, but never a halt."""
-    is_halted = any(state.market(wait.symbol).closes == gb.HALTED for state in states)
-    is_closed = bool(states) and _is_closed(states[-1], wait.symbol)
-    require(not (is_halted or is_closed), "wait_until_closed misses no close", str(wait))
+def _check_none_missed(wait: CloseWait, seals: list[AfterSeal]) -> None:
+    """A state sync can hide an earlier close, and the time of a halt, but never the halt. One that
+    was reopened counts once no late order can be dated before it.
+    """
+    rule, last = "wait_until_closed misses no close", seals[: wait.waiting_at[-1] + 1][-1]
+    require(not _is_closed(last, wait.symbol), rule, str(wait))
+    for seal in wait.waiting_at:
+        states = seals[wait.first_seal : seal + 1]
+        if any(state.market(wait.symbol).closes == gb.HALTED for state in states):
+            require(states[-1].time_ms > last.time_ms - BACKDATING_MS, rule, str(wait))
 
 
 def _check_return(wait: CloseWait, reference: Reference, counts: Counter[str]) -> None:
     symbol, seal = wait.symbol, min(wait.last_seal, len(reference.seals) - 1)
     states = reference.seals[wait.first_seal : seal + 1]
-    if any(_is_replaced_late(number, symbol, reference) for number in _made_in(states)):
+    ends_ms = [_end_before(number, symbol, reference) for number in _made_in(states)]
+    opens_ms = reference.seals[seal].market(symbol).opens_ms
+    if min(ends_ms, default=inf) <= max(reference.seals[seal].time_ms - BACKDATING_MS, opens_ms):
         counts["closes in the history"] += not _is_closed(states[-1], symbol)
         return
     closes = reference.seals[seal].market(symbol).closes
@@ -84,14 +92,20 @@ def _made_in(states: list[AfterSeal]) -> range:
     return range(states[0].revision_count, states[-1].revision_count) if states else range(0)
 
 
-def _is_replaced_late(number: int, symbol: str, reference: Reference) -> bool:
-    """Return whether a revision has moved a close of this market that had passed."""
-    revisions = reference.revisions
+def _end_before(number: int, symbol: str, reference: Reference) -> float:
+    """Return when the round ended whose close this revision has moved; infinity if it had not."""
+    revisions, seals = reference.revisions, reference.seals
     if revisions[number].symbol != symbol:
-        return False
-    old = next(market for market in revisions[number - 1 :: -1] if market.symbol == symbol)
-    revised_ms = reference.seals[reference.seal_revising(number)].time_ms
-    return old.closes != revisions[number].closes and 0 < old.closes_ms <= revised_ms
+        return inf
+    earlier = [n for n in reversed(range(number)) if revisions[n].symbol == symbol]
+    closes_ms = revisions[earlier[0]].closes_ms
+    has_passed = 0 < closes_ms <= seals[reference.seal_revising(number)].time_ms
+    if not has_passed or closes_ms == revisions[number].closes_ms:
+        return inf
+    if revisions[earlier[0]].closes != gb.HALTED:
+        return closes_ms
+    *_, first = takewhile(lambda n: revisions[n].closes_ms == closes_ms, earlier)
+    return seals[reference.seal_revising(first)].time_ms
 
 
 def _is_closed(state: AfterSeal, symbol: str) -> bool:

@@ -81,8 +81,8 @@ class CloseWait:
 
     symbol: str
     first_seal: int
-    waiting_at: int | None = None
-    """A seal after which the call still waited."""
+    waiting_at: list[int] = field(default_factory=list)
+    """Seals after which the call still waited."""
     last_seal: int | None = None
     """None until the call returns."""
     cursor: int = 0

@@ -90,8 +90,14 @@ def read_only_the_latest_close(patch):
 
 
 def count_a_postponed_close(patch):
-    follow = CloseWatch._follow
-    patch(CloseWatch, "_follow", lambda self, revision, _: follow(self, revision, 1 << 46))
+    move_close = CloseWatch._move_close
+
+    def sabotaged(self, closes_ms, **bounds):
+        if self._closes_ms:
+            self._past_ends.append(self._end)
+        move_close(self, closes_ms, **bounds)
+
+    patch(CloseWatch, "_move_close", sabotaged)
 
 
 def answer_with_the_market_of_the_request(patch):
