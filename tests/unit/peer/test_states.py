@@ -40,6 +40,7 @@ receipts              ok       waits     waits        ok       ok       member  
 wait_until_caught_up  ok       waits     waits        waits    member   member   closed   closed
 wait_until_final      ok       ok        waits        ok       ok       ok       ok       ok
 wait_until_closed     ok       waits     waits        ok       ok       member   ok       ok
+bill                  ok       waits     waits        waits    member   member   closed   closed
 subscribe             ok       ok        ok           ok       ok       ok       closed   closed
 events                ok       ok        ok           ok       ok       ok       closed   closed
 join                  ok       ok        ok           ok       ok       ok       closed   closed
@@ -119,6 +120,8 @@ class World:
             assert result == [self.receipt]
         elif name == "wait_until_final":
             assert result.filled == 1
+        elif name == "bill":
+            assert result.quantity == 1
         elif name == "order":
             assert result.filled == 1 if result else self.has_lost_store
         elif name == "position":
