@@ -3,6 +3,7 @@
 from campaigns.byzantine.case import HOST, TRADER
 from campaigns.byzantine.cluster import MARKET
 from campaigns.byzantine.oracles import (
+    DENIED_SLEEP_S,
     FALSE_CLAIM_S,
     RECOVERY_S,
     WAKING_S,
@@ -56,7 +57,7 @@ class Incidents:
         scenario.pass_time(2)
         self._require_signed(cluster.submit_nowait(HOST, BID), FALSE_CLAIM_S)
         scenario.pass_time(2)
-        self._require_signed(self._submit_after_sleep(HOST), WAKING_S)
+        self._require_signed(self._submit_after_sleep(HOST), DENIED_SLEEP_S)
         scenario.pass_time(3)
         self._require_signed(cluster.submit_nowait(HOST, BID), WAKING_S)
         for index in guests:

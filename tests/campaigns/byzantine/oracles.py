@@ -40,6 +40,9 @@ threat model lets a false claim delay a signature by about 20 s.
 LEVEL_S = 90
 """The time to raise the level. A leader whose proposal has failed pauses for up to a minute."""
 
+DENIED_SLEEP_S = 5
+"""The time in which a sole witness signs after a sleep that her only link may deny."""
+
 WAKING_S = 2.5
 """The time for a sole witness to sign, whatever a guest says of the time. After a sleep, she waits
 2 s for her clock to jump back.
