@@ -97,3 +97,7 @@ def test_safety_is_judged_while_a_peer_lacks_a_listing():
 
 def test_deep_book_lengthens_the_stored_history():
     play(draw_case(544_293_443_466)).check()
+
+
+def test_false_heads_in_replies_start_no_endless_search_for_a_fork():
+    play(draw_case(1_027)).check()
