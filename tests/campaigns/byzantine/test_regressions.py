@@ -101,3 +101,7 @@ def test_deep_book_lengthens_the_stored_history():
 
 def test_false_heads_in_replies_start_no_endless_search_for_a_fork():
     play(draw_case(1_027)).check()
+
+
+def test_restarted_witness_gets_the_votes_on_its_checkpoint_from_the_first_comparison():
+    play(draw_case(951_325_044_235)).check()
