@@ -53,12 +53,14 @@ MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping
 
 def may_lack_seals(driver: Driver) -> bool:
     """Return whether the peer has yet to catch up with the seals, or awaits that of its listing."""
-    protocol, replica = driver.protocol, driver.protocol.replica
+    has_own_listing = bool(driver.protocol.own_approvals.unsealed_listings())
+    return driver.protocol.replica.has_witnesses and (has_own_listing or _is_behind(driver))
+
+
+def _is_behind(driver: Driver) -> bool:
+    protocol = driver.protocol
     is_current = protocol.caught_up or (driver.had_all_seals and not protocol.is_linked)
-    may_revise = (
-        bool(protocol.own_approvals.unsealed_listings()) or replica.sealed.checkpoint_is_due
-    )
-    return replica.has_witnesses and (may_revise or not is_current)
+    return protocol.replica.sealed.checkpoint_is_due or not is_current
 
 
 def _catch_up_s(driver: Driver) -> float:
@@ -294,16 +296,21 @@ async def until_closed(driver: Driver, market: str) -> None:
 
 async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
     """Wait until the peer has the latest seal, and return a watch that began with this call. If
-    this witness has just approved a listing, it begins after that listing.
+    this witness has just approved a listing of the market, it begins after that listing.
     """
     protocol = driver.protocol
     driver.apply_pending(with_tail=False)  # which notices a sleep
     watch, called_ms = CloseWatch(protocol.replica, market), driver.local_ms()
-    has_own_listing = bool(protocol.own_approvals.unsealed_listings())
+
+    def is_listing() -> bool:
+        unsealed = protocol.own_approvals.unsealed_listings()
+        return any(listing.market.symbol == market for listing in unsealed)
+
+    has_own_listing = is_listing()
 
     def is_current() -> bool:
         _final_replica(driver)
-        return not may_lack_seals(driver)
+        return not _is_behind(driver) and not (has_own_listing and is_listing())
 
     await driver.waits.until(is_current)
     protocol.genesis.market(market)  # raises UnknownMarket

@@ -77,6 +77,16 @@ async def test_calls_await_the_listing_that_their_peer_has_just_approved():
         assert len(host.orders("HAM")) == 1
 
 
+async def test_wait_ignores_an_unsealed_listing_of_another_market():
+    async with cluster_of() as cluster:
+        host = cluster.peers[0]
+        await host.wait_until_closed("ONE")
+        cluster.partition([0])
+        await host.approve(gb.ListMarket(gb.Market("JAM")))
+        with trio.fail_after(0.1):
+            await host.wait_until_closed("ONE")
+
+
 async def test_only_witness_does_not_wait_for_absent_guests():
     genesis = gb.Genesis("close", [gb.Market("ONE", closes=gb.HALTED)], [keypair(1).peer_id])
     opening = at_address(gb.MemoryNetwork(), 1, "host", "guest", genesis=genesis, alone=True)
