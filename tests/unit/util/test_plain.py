@@ -149,6 +149,8 @@ def simulator(call):
     call(cluster.corrupt, 1, "TEA", "book")
     call(cluster.equivocate, 1, 2)
     disturb(call, cluster)
+    call(cluster.sleep, 1)
+    call(cluster.wake, 1)
     call(cluster.is_cut, 0, 1)
     call(cluster.crash, 1)
     call(cluster.restart, 1, "lost")
@@ -168,6 +170,8 @@ async def live_cluster(call):
         call(cluster.start_soon, 0, idle, None)
         await call(cluster.wait_until_recovered, 9)
         await call(cluster.wait_until_converged, 9)
+        call(cluster.sleep, 1)
+        call(cluster.wake, 1)
         await call(cluster.crash, 1)
         await call(cluster.restart, 1, "lost")
         await call(cluster.leave, 1)
@@ -213,6 +217,7 @@ async def peers(call):
         await call(peer.withdraw_approvals, "TEA")
         await peer.approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
         await call(peer.wait_until_closed, "TEA")
+        await call(peer.bill, "TEA", 0, member=peer.peer_id.hex())
         call(peer.join, "elsewhere")
 
 
@@ -249,7 +254,7 @@ async def services(call):
 async def folders(call):
     addresses = {"listen": "127.0.0.1:0", "advertise": None}
     async with call(gb.start_market, "ann", name="ann", **addresses) as ann:
-        invitation = call(ann.invite, uses=2)
+        invitation = call(ann.invite, uses=1, name="bob")
         call.results.pop()  # it is random
         async with call(gb.join_market, invitation, "bob", listen="127.0.0.1:0", name="bob") as bob:
             call.note(sorted(bob.all_names.values()))
