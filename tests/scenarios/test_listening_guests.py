@@ -1,6 +1,7 @@
 """A founder's market whose guests all advertise addresses, of which some cannot be dialled."""
 
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -13,6 +14,7 @@ import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
 from gossipbook.gossip.tunnels import Tunnels
 from gossipbook.services.health import problems, warnings
+from gossipbook.signing.first_state import FirstState
 
 pytestmark = pytest.mark.long
 
@@ -51,7 +53,8 @@ async def promote(group, name, *voters):
 async def test_undialable_guests_delay_only_a_member_that_recovers_its_log():
     async with market_of("home1", "home2") as group:
         await admit(group, "bob")
-        assert await seconds_to_start(group, "bob") < 0.5
+        with patch("gossipbook.protocol.wiring.first_state", return_value=FirstState.JOIN):
+            assert await seconds_to_start(group, "bob") < 0.5  # as from a new member folder
         await group["bob"].place(limit("buy", 1))
         await group.tasks.close("bob")
         assert await seconds_to_start(group, "bob") >= 1
