@@ -12,6 +12,7 @@ import trio
 from click.testing import CliRunner
 from support.trio_peers import keypair
 from support.virtual_time import run_in_virtual_time, virtual_time
+from trio.testing import wait_all_tasks_blocked
 from unit.cli.desks import ALICE, BOB, CAROL, FAST_LINK, MEMBERS, Desk, desk, linked
 
 import gossipbook as gb
@@ -180,6 +181,7 @@ async def test_halting_and_reopening_work_with_staggered_approvals() -> None:
             await trio.sleep(5)
             await witness.do("reopen R1")
         assert listed(alice) == ROUND and not bob.peer.orders()
+        await wait_all_tasks_blocked()  # another task collects the notices
         assert alice.notice_texts("terms", "network") == [
             "R1 has new terms, and is halted: closes: not set -> halted",
             "R1 has new terms, and is open: closes: halted -> not set",
