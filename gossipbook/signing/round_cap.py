@@ -18,10 +18,11 @@ def capped(
     closes_ms = {
         number: genesis.market(genesis.revisions[number].symbol).closes_ms
         for number in {command.market for command in commands}
+        if number < len(genesis.revisions)
     }
     result: list[Instruction] = []
     for command in commands:
-        close_ms = closes_ms[command.market]
+        close_ms = closes_ms.get(command.market, 0)
         if isinstance(command, Cancellation) or close_ms <= signed_ms:
             result.append(command)
         elif _outlasts(command, close_ms):
