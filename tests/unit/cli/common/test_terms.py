@@ -91,7 +91,7 @@ async def test_invalid_terms_are_refused_with_remedy_and_not_signed() -> None:
     later = gb.Market("R1", funds=ROUND.funds, opens=NINE, closes=TEN)
     refusals = {
         "list R1 closes 2130-01-31T11:00": "it has no time zone; write 2030",
-        "list R1 closes 10m": "it does not begin with a date",
+        "list R1 closes 10m": "a time from now is a +",
         "list R1 closes 2130-01-31 17.30 +01:00": "17.30 could mean a fraction of an hour",
         "list R1 closes 2130-01-31 17:30 CET": "the zone name CET can stand for",
         "list R1 closes 2130-01-31T08:00Z": "would not open before it closes",
