@@ -294,3 +294,10 @@ async def test_guest_listens_unless_told_not_to_and_the_founder_does_not_miss_it
         assert ann.caught_up
     async with start() as ann:
         assert ann.caught_up
+
+
+@pytest.mark.trio
+async def test_invalid_address_is_refused_before_a_folder_is_created():
+    with pytest.raises(gb.UsageError, match="no port"):
+        await key_of(gb.join_market(NOWHERE, "bob", listen="no port"))
+    assert not Path("bob").exists()

@@ -42,3 +42,10 @@ def test_port_of_release_0_5_is_kept_but_a_corrupt_address_opens_none(tmp_path):
     folder.address.write_bytes(b"\xff")
     with pytest.raises(gb.UsageError, match="give --listen"):
         choose_address(folder, listen=None, advertise=None)
+
+
+def test_member_that_never_listened_opens_no_port_unless_that_is_the_default(tmp_path):
+    transport = choose_transport(
+        MemberFolder(tmp_path), listen=None, advertise=None, default=Default.NOWHERE
+    )
+    assert type(transport) is gb.TlsTransport and transport.listen is None

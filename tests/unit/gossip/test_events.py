@@ -23,3 +23,10 @@ def test_stall_counts_linked_witnesses_only_if_more_links_would_help(
     away = WitnessStatus(PeerId(b"b" * 32), "away", absence=absence)
     stall = FinalityStalled(present, needed, (voting, away), cause)
     assert stall.cause_in_words.startswith(beginning)
+
+
+@pytest.mark.parametrize(("cause", "advice"), [("offline", "Start the witnesses"), ("faults", "")])
+def test_lost_votes_hide_no_other_remedy(cause, advice):
+    witnesses = (WitnessStatus(bytes(32)), WitnessStatus(bytes([1] * 32), "lost votes"))
+    remedy = FinalityStalled(present=1, needed=2, witnesses=witnesses, cause=cause).remedy
+    assert remedy.startswith(advice or "Start the other members") and "--alone" in remedy

@@ -93,3 +93,19 @@ def test_successor_needs_no_link_to_be_caught_up():
     club.run_for(15)
     assert successor.running.address_book.peer_count == 1
     assert successor.caught_up and not founder.caught_up
+
+
+def test_founding_member_wants_a_link_to_her_although_it_has_another():
+    club = Club(3, witnesses=1)
+    club.run_for(2)
+    club.leave(HOST)
+    club.run_for(1)
+    assert club.peers[GUEST].running._peering.wanted_witnesses == (club.peers[HOST].peer_id,)
+
+
+def test_guest_that_has_caught_up_links_to_no_stranger():
+    club = Club(2, witnesses=1)
+    access, stranger = club.peers[LIAR].running._access, bytes([7] * 32)
+    assert access.may_link(stranger, dialled=True), "a seal that it lacks may have admitted the key"
+    club.run_for(2)
+    assert not access.may_link(stranger, dialled=True)

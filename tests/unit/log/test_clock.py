@@ -151,3 +151,12 @@ def test_logical_clock_advances_only_on_observing_a_later_timestamp() -> None:
 def test_counter_overflows_into_milliseconds() -> None:
     clock = LogicalClock(hlc_at(10) + 65_535)
     assert clock.next(10) == hlc_at(11)
+
+
+def test_clock_counts_as_linked_only_while_a_link_is_measured():
+    clock = NetworkClock()
+    assert not clock.is_linked
+    clock.update([0])
+    assert clock.is_linked
+    clock.update([])
+    assert not clock.is_linked

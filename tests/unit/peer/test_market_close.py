@@ -286,3 +286,13 @@ async def test_bill_after_a_sleep_has_the_trades_of_that_time():
         await trio.sleep(60)
         cluster.wake(1)
         assert (await guest.bill("ONE")).quantity == 1
+
+
+async def test_replacement_waits_for_the_finer_tick_that_its_witness_has_approved():
+    genesis = gb.Genesis("ticks", [gb.Market("ONE")])
+    async with testing.open_cluster(genesis, 1, witnesses=1) as cluster:
+        (host,) = cluster.peers
+        receipt = await host.submit(gb.LimitOrder("ONE", "buy", price=1, quantity=1))
+        await host.approve(gb.ListMarket(gb.Market("ONE", tick_size="0.5")))
+        await host.submit(gb.ReplaceOrder(receipt.order_id, price="1.5", quantity=1))
+        assert host.genesis.market("ONE").tick_size == 0.5

@@ -301,3 +301,17 @@ def test_final_trade_that_changes_in_skipped_history_is_unresolved(is_changed):
     assert [event.status for event in reports(club, GUEST)] == ["unresolved"] * is_changed
     assert all("changed the final trade 0 of TEA" in str(event) for event in reports(club, GUEST))
     assert ("ledger" in health.warnings(guest)) == is_changed
+
+
+def test_replay_keeps_no_history_between_intervals(monkeypatch):
+    kept, begin_interval = [], Recomputation.begin_interval
+
+    def count_and_begin(replay):
+        kept.append(len(replay._second.checkpoints))
+        begin_interval(replay)
+
+    monkeypatch.setattr(Recomputation, "begin_interval", count_and_begin)
+    club = traded_club()
+    for _ in range(4):
+        pass_checkpoint(club)
+    assert len(kept) >= 4 and set(kept) == {1}

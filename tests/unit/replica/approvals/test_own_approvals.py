@@ -9,6 +9,7 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.approval_payload import SignedListing, decode_approvals
 from gossipbook.replica.approvals.own_approvals import OwnApprovals
 from gossipbook.sim import Cluster
 
@@ -127,3 +128,42 @@ def test_approval_that_has_made_room_for_others_is_not_renewed_after_a_restart(m
     approve(cluster, [1, 2, 3], listing(max_open_orders=5))
     restart(cluster)
     assert [market.symbol for market, _, _ in cluster.peers[0].listings] == ["JAM"]
+
+
+def test_approval_that_is_signed_again_is_no_longer_withdrawn():
+    cluster = cluster_of(2)
+    approvals = cluster.peers[0].running.own_approvals
+    approve(cluster, [0], HALT)
+    cluster.withdraw_approvals(0, "TEA")
+    cluster.run_for(0.5)
+    assert len(approvals.withdrawn()) == 1
+    approve(cluster, [0], HALT)
+    assert approvals.withdrawn() == []
+
+
+def test_queued_listing_is_expected_of_its_own_market_only():
+    witness = cluster_of(2).peers[0]
+    halted = gb.Market("TEA", closes=gb.HALTED)
+    queue = [SignedListing.of(halted, witness.replica.genesis)]
+    listings = witness.running.own_approvals.listings
+    assert listings.expected("TEA", queue) == halted
+    assert listings.expected("ONE", queue) == gb.Market("ONE")
+
+
+def test_pruning_forgets_exactly_the_approvals_before_the_retained_log():
+    cluster = cluster_of(2, every=8)
+    witness = cluster.peers[0]
+    approvals = witness.running.own_approvals
+    for cap in range(5, 25):
+        approve(cluster, [0], listing(max_open_orders=cap))
+        trade(cluster)
+        log = witness.replica.logs[witness.peer_id]
+        retained = decode_approvals(log.between(log.first, log.length))
+        assert approvals.signed_since(0) == [payload for _, payload in retained]
+    assert log.first > 1
+
+
+def test_listing_is_no_consent_to_a_level():
+    cluster = cluster_of(2)
+    approve(cluster, [0], HALT)
+    assert not cluster.peers[0].running.own_approvals.has_consented
