@@ -109,3 +109,12 @@ def test_guest_that_has_caught_up_links_to_no_stranger():
     assert access.may_link(stranger, dialled=True), "a seal that it lacks may have admitted the key"
     club.run_for(2)
     assert not access.may_link(stranger, dialled=True)
+
+
+def test_claim_that_a_checkpoint_backs_is_more_than_a_pause():
+    club = Club(2, witnesses=1)
+    club.lie(LIAR, YourHead, overstated)
+    club.withhold(LIAR, News)
+    club.run_for(0.5)
+    club.peers[HOST].running._signer.on_own_entries(None)  # as after a state sync
+    assert club.seconds_until(lambda: club.can_sign(HOST), at_most=3.5) is None

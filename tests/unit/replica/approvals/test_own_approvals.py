@@ -167,3 +167,14 @@ def test_listing_is_no_consent_to_a_level():
     cluster = cluster_of(2)
     approve(cluster, [0], HALT)
     assert not cluster.peers[0].running.own_approvals.has_consented
+
+
+def test_change_that_was_made_excuses_no_later_revision_after_a_restart():
+    cluster = cluster_of(4)
+    witness = cluster.peers[0]
+    approve(cluster, [0, 1, 2], listing(max_open_orders=5))
+    approve(cluster, [1, 2, 3], listing(max_open_orders=6))
+    approve(cluster, [0], listing(max_open_orders=7))
+    approve(cluster, [1, 2, 3], listing(max_open_orders=5))
+    restarted = OwnApprovals(witness.replica, witness.peer_id, list)
+    assert restarted.expected("TEA").max_open_orders == 5
