@@ -43,8 +43,8 @@ async def _wait_and_record(peer: gb.Peer, history: History, symbol: str) -> None
 async def _note_seals(peer: gb.Peer, wait: CloseWait) -> None:
     """Note the seals that a call has had time to read."""
     await trio.lowlevel.checkpoint()
-    if peer.listings:  # approved in the instant of the call
-        return
+    if peer.listings and len(peer.membership.witnesses) > 1:
+        return  # approved in the instant of the call, and others may follow before its seal
     while True:
         seal = peer.finality.seal
         await trio.sleep(POLL_S)
