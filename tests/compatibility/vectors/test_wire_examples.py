@@ -346,7 +346,8 @@ def test_signature_of_seeking_message_excludes_the_address() -> None:
 def test_message_round_trips(kind: int) -> None:
     data = BLOCKS[KINDS[kind].__name__]
     message = decode_message(data, max_size=1 << 20)
-    assert type(message) is KINDS[kind] and message in examples.EXAMPLES
+    (example,) = [known for known in examples.EXAMPLES if type(known) is KINDS[kind]]
+    assert type(message) is KINDS[kind] and message == example
     assert encode_message(message) == data
     head = bytes([kind]) if kind < 24 else bytes([0x18, kind])
     assert data[1:].startswith(head) and 0x80 <= data[0] < 0x98
