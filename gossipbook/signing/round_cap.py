@@ -23,12 +23,10 @@ def capped(
     result: list[Instruction] = []
     for command in commands:
         close_ms = closes_ms.get(command.market, 0)
-        if isinstance(command, Cancellation) or close_ms <= signed_ms:
-            result.append(command)
-        elif _outlasts(command, close_ms):
-            result.append(command._replace(expires_ms=close_ms))
-        else:
-            result.append(command)
+        is_ahead = close_ms > signed_ms
+        if is_ahead and not isinstance(command, Cancellation) and _outlasts(command, close_ms):
+            command = command._replace(expires_ms=close_ms)
+        result.append(command)
     return result
 
 
