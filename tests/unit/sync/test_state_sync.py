@@ -4,7 +4,16 @@ from collections.abc import Callable
 
 import pytest
 from reference.authors import START_MS, TestAuthor
-from support.message_examples import CHECKPOINT, ROOT, SEALED, STATE_VOTES, WITNESSES, vote
+from support.message_examples import (
+    CERTIFICATE,
+    CHECKPOINT,
+    ROOT,
+    SEAL,
+    SEALED,
+    STATE_VOTES,
+    WITNESSES,
+    vote,
+)
 from support.scenario import events_of, trade
 
 import gossipbook as gb
@@ -181,6 +190,29 @@ def test_certificates_from_before_trusted_checkpoint_are_not_served() -> None:
     assert following.receive(GetHandovers(0)) == [Handovers(CONTENTS, (FIRST, LATEST))]
     assert trusting.receive(GetHandovers(0)) == []
     assert trusting.receive(GetHandovers(1)) == [Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,))]
+
+
+def newcomer_with_uncertified_handover() -> Newcomer:
+    newcomer = Newcomer()
+    replica, local_ms = newcomer.protocol.replica, newcomer.now.wall_us // 1_000
+    replica.add([entry for author in WITNESSES for entry in author.entries], local_ms=local_ms)
+    replica.seal(SEAL, CERTIFICATE)
+    replica.apply_pending(now_us=0, local_ms=local_ms)
+    assert newcomer.protocol.checkpoints.unsigned_count == 1
+    return newcomer
+
+
+def test_chain_supplies_the_certificate_of_a_checkpoint_that_we_have_computed() -> None:
+    newcomer = newcomer_with_uncertified_handover()
+    newcomer.receive(Handovers(CONTENTS, (FIRST, LATEST)))
+    assert newcomer.receive(GetHandovers(0)) == [Handovers(CONTENTS, (FIRST, LATEST))]
+
+
+def test_forged_certificate_of_a_checkpoint_that_we_have_computed_is_refused() -> None:
+    newcomer = newcomer_with_uncertified_handover()
+    newcomer.receive(Handovers(CONTENTS, (FIRST, SIGNED_BY_NON_WITNESS)))
+    assert "without a quorum's signatures" in newcomer.drop_reason
+    assert newcomer.protocol.checkpoints.unsigned_count == 1
 
 
 def test_forged_votes_on_a_trusted_checkpoint_are_not_kept() -> None:
