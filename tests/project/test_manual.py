@@ -60,6 +60,12 @@ def test_pages_stay_within_their_word_limit(pages: list[Path], limit: int) -> No
     assert words <= limit
 
 
+def test_only_the_upgrade_page_mentions_levels_and_activation() -> None:
+    history = re.compile(r"(?i)\blevel \d|protocol.level|activation|upgraded network")
+    found = [page.name for page in MANUAL if history.search(page.read_text())]
+    assert found == ["upgrades.md"]
+
+
 @pytest.mark.long
 def test_fragments_pass_the_type_checker(tmp_path: Path) -> None:
     for page in PAGES:

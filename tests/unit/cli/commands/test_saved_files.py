@@ -109,9 +109,10 @@ def test_order_table_is_replayed_in_all_dialects(table: str, form: str, tmp_path
 
 
 def test_matching_case_from_the_docs_passes(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[4] / "docs/guides/replaying.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/cli.md").read_text()
     path = tmp_path / "case.txt"
-    path.write_text(page.split("```text\n")[2].split("```")[0])
+    section = page.partition("## Matching cases")[2]
+    path.write_text(section.split("```text\n")[1].split("```")[0])
     result = CliRunner().invoke(gossipbook, ["replay", str(path)])
     assert result.exit_code == 0, result.output
 
