@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from gossipbook.errors import UsageError
+from gossipbook.experiments.worlds._settings import ARGUMENTS, is_event
 from gossipbook.util.plain import plain
 
 
 def takes_function(setting: str) -> bool:
     """Return whether the value of a flat setting names a function."""
-    is_event = setting.startswith("at.") and setting.endswith(".do")
-    return is_event or setting in ("topology", "push", "play", "measures", "link.function")
+    return setting in ARGUMENTS or is_event(setting)
 
 
 class Converter:

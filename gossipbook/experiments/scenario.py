@@ -20,6 +20,7 @@ from typing import Any
 from gossipbook.errors import UsageError
 from gossipbook.experiments.python_values import Converter, takes_function
 from gossipbook.experiments.worlds import module_of
+from gossipbook.experiments.worlds._settings import PARAMS
 from gossipbook.util.toml import read_table
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -254,7 +255,8 @@ def defaults(world: str) -> Settings:
 
 def is_setting(world: str, name: str) -> bool:
     """Return whether ``name`` is a setting of this harness, as opposed to a measure."""
-    return re.sub(r"\.\d+\..+", "", name) in known_settings(world)
+    pattern = f"{PARAMS}NAME" if name.startswith(PARAMS) else re.sub(r"\.\d+\..+", "", name)
+    return pattern in known_settings(world)
 
 
 def _checked(world: str, name: str, value: Any) -> Any:
@@ -265,6 +267,12 @@ def _checked(world: str, name: str, value: Any) -> Any:
     if not is_setting(world, name):
         hint = _suggestion(name, known) or f"; use one of {', '.join(defaults(world))}"
         raise ScenarioError(f"unknown setting {name!r}{hint}")
+    if name.startswith(PARAMS) and not (
+        name.removeprefix(PARAMS).isidentifier() and _is_plain(value)
+    ):
+        raise ScenarioError(
+            f"{name} = {value!r}; name a parameter as in Python, and give a number, text or a list"
+        )
     default = "MODULE:FUNCTION" if takes_function(name) else known.get(name, ...)
     if name in ("at", "between") and value != []:
         raise ScenarioError(f"{name} = {value!r}; give a list of tables, and vary it with `cases`")
@@ -273,6 +281,13 @@ def _checked(world: str, name: str, value: Any) -> Any:
     if default is not ... and type(value) is not type(default):
         raise ScenarioError(f"{name} = {value!r}; give a value such as {default!r}")
     return value
+
+
+def _is_plain(value: Any) -> bool:
+    """Return whether a value can be a cell of a row, which a table or a date cannot."""
+    if isinstance(value, list):
+        return all(map(_is_plain, value))
+    return isinstance(value, str | int | float)
 
 
 def _merged(document: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:

@@ -6,7 +6,7 @@ time. ``open_cluster`` opens peers that a hand-written test can crash and restar
     schedules --> Schedule --> run_programs --> Player --> LiveCluster --> Host --> open_peer
                                                  '--> Counterparties        '--> your program
 
-Steps and faults are shared with the simulator. This package needs Hypothesis (extra ``testing``).
+Steps and faults are shared with the simulator. ``schedules`` needs Hypothesis (extra ``testing``).
 
 Modules, in reading order::
 
@@ -16,6 +16,9 @@ Modules, in reading order::
     the report of a failure        timeline.py, trading_trace.py, examples.py
     programs that test nothing     activity.py, watchdog.py
 """
+
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 from gossipbook.sim.faults import (
     Absence,
@@ -49,7 +52,22 @@ from gossipbook.stand_ins import peer_key
 from gossipbook.testing.cluster import LiveCluster, open_cluster
 from gossipbook.testing.host import Program
 from gossipbook.testing.runner import run_programs
-from gossipbook.testing.strategies import DEFAULT_FAULTS, FAULT_KINDS, schedules
+
+if TYPE_CHECKING:
+    from gossipbook.testing.strategies import DEFAULT_FAULTS, FAULT_KINDS, schedules
+else:
+
+    def __getattr__(name):
+        """Import Hypothesis only on demand, because experiments use the cluster without it."""
+        if name == "strategies":
+            return import_module(f"{__name__}.strategies")
+        if name in __all__:
+            return getattr(__getattr__("strategies"), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+    def __dir__():
+        return sorted({*globals(), *__all__})
+
 
 __all__ = [
     "DEFAULT_FAULTS",

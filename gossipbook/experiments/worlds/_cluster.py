@@ -21,6 +21,10 @@ from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
 
 RESTING_BATCH = 250
 FILL_GAP_S = 0.1
+DEADLINE_S = 1_200.0
+"""The timeout of any wait for the cluster, in simulated seconds. The value is generous: with 50 %
+message loss, the slowest of 32 peers may need a minute or two.
+"""
 
 
 def make_cluster(
@@ -35,8 +39,6 @@ def make_cluster(
         batches = ceil(len(symbols) * settings["resting"] / RESTING_BATCH)
         markets = closing(markets, settings["warm_s"] + (batches + 2) * FILL_GAP_S)
     genesis = gb.Genesis("bench convergence", markets, members)
-    given = {name[7:]: settings[name] for name in settings if name.startswith("gossip.")}
-    shortest_ms, longest_ms = settings["disk_ms"]
     link, overlay = links(settings), overlay_options(settings, seed)
     try:
         cluster = gb.sim.Cluster(
@@ -44,9 +46,9 @@ def make_cluster(
             peers=settings["peers"],
             seed=seed,
             link=link,
-            store_delay=(shortest_ms / 1_000, longest_ms / 1_000),
+            store_delay=store_delay(settings),
             watched=watched,
-            config=GossipConfig(**given),
+            config=gossip_config(settings),
             keypairs=keypairs,
             witnesses=settings["witnesses"],
             track_arrivals=tracked,
@@ -64,6 +66,18 @@ def make_cluster(
             "a market closed before its book was filled"
         )
     return cluster, SeededRandom(seed).child("orders")
+
+
+def gossip_config(settings: RunSettings) -> GossipConfig:
+    """Return the protocol's settings."""
+    given = {name[7:]: settings[name] for name in settings if name.startswith("gossip.")}
+    return GossipConfig(**given)
+
+
+def store_delay(settings: RunSettings) -> tuple[float, float]:
+    """Return the shortest and longest duration of a write, in seconds."""
+    shortest_ms, longest_ms = settings["disk_ms"]
+    return shortest_ms / 1_000, longest_ms / 1_000
 
 
 def overlay_options(settings: RunSettings, seed: int) -> dict[str, Any]:

@@ -6,7 +6,7 @@ import inspect
 import pickle
 import random
 from collections.abc import Callable, Mapping
-from functools import cached_property, wraps
+from functools import cached_property, partial, wraps
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
@@ -19,6 +19,20 @@ PYTHON_FILE = "scenario_python_file"
 """The module as which a run imports the scenario's Python file."""
 DEFAULTS = "default", "overlay"
 """The values that select no function."""
+ARGUMENTS = {
+    "topology": ("peers", "degree", "random"),
+    "push": ("sender", "author", "candidates", "random"),
+    "link.function": ("sender", "receiver"),
+    "play": ("cluster", "random"),
+    "measures": ("cluster",),
+    "load.programs": ("peers",),
+    "genesis": ("peers",),
+}
+"""The settings that take a function, except events, each with its positional arguments."""
+UNASKED = {"play": "play", "measures": "measures", "link.function": "link"}
+"""The functions of the Python file that apply if their setting is absent."""
+PARAMS = "params."
+"""The prefix of the settings that are keyword arguments of the user's functions."""
 
 
 class RunSettings(dict[str, Any]):
@@ -37,24 +51,32 @@ class RunSettings(dict[str, Any]):
         self.unused.discard(name)
         return super().__getitem__(name)
 
-    def function(self, key: str, built_in: Mapping[str, Function] = {}) -> Function | None:
+    def event_keys(self) -> list[str]:
+        """Return the settings that name the function of an event."""
+        return [key for key in self if is_event(key)]
+
+    def function(
+        self, key: str, built_in: Mapping[str, Function] = {}, *, may_be_async: bool = False
+    ) -> Function | None:
         """Return the function that a setting names, or None for the default.
 
-        The setting counts as used once the function is called. If it is absent, the Python file's
-        function of the same name applies: ``play``, ``measures`` or ``link``.
+        The parameters that it takes are bound. They and the setting count as used once the function
+        is called.
         """
-        name = self.get(key, key.removesuffix(".function"))
+        name = self.get(key, UNASKED.get(key, "default"))
         if name in DEFAULTS or (key not in self and not callable(self._python_file.get(name))):
             self.unused.discard(key)
             return None
         function = self._find(key, name, built_in)
+        params = self.params_of(key, function)
+        bound, used = partial(function, **params), {key, *(PARAMS + param for param in params)}
 
         @wraps(function)
         def call(*arguments: Any, **options: Any) -> Any:
-            self.unused.discard(key)
-            result = function(*arguments, **options)
-            is_consumed = key in ("topology", "push")
-            if inspect.isawaitable(result) or (inspect.isgenerator(result) and not is_consumed):
+            self.unused -= used
+            result = bound(*arguments, **options)
+            is_unread = inspect.isgenerator(result) and key not in ("topology", "push")
+            if is_unread or (inspect.isawaitable(result) and not may_be_async):
                 raise UsageError(
                     f"{key}: {name} returned a {type(result).__name__}, which would never run; "
                     "define it without async and yield"
@@ -62,6 +84,17 @@ class RunSettings(dict[str, Any]):
             return result
 
         return call
+
+    def params_of(self, key: str, function: Function) -> dict[str, Any]:
+        """Return the parameters that the function of a setting names after its usual arguments."""
+        if key not in ARGUMENTS or not any(name.startswith(PARAMS) for name in self):
+            return {}
+        names = []
+        for place, item in enumerate(inspect.signature(function).parameters.values()):
+            is_further = item.kind is item.POSITIONAL_OR_KEYWORD and place >= len(ARGUMENTS[key])
+            if is_further or item.kind is item.KEYWORD_ONLY:
+                names.append(item.name)
+        return {name: self.get(PARAMS + name) for name in names if PARAMS + name in self}
 
     def _find(self, key: str, name: str, built_in: Mapping[str, Function]) -> Function:
         if name in self._pickles:
@@ -99,3 +132,15 @@ class RunSettings(dict[str, Any]):
             random.seed(self._seed)
             if find_spec("numpy"):
                 import_module("numpy.random").seed(self._seed)
+
+
+def is_event(setting: str) -> bool:
+    """Return whether a flat setting names the function of an event."""
+    return setting.startswith("at.") and setting.endswith(".do")
+
+
+def checked_measures(key: str, result: object) -> dict[str, Any]:
+    """Return the measures that the function of the setting ``key`` has returned."""
+    if not isinstance(result, Mapping):
+        raise UsageError(f"{key} returned a {type(result).__name__}; return a dict of measures")
+    return dict(result)

@@ -21,7 +21,8 @@ class Uptimes:
         self._started_us = {peer.index: cluster.now_us for peer in cluster.peers if peer.alive}
         self._ended: list[tuple[int, int, int]] = []  # peer, start, stop
         for name in STARTS_AND_STOPS:
-            after_each_call(cluster, name, self._record)
+            if hasattr(cluster, name):  # real peers have fewer events
+                after_each_call(cluster, name, self._record)
 
     def stops_us(self, at_us: int) -> dict[int, float]:
         """Return the peers that were up at ``at_us``, each with the time at which it next stopped.

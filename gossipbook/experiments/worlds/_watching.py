@@ -328,7 +328,7 @@ class Trades(Watcher):
         for peer in cluster.peers:
             for update in peer.updates[self.read.get(peer.index, 0) :]:
                 for event in update.undone:
-                    if isinstance(event, gb.Trade):
+                    if (peer.index, event) in self.emitted_us:  # a trade that the peer has emitted
                         emitted_us = self.emitted_us.pop((peer.index, event))
                         self.ages_s.append((cluster.now_us - emitted_us) / 1_000_000)
                 trades = [event for event in update.events if isinstance(event, gb.Trade)]
@@ -361,6 +361,7 @@ class Finality(Watcher):
         for position, submit in enumerate(self.submits[self._seen_count :], self._seen_count):
             self._waiting.setdefault(submit.author, []).append(position)
             self._waits.started_us[position] = submit.at_us
+            self._seals.pop(submit.author, None)  # a program's submit may be final when it returns
         self._seen_count = len(self.submits)
 
     def after_step(self, cluster: Any) -> None:
@@ -495,9 +496,21 @@ class Priority(Watcher):
 
 def live_peers(cluster: gb.sim.Cluster) -> list[Any]:
     """Return the correct peers that are up, for a measure that needs at least one."""
-    if not (peers := cluster.correct_peers):
+    return require_peers(cluster.correct_peers)
+
+
+def require_peers(peers: list[Any]) -> list[Any]:
+    """Return the peers to measure. Raises UsageError if there are none."""
+    if not peers:
         raise gb.UsageError("at: no peer is left to measure; stop fewer peers")
     return peers
+
+
+def book_measures(peers: list[Any], *, undone_earlier: int) -> Measures:
+    """Return the measures of converged peers. ``undone_earlier`` counts for those that stopped."""
+    count = undone_earlier + sum(peer.replica.undone_count for peer in peers)
+    undone = count / max(1, sum(peer.entry_count for peer in peers))
+    return {"trades": peers[0].replica.trade_count(), "undone": undone}
 
 
 def share(count: int, total: int) -> float | None:

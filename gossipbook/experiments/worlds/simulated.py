@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from math import ceil, inf
@@ -15,11 +15,11 @@ from typing import Any
 
 import gossipbook as gb
 from gossipbook.experiments.worlds import Measures
-from gossipbook.experiments.worlds._cluster import make_cluster
+from gossipbook.experiments.worlds._cluster import DEADLINE_S, make_cluster
 from gossipbook.experiments.worlds._events import timed_actions
 from gossipbook.experiments.worlds._flow import Flow, random_order
 from gossipbook.experiments.worlds._platform import resident_bytes
-from gossipbook.experiments.worlds._settings import RunSettings
+from gossipbook.experiments.worlds._settings import PARAMS, RunSettings, checked_measures
 from gossipbook.experiments.worlds._theory import push_rounds
 from gossipbook.experiments.worlds._waits import Waits
 from gossipbook.experiments.worlds._watching import (
@@ -27,15 +27,12 @@ from gossipbook.experiments.worlds._watching import (
     Deliveries,
     Submit,
     Watcher,
+    book_measures,
     live_peers,
 )
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.randomness import SeededRandom
 
-DEADLINE_S = 1_200.0
-"""The timeout of any wait for the cluster, in simulated seconds. The value is generous: with 50 %
-message loss, the slowest of 32 peers may need a minute or two.
-"""
 LATER_DEADLINE_S = 10.0
 """The timeout for an order if an earlier one never made the books equal."""
 
@@ -71,6 +68,9 @@ SETTINGS: dict[str, Any] = {
         "seconds": 0.0,
         "rest_s": 0.0,  # time for which watchers continue after the last order
     },
+    "load.programs": ...,  # replaces the random orders, and the simulator: see _programs.py
+    "genesis": ...,  # for the programs
+    "params.NAME": ...,  # for any NAME
     "at": [{}],  # [{ s = 5, do = "split", parts = 3 }]: see _events.py
     "watch": [],  # watchers from _watching.py, in lower case
     "sample_s": 0.1,
@@ -83,10 +83,14 @@ POSITIVE = "markets", "levels", "regions", "load.batch", "load.prices", "load.au
 def run(settings: RunSettings, seed: int) -> Measures:
     """Run the experiments that the settings request, and return their measures."""
     _check_ranges(settings)
+    if settings.function("load.programs"):
+        from gossipbook.experiments.worlds._programs import ProgramLoad  # imports trio
+
+        return ProgramLoad(settings, seed).run()
     if play := settings.function("play"):
         cluster, random = make_cluster(settings, seed, tracked=True)
         with events_scheduled(settings, cluster, random):
-            measures = _checked("play", play(cluster, random))
+            measures = checked_measures("play", play(cluster, random))
     elif settings["load.seconds"]:
         cluster, measures = run_load(settings, seed)
         if settings["follow"]:
@@ -99,7 +103,7 @@ def run(settings: RunSettings, seed: int) -> Measures:
     else:
         raise gb.UsageError("nothing to do: set follow, or load.seconds")
     if own := settings.function("measures"):
-        measures |= _checked("measures", own(cluster))
+        measures |= checked_measures("measures", own(cluster))
     return measures
 
 
@@ -107,16 +111,10 @@ def _check_ranges(settings: RunSettings) -> None:
     for name, value in settings.items():
         if name in POSITIVE and value <= 0:
             raise gb.UsageError(f"{name} = {value}; give a positive number")
-        if isinstance(value, int | float) and value < 0 and not name.startswith("at."):
+        if isinstance(value, int | float) and value < 0 and not name.startswith(("at.", PARAMS)):
             raise gb.UsageError(f"{name} = {value}; give 0 or more")
         if name == "disk_ms" and len(value) != 2:
             raise gb.UsageError(f"{name} = {value}; give [shortest, longest]")
-
-
-def _checked(key: str, result: object) -> Measures:
-    if not isinstance(result, Mapping):
-        raise gb.UsageError(f"{key} returned a {type(result).__name__}; return a dict of measures")
-    return dict(result)
 
 
 @contextmanager
@@ -263,7 +261,5 @@ def converge(cluster: gb.sim.Cluster) -> Measures:
         converged_s = cluster.run_until_converged(DEADLINE_S).simulated_s
     except gb.NotConverged:
         converged_s = inf  # some peers never reconnected
-    peers = live_peers(cluster)
-    count = cluster.counters.commands_undone + sum(peer.replica.undone_count for peer in peers)
-    undone = count / max(1, sum(peer.entry_count for peer in peers))
-    return {"settled_s": converged_s, "trades": peers[0].replica.trade_count(), "undone": undone}
+    books = book_measures(live_peers(cluster), undone_earlier=cluster.counters.commands_undone)
+    return {"settled_s": converged_s, **books}

@@ -90,7 +90,7 @@ def outcome(base, name=None):
 
 def test_every_setting_is_tried():
     known = {name for name in scenario.known_settings("simulated") if "gossip." not in name}
-    assert known - CHANGES.keys() == {"case", "closed"}
+    assert known - CHANGES.keys() == {"case", "closed", "load.programs", "genesis", "params.NAME"}
 
 
 def test_closed_markets_stop_trading():

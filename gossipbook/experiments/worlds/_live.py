@@ -1,0 +1,187 @@
+"""Adapts the real peers of ``gossipbook.testing`` to the simulator's events and watchers.
+
+Those are synchronous, and name peers by index. A real peer starts and stops asynchronously, so the
+adapter changes ``alive`` at once, and carries out each peer's changes in order in the background.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial, wraps
+from itertools import count
+from types import SimpleNamespace
+from typing import Any
+
+import trio
+
+import gossipbook as gb
+from gossipbook.experiments.worlds._watching import Finality, Submit, Trades
+from gossipbook.peer.waiting import Change
+from gossipbook.replica.replica import Replica
+from gossipbook.testing.cluster import LiveCluster
+
+UNREAD_UPDATES = 2**30
+"""The buffer of a watcher's subscription, which must never lag."""
+
+
+class AdaptedPeer:
+    """What events and watchers read of a ``SimulatedPeer``, for the latest ``Peer`` of an index."""
+
+    def __init__(self, index: int) -> None:
+        self.index, self.alive = index, True
+        self.peer: gb.Peer
+        self.updates: list[gb.Update] = []
+        self.changed = trio.Event()
+        """Set once the latest start or stop has been carried out."""
+        self.changed.set()
+
+    @property
+    def peer_id(self) -> gb.PeerId:
+        return self.peer.peer_id
+
+    @property
+    def replica(self) -> Replica:
+        return self.peer.replica
+
+
+class AdaptedCluster:
+    """What events and watchers use of a ``Cluster``. Events can be bound before ``attach``."""
+
+    def __init__(self, peers: int, link: Any) -> None:
+        self.peers, self.link = [AdaptedPeer(index) for index in range(peers)], link
+        self.submits: list[Submit] = []
+        self.commands: set[gb.OrderId] = set()
+        """The commands whose submit has returned."""
+        self.commands_undone = 0  # by peers that have stopped
+        self._timers: dict[int, Callable[[], object]] = {}
+        self._timer_numbers = count()
+        self._have_faults_ended = False
+
+    def attach(self, live: LiveCluster, nursery: trio.Nursery, kinds: list[Any]) -> None:
+        """Begin to act on an open cluster, and to watch it."""
+        self._live, self._nursery = live, nursery
+        self.partition, self.heal = live.partition, live.heal
+        self.set_clock_offset = live.set_clock_offset
+        self.watchers = [kind(self, self.submits, 0.0) for kind in kinds]
+        for adapted, peer in zip(self.peers, live.peers, strict=True):
+            self._watch(adapted, peer)
+
+    # ---------------------------------------------------------------- for events
+
+    @property
+    def now(self) -> float:
+        return trio.current_time()
+
+    @property
+    def now_us(self) -> int:
+        return round(1_000_000 * self.now)
+
+    def call_at(self, delay_s: float, action: Callable[[], object]) -> None:
+        async def call(number: int) -> None:
+            await trio.sleep(delay_s)
+            if number in self._timers:
+                self._timers.pop(number)()
+
+        if not self._have_faults_ended:
+            number = next(self._timer_numbers)
+            self._timers[number] = action
+            self._nursery.start_soon(call, number)
+
+    def set_link(self, link: Any) -> None:
+        self.link = link
+        self._live.set_link(by_address(link))
+
+    def crash(self, index: int) -> None:
+        if not self._have_faults_ended:
+            self._change(index, partial(self._stop, self._live.crash), alive=False)
+
+    def leave(self, index: int) -> None:
+        self._change(index, partial(self._stop, self._live.leave), alive=False)
+
+    def restart(self, index: int, store: str = "kept") -> None:
+        self._change(index, partial(self._start, store), alive=True)
+
+    async def end_faults(self) -> None:
+        """Heal any partition, and end the churn: restart its peers now, and crash no more."""
+        self._have_faults_ended = True
+        self.heal()
+        while self._timers:
+            self._timers.popitem()[1]()
+        for adapted in self.peers:
+            await adapted.changed.wait()
+
+    def _change(self, index: int, change: Callable[[int], Awaitable[None]], *, alive: bool) -> None:
+        adapted, changed = self.peers[index], trio.Event()
+        earlier, adapted.changed, adapted.alive = adapted.changed, changed, alive
+
+        async def carry_out() -> None:
+            await earlier.wait()
+            await change(index)
+            changed.set()
+
+        self._nursery.start_soon(carry_out)
+
+    async def _stop(self, stop: Callable[[int], Awaitable[None]], index: int) -> None:
+        self.commands_undone += self.peers[index].replica.undone_count
+        await stop(index)
+
+    async def _start(self, store: str, index: int) -> None:
+        self._watch(self.peers[index], await self._live.restart(index, store))
+
+    # ---------------------------------------------------------------- for watchers
+
+    def _watch(self, adapted: AdaptedPeer, peer: gb.Peer) -> None:
+        """Observe a peer that has started, and whose program has yet to run."""
+        adapted.peer, submit = peer, peer.submit
+        peer.replica.traced = True  # so that it counts busted trades
+
+        @wraps(submit)
+        async def recorded(*arguments: Any, **options: Any) -> Any:
+            at_us = self.now_us
+            result = await submit(*arguments, **options)
+            self._record(adapted, at_us, result if isinstance(result, list) else [result])
+            return result
+
+        peer.submit = recorded  # type: ignore[method-assign]
+        kinds = {type(watcher) for watcher in self.watchers}
+        if Trades in kinds:
+            self._live.start_soon(adapted.index, self._read_updates, adapted)
+        if Finality in kinds:
+            self._live.start_soon(adapted.index, self._wait_for_seals, peer)
+
+    def _record(self, adapted: AdaptedPeer, at_us: int, receipts: list[gb.Receipt]) -> None:
+        commands = {receipt.command_id for receipt in receipts}
+        is_new = not commands <= self.commands  # a repeated client_id gets the same receipts
+        self.commands |= commands
+        if is_new and adapted.alive:  # else it is the cleanup of a program whose peer is leaving
+            self.submits.append(Submit(at_us, adapted.index, SimpleNamespace(receipts=receipts)))
+            self._step()
+
+    async def _read_updates(self, adapted: AdaptedPeer) -> None:
+        with suppress(gb.PeerClosed):
+            async with adapted.peer.subscribe(history=False, buffer=UNREAD_UPDATES) as updates:
+                async for update in updates:
+                    adapted.updates.append(update)
+                    self._step()
+
+    async def _wait_for_seals(self, peer: gb.Peer) -> None:
+        def has_new_seal() -> bool:
+            return peer.replica.sealed.number != number
+
+        with suppress(gb.NotAMember, gb.IdentityForked, gb.PeerClosed):
+            while True:
+                number = peer.replica.sealed.number
+                await peer._driver.waits.until(has_new_seal, on=Change.FINALITY)
+                self._step()
+
+    def _step(self) -> None:
+        for watcher in self.watchers:
+            watcher.after_step(self)
+
+
+def by_address(link: Any) -> Any:
+    """Convert a link function of peer indices to one of addresses, such as "peer-3"."""
+    if not callable(link):
+        return link
+    return lambda *ends: link(*(int(address.removeprefix("peer-")) for address in ends))
