@@ -203,10 +203,10 @@ def _draw_points(
     points = {
         x if is_number(x) else view.caption(view.x).format_value(x): summary
         for (x,), group in grouped(rows, [view.x])
-        if (summary := summarize(group, name))
+        if (summary := view.summarize(group, name))
     }
     if name in MODELS:
-        medians = [summary.median for summary in points.values()]
+        medians = [summary.value for summary in points.values()]
         panel.plot(list(points), medians, "--", label=label, **GREY | {"marker": "_"})
         return []
     categorical = any(isinstance(x, str) for x in points)  # categories are not joined by a line
@@ -217,7 +217,7 @@ def _draw_points(
 
 def _draw_medians(panel: Any, points: dict[Any, Summary], **style: Any) -> list[Summary]:
     """Draw each median with its interval, which ends in an arrow if it has no upper bound."""
-    (line,) = panel.plot(list(points), [summary.median for summary in points.values()], **style)
+    (line,) = panel.plot(list(points), [summary.value for summary in points.values()], **style)
     color, upper_edge = line.get_color(), panel.get_xaxis_transform()
     for x, summary in points.items():
         panel.plot([x, x], [summary.low, summary.high], "_-", color=color, linewidth=0.7)
@@ -234,7 +234,7 @@ def _draw_series(
 ) -> list[Summary]:
     """Draw the median of a time series, with a band of the intervals at each instant."""
     instants = zip(*(row[name] for row in rows), strict=True)
-    summaries = [summarize([{name: value} for value in values], name) for values in instants]
+    summaries = [view.summarize([{name: value} for value in values], name) for values in instants]
     medians, lows, highs = zip(*((item or [nan] * 3)[:3] for item in summaries), strict=True)
     (line,) = panel.plot(rows[0][view.x], medians, marker="", label=label)
     panel.fill_between(rows[0][view.x], lows, highs, facecolor=line.get_color(), alpha=0.25)
@@ -245,7 +245,7 @@ def _draw_distribution(
     panel: Any, view: View, name: str, rows: Sequence[Row], label: str
 ) -> list[Summary]:
     """Draw the cumulative distribution of all samples. Censored ones keep it below 100 %."""
-    values, summary = sorted(pooled(rows, name)), summarize(rows, name)
+    values, summary = sorted(pooled(rows, name)), view.summarize(rows, name)
     assert summary is not None
     shares = [(place + 1) / len(values) for place in range(len(values))]
     (line,) = panel.step(values, shares, where="post", marker="", label=label)

@@ -1,7 +1,7 @@
 """Result tables, and the ``View`` that selects what a table or a figure (``figure.py``) shows.
 
 A scenario's ``show`` sets ``x``, ``y``, ``by`` and the measures of the ``table``; omitted values
-are chosen from the rows. Runs with different settings never share a median: each combination of
+are chosen from the rows. Runs with different settings never share a summary: each combination of
 settings other than ``x`` gets its own line.
 """
 
@@ -17,14 +17,20 @@ from typing import Any
 from gossipbook.experiments.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
 from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, Row
 from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
-from gossipbook.experiments.summary import describe_intervals, median_or_none, pooled, summarize
+from gossipbook.experiments.summary import (
+    Summary,
+    describe_intervals,
+    pooled,
+    statistic_of,
+    summarize,
+)
 
 DEFAULT_COLUMNS, DEFAULT_PANELS = 4, 2
 SHOW_TYPES: dict[str, tuple[type, ...]] = {
     **dict.fromkeys(("x", "log", "title", "note"), (str,)),
     **dict.fromkeys(("y", "by"), (list, tuple, str)),
     **dict.fromkeys(("table", "lines", "fixed"), (list, tuple)),
-    "stack": (bool,),
+    **dict.fromkeys(("stack", "mean"), (bool,)),
     "labels": (dict,),
 }
 
@@ -50,11 +56,25 @@ class View:
     """A line at the foot of a figure with ``panels``."""
     fixed: Sequence[str] = ()
     """The settings that a figure states below its title, unless they vary."""
+    mean: bool = False
+    """Whether numbers are summarized by their mean, instead of their median."""
+    shares: Sequence[str] = ()
+    """The measures of truth values, which are shown in per cent."""
+
+    def summarize(self, rows: Sequence[Row], name: str) -> Summary | None:
+        """Summarize a measure over runs with equal settings."""
+        return summarize(rows, name, mean=self.mean)
 
     def caption(self, name: str) -> Caption:
         """Return the label and unit of a setting or measure, preferring a custom label."""
         label, _, unit = self.labels.get(name, "").rstrip(")").partition(" (")
+        if name in self.shares:
+            return Caption(label or name, "%")
         return Caption(label, unit) if label else caption(name)
+
+    def format_measure(self, name: str, value: float) -> str:
+        """Format a value of a measure. A custom label does not change its scale."""
+        return (self.caption(name) if name in self.shares else caption(name)).format_value(value)
 
 
 def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
@@ -90,8 +110,7 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
         if is_list(rows, shown[0]) and "x" not in wanted:
             x = ""
         elif x not in varied:
-            numbers = [name for name in varied if is_number(rows[0].get(name))]
-            x = next(iter([*numbers, *varied]), x or ("peers" if "peers" in settings else "commit"))
+            x = _default_x(rows, varied) or x or ("peers" if "peers" in settings else "commit")
     by = [name for name in by if name in varied and name != x]
     for name in varied:  # group by every other setting that distinguishes runs
         known, more = [x, *by], [x, *by, name]
@@ -101,13 +120,24 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     panels = [panel for panel in panels if panel]
     labels = flat(wanted.get("labels", {}))
     chosen = {"table": shown, **wanted, "x": x, "y": panels, "by": by, "labels": labels}
-    return View(**chosen)
+    shares = [name for name in measures_of(rows) if statistic_of(rows, name) == "share"]
+    return View(**chosen, shares=shares)
+
+
+def _default_x(rows: Sequence[Row], varied: list[str]) -> str:
+    """Choose a setting that varies within the named cases, preferably a number, or else them."""
+    if "case" in varied:
+        cases = len(grouped(rows, ["case"]))
+        varied = [name for name in varied if len(grouped(rows, ["case", name])) > cases]
+        varied = [name for name in varied if name != "commit"] or ["case"]
+    numbers = [name for name in varied if is_number(rows[0].get(name))]
+    return next(iter([*numbers, *varied]), "")
 
 
 def overridden(wanted: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     """Return a scenario's ``show`` with the user's changes."""
     if "y" in changes:  # the scenario's columns, lines and scales apply only to its own measures
-        wanted = {name: wanted[name] for name in ("x", "by", "labels") if name in wanted}
+        wanted = {name: wanted[name] for name in ("x", "by", "labels", "mean") if name in wanted}
     return wanted | changes
 
 
@@ -155,7 +185,7 @@ def _is_series(rows: Sequence[Row], x: str, name: str) -> bool:
 
 
 def _has_numbers(rows: Sequence[Row], name: str) -> bool:
-    return any(map(is_number, pooled(rows, name)))
+    return any(isinstance(value, int | float) for value in pooled(rows, name))
 
 
 def _settings(rows: Iterable[Row]) -> list[str]:
@@ -164,7 +194,7 @@ def _settings(rows: Iterable[Row]) -> list[str]:
 
 
 def print_table(view: View, rows: Sequence[Row]) -> None:
-    """Print the median of each measure, with its confidence interval and censored samples.
+    """Print the summary of each measure, with its confidence interval and censored samples.
 
     If several commits are compared, the first commit's cells also show the ratio to each other
     commit, such as "x0.80".
@@ -173,9 +203,10 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
     lines, summaries = [], []
     for key, asked in grouped(rows, keys):
         group = [row for row in asked if MISSING not in row]
-        cells = [_cell(name, group, rows) for name in view.table]
+        cells = [_cell(view, name, group, rows) for name in view.table]
         runs = str(len(group)) if group == asked else f"{len(group)} of {len(asked)}"
-        summaries += [summarize(group, name) for name in view.table if is_numeric(group, name)]
+        numeric = [name for name in view.table if is_numeric(group, name)]
+        summaries += [view.summarize(group, name) for name in numeric]
         lines.append([*map(Caption.format_value, map(view.caption, keys), key), *cells, runs])
     widths = [max(12, *map(len, column)) for column in zip(*lines, strict=True)]
     names = [*(view.caption(name).axis for name in (*keys, *view.table)), "runs"]
@@ -191,13 +222,13 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
     print(flush=True)
 
 
-def _cell(name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
+def _cell(view: View, name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
     if not is_numeric(group, name):
         values = set(map(str, pooled(group, name)))
         return values.pop() if len(values) == 1 else "differ"
-    if (summary := summarize(group, name)) is None:
+    if (summary := view.summarize(group, name)) is None:
         return "-"
-    middle, low, high = map(caption(name).format_value, summary[:3])
+    middle, low, high = (view.format_measure(name, value) for value in summary[:3])
     text = middle if low == high else f"{middle} ({low}-{high})"
     if summary.censored:
         text += f" [{summary.censored:,} of {summary.samples:,} never]"
@@ -206,10 +237,10 @@ def _cell(name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
     ours, *others = _commits(rows)
     if group[0]["commit"] != ours:
         return text  # only the checkout's cells show ratios
-    return " ".join([text, *(_ratio(name, group, rows, commit) for commit in others)])
+    return " ".join([text, *(_ratio(view, name, group, rows, commit) for commit in others)])
 
 
-def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) -> str:
+def _ratio(view: View, name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) -> str:
     """Format a ratio for measure ``name``: the runs of ``group`` divided by the runs of ``commit``.
 
     Runs are paired by settings and seed. The result is the median of the pairs' ratios.
@@ -219,10 +250,12 @@ def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) ->
     def key(row: Row) -> str:
         return str([row.get(setting) for setting in same])
 
-    theirs = {
-        key(row): median_or_none(pooled([row], name)) for row in rows if row["commit"] == commit
-    }
-    pairs = [(median_or_none(pooled([row], name)), theirs.get(key(row))) for row in group]
+    def measured(row: Row) -> float | None:
+        summary = view.summarize([row], name)
+        return summary.value if summary else None
+
+    theirs = {key(row): measured(row) for row in rows if row["commit"] == commit}
+    pairs = [(measured(row), theirs.get(key(row))) for row in group]
     # Include a seed in which only the other commit measured 0: skipping it would hide a regression.
     ratios = [
         1.0 if value == other else value / other if other else inf
@@ -240,21 +273,26 @@ def _commits(rows: Iterable[Row]) -> list[str]:
 
 
 def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, ...], list[Row]]]:
-    """Group rows by the given settings, sorted by value. Commits keep their command-line order."""
+    """Group rows by the given settings. Numbers and ranges ascend. Cases, commits and other names
+    keep the order in which they were given.
+    """
     groups: dict[tuple[Any, ...], list[Row]] = {}
     for row in rows:
-        values = (row.get(name) for name in names)
-        key = tuple(tuple(value) if isinstance(value, list) else value for value in values)
-        groups.setdefault(key, []).append(row)
-    order = _commits(rows)
+        groups.setdefault(tuple(setting_of(row, name) for name in names), []).append(row)
+    given = {name: list(dict.fromkeys(setting_of(row, name) for row in rows)) for name in names}
 
-    def sort_key(part: Any) -> tuple[int, tuple[float, ...], str]:
-        if part in order:
-            return 0, (order.index(part),), ""
-        numbers = part if isinstance(part, tuple) else (part,)  # a tuple is a range of latencies
-        return (0, numbers, "") if all(map(is_number, numbers)) else (1, (), str(part))
+    def rank(name: str, row: Row) -> tuple[int, tuple[float, ...]]:
+        value = setting_of(row, name)
+        numbers = value if isinstance(value, tuple) else (value,)  # a tuple is a range
+        return (0, numbers) if all(map(is_number, numbers)) else (1, (given[name].index(value),))
 
-    return sorted(groups.items(), key=lambda item: list(map(sort_key, item[0])))
+    return sorted(groups.items(), key=lambda item: [rank(name, item[1][0]) for name in names])
+
+
+def setting_of(row: Row, name: str) -> Any:
+    """Return a row's setting as a hashable value."""
+    value = row.get(name)
+    return tuple(value) if isinstance(value, list) else value
 
 
 def is_number(value: Any) -> bool:
@@ -262,7 +300,8 @@ def is_number(value: Any) -> bool:
 
 
 def is_numeric(rows: Sequence[Row], name: str) -> bool:
-    return all(map(is_number, pooled(rows, name)))
+    """Return whether a measure has only numbers and truth values."""
+    return all(isinstance(value, int | float) for value in pooled(rows, name))
 
 
 def is_list(rows: Sequence[Row], name: str) -> bool:

@@ -23,7 +23,7 @@ from gossipbook.experiments.show import (
     varied_settings,
     view_of,
 )
-from gossipbook.experiments.summary import Summary, median_or_none, summarize
+from gossipbook.experiments.summary import median_or_none, statistic_of, summarize
 from gossipbook.util.plain import plain_arguments
 
 if TYPE_CHECKING:
@@ -74,22 +74,27 @@ class Results:
         ]
 
     @plain_arguments
-    def summary(self, measure: str) -> list[dict[str, Any]]:
+    def summary(self, measure: str, *, mean: bool = False) -> list[dict[str, Any]]:
         """Return a dict for each combination of the varied settings, with a measure's statistics.
 
-        ``median`` is the median of the runs' medians. ``low`` and ``high`` enclose its true value
-        with the probability ``confidence``. It rests on ``runs`` runs with ``samples`` samples, of
-        which ``censored`` are infinite. Without samples, the first four are None.
+        ``median`` is the median of the runs' medians. A measure of truth values has the ``share``
+        of true ones instead. With ``mean``, either has the ``mean`` of the runs' means.
+
+        ``low`` and ``high`` enclose the true value with the probability ``confidence``. It rests on
+        ``runs`` runs with ``samples`` samples, of which ``censored`` are infinite. Without samples,
+        the first four are None. Cases are in the given order.
         """
         known = [name for name in measures_of(self._rows) if is_numeric(self._rows, name)]
         if measure not in known:
             raise ScenarioError(f"no numeric measure {measure!r}; use one of {', '.join(known)}")
-        varied, empty = varied_settings(self._rows), (None, None, None, None, 0, 0, 0)
-        return [
-            dict(zip(varied, key, strict=True))
-            | dict(zip(Summary._fields, summarize(group, measure) or empty, strict=True))
-            for key, group in grouped(self._rows, varied)
-        ]
+        statistic = "mean" if mean else statistic_of(self._rows, measure)
+        fields = statistic, "low", "high", "confidence", "runs", "samples", "censored"
+        varied, lines = varied_settings(self._rows), []
+        for key, group in grouped(self._rows, varied):
+            values = summarize(group, measure, mean=mean) or (None, None, None, None, 0, 0, 0)
+            settings = dict(zip(varied, key, strict=True))
+            lines.append(settings | dict(zip(fields, values, strict=False)))
+        return lines
 
     @plain_arguments
     def figure(self, path: str | os.PathLike[str] | None = None, **show: Any) -> Figure:

@@ -1,59 +1,67 @@
-"""The statistics of a measure over seeds: its median, with a confidence interval.
+"""The statistics of a measure over seeds: its median, mean or share, with a confidence interval.
 
-The samples of one run are correlated, so each run contributes only its median. The interval lies
-between two order statistics of these, and assumes no distribution. A censored sample is infinite.
+The samples of one run are correlated, so each run contributes only one value: their median, mean or
+share. A censored sample is infinite.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from math import comb, inf
-from statistics import median
+from math import inf
+from statistics import fmean, median
 from typing import Any, NamedTuple
 
-WANTED_CONFIDENCE = 0.95
+from gossipbook.experiments.intervals import estimate_mean, estimate_median, estimate_share
+
+OVER_SEEDS = {"median": estimate_median, "mean": estimate_mean, "share": estimate_share}
 
 
 class Summary(NamedTuple):
-    """The median of the runs' medians, its interval, and the counts that it rests on."""
+    """A statistic over runs, its interval, and the counts that it rests on."""
 
-    median: float
+    value: float
     low: float
     high: float
     confidence: float
     runs: int
     samples: int
     censored: int
+    statistic: str
 
 
-def summarize(rows: Sequence[dict[str, Any]], name: str) -> Summary | None:
+def summarize(rows: Sequence[dict[str, Any]], name: str, *, mean: bool = False) -> Summary | None:
     """Summarize a measure over runs with equal settings. Return None if it has no sample."""
     runs = [samples for row in rows if (samples := pooled([row], name))]
     if not runs:
         return None
-    medians = sorted(map(median, runs))
-    rank, confidence = interval_rank(len(runs))
+    statistic = statistic_of(rows, name, mean=mean)
+    values = [median(samples) if statistic == "median" else fmean(samples) for samples in runs]
     counts = len(runs), sum(map(len, runs)), sum(samples.count(inf) for samples in runs)
-    return Summary(median(medians), medians[rank - 1], medians[-rank], confidence, *counts)
+    return Summary(*OVER_SEEDS[statistic](values), *counts, statistic)
 
 
-def interval_rank(count: int) -> tuple[int, float]:
-    """Return the rank from either end that bounds the narrowest interval with 95 % confidence, and
-    its exact confidence. With fewer than six values, even their whole range has less.
-    """
-    rank, misses = 1, 2  # of the 2 ** count ways in which the values fall around the true median
-    while 1 - (more := misses + 2 * comb(count, rank)) / 2**count >= WANTED_CONFIDENCE:
-        rank, misses = rank + 1, more
-    return rank, 1 - misses / 2**count
+def statistic_of(rows: Sequence[dict[str, Any]], name: str, *, mean: bool = False) -> str:
+    """Return "share" for a measure of truth values, and otherwise "mean" or "median"."""
+    if set(map(type, pooled(rows, name))) == {bool}:
+        return "share"
+    return "mean" if mean else "median"
 
 
 def describe_intervals(summaries: Iterable[Summary | None]) -> str:
     """Say what the summaries' values and intervals are."""
-    percents = sorted(int(100 * item.confidence) for item in summaries if item and item.runs > 1)
+    confidences: dict[str, list[float]] = {}
+    for summary in filter(None, summaries):
+        confidences.setdefault(summary.statistic, []).append(summary.confidence)
+    return "; ".join(_describe(*item) for item in confidences.items()) or "no samples"
+
+
+def _describe(statistic: str, confidences: list[float]) -> str:
+    percents = sorted(round(100 * confidence) for confidence in confidences if confidence)
     if not percents:
-        return "medians of one run, without a confidence interval"
+        return f"{statistic}s of one run, without a confidence interval"
     level = " to ".join(map(str, dict.fromkeys([percents[0], percents[-1]])))
-    return f"median of the seeds' medians, with its {level} % confidence interval"
+    over_seeds = "median" if statistic == "median" else "mean"
+    return f"{over_seeds} of the seeds' {statistic}s, with its {level} % confidence interval"
 
 
 def median_or_none(values: Iterable[float | None]) -> float | None:

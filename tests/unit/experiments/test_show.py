@@ -145,3 +145,22 @@ def test_latency_ranges_are_sorted_by_number() -> None:
 def test_measure_that_is_no_time_series_is_shown_against_a_setting(value: object) -> None:
     rows = [row(peers=8, second=[0, 1], equal_s=value)]
     assert view_of(rows, {"x": "second", "y": ["equal_s"]}).x == "peers"
+
+
+def test_table_has_shares_in_per_cent_and_means_on_request(capsys) -> None:
+    rows = [row(peers=8, won=won, gain=gain) for won, gain in ((True, [0, 0, 3]), (False, 1))]
+    print_table(view_of(rows, {"x": "peers", "y": ["won", "gain"], "mean": True}), rows)
+    assert cells(capsys, 2) == [
+        ["peers,", "N", "won", "(%)", "gain", "runs"],
+        ["8", "50", "(1.26-98.7)", "1", "2"],
+    ]
+
+
+def test_named_cases_stand_for_their_settings() -> None:
+    cases = [("calm", 0.0, 8), ("lossy", 0.2, 8), ("big", 0.2, 16)]
+    rows = [row(case=case, link__loss=loss, peers=peers, hops=1) for case, loss, peers in cases]
+    view = view_of(rows, {})
+    assert (view.x, view.by) == ("case", [])
+    assert [case for (case,), _ in grouped(rows, ["case"])] == ["calm", "lossy", "big"]
+    view = view_of([run | {"follow": count} for run in rows for count in (1, 2)], {})
+    assert (view.x, view.by) == ("follow", ["case"])

@@ -143,6 +143,16 @@ def test_what_never_happened_is_counted_in_rows_summaries_and_figures():
     assert "count as infinite: 2" in " ".join(note.split())
 
 
+def test_summary_has_means_and_shares_for_the_cases_in_their_order():
+    cases = [{"case": "many", "peers": 2}, {"case": "few", "peers": 1}]
+    found = play("return {'x': [0, 0, 3], 'alone': len(cluster.peers) == 1}", cases=cases)
+    rest = ["low", "high", "confidence", "runs", "samples", "censored"]
+    assert list(found.summary("x")[0]) == ["case", "peers", "median", *rest]
+    assert [line["mean"] for line in found.summary("x", mean=True)] == [1, 1]
+    shares = [(line["case"], line["share"]) for line in found.summary("alone")]
+    assert shares == [("many", 0), ("few", 1)]
+
+
 def test_failed_runs_are_counted_in_table_and_figure(capsys):
     Path("ideas.py").write_text("def play(cluster, _): return {'x': 1 / (cluster.seed - 1)}")
     Path("mine.toml").write_text('peers = 1\nseeds = 2\nplay = "ideas:play"')
