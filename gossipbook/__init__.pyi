@@ -1,6 +1,7 @@
 # The public names. Type checkers read this list, and so does `util/lazy_imports.py`.
 
 from gossipbook import aio as aio
+from gossipbook import experiments as experiments
 from gossipbook import market_data as market_data
 from gossipbook import sim as sim
 from gossipbook import testing as testing

@@ -165,3 +165,8 @@ def test_failed_runs_are_counted_in_table_and_figure(capsys):
 def test_options_before_the_command_apply():
     options = parser().parse_args(["--small", "--jobs", "2", "run", "spread"])
     assert (options.small, options.jobs) == (True, 2)
+
+
+def test_type_checkers_know_the_package_but_a_star_import_leaves_it_out():
+    stub = Path(gb.__file__).with_suffix(".pyi").read_text()
+    assert "import experiments as experiments" in stub and "experiments" not in gb.__all__
