@@ -13,7 +13,7 @@ import subprocess
 import sys
 from collections.abc import Iterable
 from hashlib import sha256
-from importlib.machinery import PathFinder
+from importlib.machinery import EXTENSION_SUFFIXES, PathFinder
 from pathlib import Path
 from typing import NamedTuple
 from zipfile import ZIP_DEFLATED, ZipFile
@@ -36,12 +36,17 @@ class Code(NamedTuple):
     archive: bytes
 
 
-def archive_codes(scenario: Scenario, against: Iterable[str]) -> list[Code]:
+def archive_codes(scenario: Scenario, against: Iterable[str], *, results: Path) -> list[Code]:
     """Return an archive with this package, and one for each commit. Their names are distinct."""
-    own = _own_files(scenario)
-    others = {code.commit: code for code in (archive_code(commit, own) for commit in against)}
+    own = _own_files(scenario, results)
+    others = {}
+    for commit in against:
+        code = archive_code(commit, own)
+        others[code.commit] = code
     ours = archive_code(None, own)
-    return [ours._replace(commit="checkout") if ours.commit in others else ours, *others.values()]
+    if ours.commit in others:
+        ours = ours._replace(commit="checkout")
+    return [ours, *others.values()]
 
 
 def archive_code(commit: str | None = None, own: Files | None = None) -> Code:
@@ -51,18 +56,11 @@ def archive_code(commit: str | None = None, own: Files | None = None) -> Code:
         package = _files(ROOT, "gossipbook")
     else:
         name, package = _package_of(commit)
-    # Only the harnesses of the runner affect a row. A user's module may import its two names.
-    files = {path: data for path, data in package.items() if not path.startswith(RUNNER)}
-    files |= _files(ROOT, f"{RUNNER}worlds") | {f"{RUNNER}__init__.py": b"run = Results = None"}
-    if WORLDS.is_dir():
-        files |= _files(ROOT, "bench/worlds") | {"bench/__init__.py": b""}
-    files = (own or {}) | files
+    # Of the runner, only the harnesses affect a row, and they are always today's.
+    library = {path: data for path, data in package.items() if not path.startswith(RUNNER)}
+    files = (own or {}) | library | _harnesses()
     digest = sha256(repr(sorted(files.items())).encode()).hexdigest()[:12]
-    packed = io.BytesIO()
-    with ZipFile(packed, "w", ZIP_DEFLATED) as archive:
-        for path, data in files.items():
-            archive.writestr(path, data)
-    return Code(name or __version__, digest, packed.getvalue())
+    return Code(name or __version__, digest, _zipped(files))
 
 
 def import_path(scenario: Scenario) -> list[str]:
@@ -70,26 +68,67 @@ def import_path(scenario: Scenario) -> list[str]:
     return [os.path.abspath(folder) for folder in (str(scenario.folder), *sys.path)]
 
 
-def _own_files(scenario: Scenario) -> Files:
-    """Return the scenario's Python file, its ``inputs``, and the modules that its settings name."""
-    files = {f"{PYTHON_FILE}.py": scenario.own.read_bytes()} if scenario.own else {}
-    for pattern in scenario.inputs:
-        is_inside = Path(pattern).parts and not os.path.isabs(pattern) and ".." not in pattern
-        if not (is_inside and (found := _files(scenario.folder, pattern))):
-            raise ScenarioError(
-                f"inputs: {pattern!r} matches no file in {scenario.folder.resolve()}; "
-                "give a pattern that is relative to this folder, and stays in it"
-            )
-        files |= found
-    settings = (item for combination in scenario.combinations() for item in combination.items())
-    for name in {value for key, value in settings if takes_function(key) and ":" in value}:
-        package = name.partition(":")[0].partition(".")[0]
-        if spec := PathFinder.find_spec(package, import_path(scenario)):  # else the run reports it
-            for place in map(Path, spec.submodule_search_locations or [str(spec.origin)]):
-                files |= _files(
-                    place.parent, f"{place.name}/**/*.py" if place.is_dir() else place.name
-                )
+def _harnesses() -> Files:
+    files = _files(ROOT, f"{RUNNER}worlds")
+    files[f"{RUNNER}__init__.py"] = b"run = Results = None"  # a user's module may import these
+    if WORLDS.is_dir():
+        files |= _files(ROOT, "bench/worlds")
+        files["bench/__init__.py"] = b""
     return files
+
+
+def _own_files(scenario: Scenario, results: Path) -> Files:
+    """Return the scenario's Python file, its ``inputs``, and the modules that its settings name."""
+    files = {}
+    if scenario.own:
+        files[f"{PYTHON_FILE}.py"] = scenario.own.read_bytes()
+    for pattern in scenario.inputs:
+        files |= _input_files(scenario.folder, pattern)
+    for name in _named_modules(scenario):
+        spec = PathFinder.find_spec(name, import_path(scenario))
+        if spec is None:  # the run reports it
+            continue
+        if spec.submodule_search_locations is None:
+            module = Path(str(spec.origin))
+            files[module.name] = module.read_bytes()
+            continue
+        for package in map(Path, spec.submodule_search_locations):
+            files |= _package_files(package, study=scenario.folder, results=results)
+    return files
+
+
+def _input_files(folder: Path, pattern: str) -> Files:
+    is_inside = Path(pattern).parts and not os.path.isabs(pattern) and ".." not in pattern
+    files = _files(folder, pattern) if is_inside else {}
+    if not files:
+        raise ScenarioError(
+            f"inputs: {pattern!r} matches no file in {folder.resolve()}; "
+            "give a pattern that is relative to this folder, and stays in it"
+        )
+    return files
+
+
+def _named_modules(scenario: Scenario) -> set[str]:
+    """Return the top-level module or package of each "module:function" in the settings."""
+    names = set()
+    for settings in scenario.combinations():
+        for key, value in settings.items():
+            if takes_function(key) and ":" in value:
+                module = value.partition(":")[0]
+                names.add(module.partition(".")[0])
+    return names
+
+
+def _package_files(package: Path, *, study: Path, results: Path) -> Files:
+    """Return the files to archive of a package that has one of the user's functions."""
+    place, study, results = package.resolve(), study.resolve(), results.resolve()
+    is_beside_study = package.parent.resolve() == study
+    if is_beside_study or study.is_relative_to(place) or results.is_relative_to(place):
+        # The user works here, so other files may be outputs. `inputs` names those that are not.
+        return _files(package.parent, f"{package.name}/**/*.py")
+    if any(path.name.endswith(tuple(EXTENSION_SUFFIXES)) for path in package.rglob("*")):
+        return {}  # compiled code may link to files outside the package, so it runs where it is
+    return _files(package.parent, package.name)
 
 
 def _package_of(commit: str) -> tuple[str, Files]:
@@ -116,6 +155,17 @@ def _git(*arguments: str) -> bytes:
 
 def _files(folder: Path, pattern: str) -> Files:
     """Read the files that match, or that are in a folder that matches."""
-    found = (path for match in folder.glob(pattern) for path in (match, *match.rglob("*")))
-    paths = (path for path in found if path.is_file() and path.parent.name != "__pycache__")
-    return {path.relative_to(folder).as_posix(): path.read_bytes() for path in paths}
+    files = {}
+    for match in folder.glob(pattern):
+        for path in (match, *match.rglob("*")):
+            if path.is_file() and path.parent.name != "__pycache__":
+                files[path.relative_to(folder).as_posix()] = path.read_bytes()
+    return files
+
+
+def _zipped(files: Files) -> bytes:
+    packed = io.BytesIO()
+    with ZipFile(packed, "w", ZIP_DEFLATED) as archive:
+        for path, data in files.items():
+            archive.writestr(path, data)
+    return packed.getvalue()

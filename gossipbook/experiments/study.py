@@ -124,7 +124,7 @@ def complete(
     against: Iterable[str] = (),
 ) -> list[str]:
     """Execute and store the scenario's missing runs. Return a sentence for each problem."""
-    codes = archive_codes(scenario, against)
+    codes = archive_codes(scenario, against, results=rows.path.parent)
     runs = [  # interleave the commits
         rows.reusable(Run(scenario.world, settings, seed, code))
         for settings in scenario.combinations()
