@@ -3,15 +3,32 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import FIRST_COMPLETED, Executor, Future, ThreadPoolExecutor, wait
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
+from functools import partial
+from threading import Event
 from time import monotonic
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipbook.experiments import launch
 from gossipbook.experiments.rows import Run
 from gossipbook.experiments.scenario import ScenarioError
+
+REPORT_S = 30.0
+"""The longest time without a progress report."""
+
+Result = dict[str, Any]
+
+
+class _Workers(NamedTuple):
+    """Local threads or a Dask cluster."""
+
+    submit: Callable[[bytes, str, str], Future[Result]]
+    """Start `launch.measure` with an archive, its digest and a request."""
+    jobs: int
+    """The number of runs that execute at a time."""
 
 
 def execute_runs(
@@ -20,42 +37,50 @@ def execute_runs(
     context: dict[str, Any],
     jobs: int,
     dask: str | None,
-    on_result: Callable[[Run, dict[str, Any]], None],
+    on_result: Callable[[Run, Result], None],
     report: Callable[[str], None],
 ) -> None:
     """Execute the runs, ``jobs`` at a time, passing each result to ``on_result`` as it arrives.
 
-    ``context`` is added to each request.
+    ``context`` is added to each request. Any exception, such as an interrupt, ends the runs that
+    are under way.
     """
     if not runs:
         return
-    started_s, finished, waiting = monotonic(), 0, iter(runs)
-    pending: dict[Future[dict[str, Any]], Run] = {}
-    measure = launch.measure
-
-    def measure_by_value(archive: bytes, digest: str, request: str) -> dict[str, Any]:
-        # Dask pickles a module-level function by name, which the cluster may be unable to import. A
-        # local function is pickled by value, together with the code that it calls.
-        return measure(archive, digest, request)
-
-    with _executor(jobs, dask) as (executor, jobs):
-        while True:
-            while len(pending) < jobs and (run := next(waiting, None)) is not None:
-                request = {"world": run.world, "settings": run.settings, "seed": run.seed}
-                task = run.code.archive, run.code.digest, json.dumps(request | context)
-                pending[executor.submit(measure_by_value, *task)] = run
-            if not pending:
-                return
-            for future in wait(pending, 30, FIRST_COMPLETED).done:
-                on_result(pending.pop(future), _result_of(future))
-                finished += 1
-            passed_s = monotonic() - started_s
-            left_s = passed_s / max(1, finished) * (len(runs) - finished)
-            left = f"; about {left_s:,.0f} s left" if finished and left_s else ""
-            report(f"{finished} of {len(runs)} runs, {passed_s:,.0f} s{left}")
+    started_s, finished, waiting = monotonic(), 0, deque(runs)
+    pending: dict[Future[Result], Run] = {}
+    with _threads(jobs) if dask is None else _cluster(dask, jobs) as workers:
+        while waiting or pending:
+            try:
+                while waiting and len(pending) < workers.jobs:
+                    run = waiting.popleft()
+                    request = {"world": run.world, "settings": run.settings, "seed": run.seed}
+                    text = json.dumps(request | context)
+                    pending[workers.submit(run.code.archive, run.code.digest, text)] = run
+                _wait_for_any(pending)
+            finally:  # an interrupt keeps the results that have arrived
+                for future in [future for future in pending if future.done()]:
+                    on_result(pending.pop(future), _result_of(future))
+                    finished += 1
+            report(_progress(finished, len(runs), monotonic() - started_s))
 
 
-def _result_of(future: Future[dict[str, Any]]) -> dict[str, Any]:
+def _wait_for_any(futures: Collection[Future[Result]]) -> None:
+    """Wait until a run ends or a report is due. On Windows, no interrupt ends a single wait."""
+    deadline_s = monotonic() + REPORT_S
+    while monotonic() < deadline_s:
+        if wait(futures, launch.POLL_S, FIRST_COMPLETED).done:
+            return
+
+
+def _progress(finished: int, total: int, passed_s: float) -> str:
+    text = f"{finished} of {total} runs, {passed_s:,.0f} s"
+    if 0 < finished < total:
+        text += f"; about {passed_s / finished * (total - finished):,.0f} s left"
+    return text
+
+
+def _result_of(future: Future[Result]) -> Result:
     """Return a run's result. An error, such as a full disk or lost worker, fails only this run."""
     try:
         return future.result()
@@ -64,25 +89,50 @@ def _result_of(future: Future[dict[str, Any]]) -> dict[str, Any]:
 
 
 @contextmanager
-def _executor(jobs: int, dask: str | None) -> Iterator[tuple[Executor, int]]:
-    """Yield a thread pool or a Dask executor, and the number of runs that it executes at a time."""
-    if dask is None:
-        with ThreadPoolExecutor(jobs) as pool:
-            yield pool, jobs
-        return
+def _threads(jobs: int) -> Iterator[_Workers]:
+    """Yield local threads. On exit, end their runs and wait for that."""
+    cancelled = Event()
+
+    def measure(archive: bytes, digest: str, request: str) -> Result:
+        return launch.measure(archive, digest, request, is_cancelled=cancelled.is_set)
+
+    with ThreadPoolExecutor(jobs) as pool:
+        try:
+            yield _Workers(partial(pool.submit, measure), jobs)
+        finally:
+            cancelled.set()
+
+
+@contextmanager
+def _cluster(address: str, jobs: int) -> Iterator[_Workers]:
+    """Yield the workers of a Dask cluster. On exit, cancel their tasks, which ends the runs."""
     from cloudpickle import register_pickle_by_value
-    from distributed import Client
+    from distributed import Client, get_worker
 
     register_pickle_by_value(launch)
+    measure = launch.measure
+
+    # Dask pickles a module-level function by name, which the cluster may be unable to import. A
+    # local function is pickled by value, together with the code that it calls.
+    def measure_by_value(archive: bytes, digest: str, request: str) -> Result:
+        worker = get_worker()
+        task = worker.state.tasks[worker.get_current_task()]
+        return measure(archive, digest, request, lambda: task.state == "cancelled")
+
     try:
-        client = Client(dask)
-    except (OSError, ValueError) as error:
+        client = Client(address, set_as_default=False)
+    except (OSError, TypeError, ValueError) as error:
         raise ScenarioError(
-            f"--dask {dask}: {error}; give the address of a running scheduler, as tcp://HOST:PORT"
+            f"dask = {address!r}: {error}; give the address of a running scheduler, "
+            "as tcp://HOST:PORT or client.scheduler.address"
         ) from None
     with closing(client):
         if not (threads := sum(client.nthreads().values())):
             raise ScenarioError(
-                f"--dask {dask}: the cluster has no workers; start one with `dask worker {dask}`"
+                f"the cluster at {address} has no workers; start one with `dask worker {address}`"
             )
-        yield client.get_executor(pure=False), min(jobs, threads)
+        executor = client.get_executor(pure=False)
+        try:
+            yield _Workers(partial(executor.submit, measure_by_value), min(jobs, threads))
+        finally:
+            executor.shutdown(wait=False)

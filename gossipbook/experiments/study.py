@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from gossipbook.experiments.archive import archive_codes, import_path
+from gossipbook.experiments.cores import usable_cores
 from gossipbook.experiments.execution import execute_runs
 from gossipbook.experiments.figure import save_figure, save_grid
 from gossipbook.experiments.rows import LABELS, UNARCHIVED, UNUSED, Rows, Run
@@ -47,13 +48,19 @@ def run(
     is the address of a scheduler whose workers execute them instead. Progress goes to stderr.
 
     Raises UsageError if the scenario is invalid, if a run fails, or if no run uses a given setting.
-    The other runs are stored first.
+    The other runs are stored first. KeyboardInterrupt ends the runs under way, and propagates.
     """
     selected = (
         from_mapping(scenario) if isinstance(scenario, Mapping) else load(os.fspath(scenario))
     )
-    rows = Rows(Path(results) / f"{selected.name}.jsonl")
-    if problems := complete(selected, rows, jobs=jobs, dask=dask):
+    try:
+        rows = Rows(Path(results) / f"{selected.name}.jsonl")
+        problems = complete(selected, rows, jobs=jobs, dask=dask)
+    except KeyboardInterrupt as interrupt:
+        _report("interrupted; the finished runs are stored")
+        _hide_traceback(interrupt)
+        raise
+    if problems:
         raise ScenarioError("\n".join(problems))
     return Results(selected, rows)
 
@@ -150,8 +157,10 @@ def complete(
         else:
             rows.add(item, result)
 
-    if jobs is None:
-        jobs = len(todo) if dask else (os.cpu_count() or 1) if scenario.parallel else 1
+    if jobs is None and dask:
+        jobs = len(todo)
+    elif jobs is None:
+        jobs = usable_cores() if scenario.parallel else 1
     context = {"path": import_path(scenario), "pickles": scenario.pickles}
     execute_runs(
         todo, context=context, jobs=max(1, jobs), dask=dask, on_result=on_result, report=_report
@@ -185,6 +194,18 @@ def _unused_settings(scenario: Scenario, runs: list[Run], rows: Rows) -> list[st
         if ignored and all(ignored):
             problems[name] = f"no run used {name} = {value!r}; remove it, or enable what it affects"
     return list(problems.values())
+
+
+def _hide_traceback(interrupt: KeyboardInterrupt) -> None:
+    """Keep Python and IPython from printing this exception's traceback, if nobody catches it."""
+    print_exception = sys.excepthook
+
+    def print_others(kind: type[BaseException], error: BaseException, traceback: Any) -> None:
+        if error is not interrupt:
+            print_exception(kind, error, traceback)
+
+    sys.excepthook = print_others
+    vars(interrupt)["_render_traceback_"] = lambda: ["KeyboardInterrupt"]  # IPython's protocol
 
 
 def _report(text: str) -> None:

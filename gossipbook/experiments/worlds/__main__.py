@@ -4,12 +4,15 @@ Every result passes this boundary, which keeps other output away from it, conver
 notes what the run has read. The process exits when its parent does.
 """
 
+import csv
 import json
 import os
+import signal
 import site
 import sys
 import sysconfig
 import traceback
+from contextlib import suppress
 from importlib import import_module
 from importlib.util import source_from_cache
 from math import isnan
@@ -22,13 +25,14 @@ from gossipbook.experiments.worlds import MissingFeature, Unsupported, module_of
 from gossipbook.experiments.worlds._settings import RunSettings
 
 SYSTEM_FOLDERS = "/proc", "/sys", "/etc", "/usr/share", "/usr/lib"
+LIBRARY_FOLDERS = {"site-packages", "dist-packages"}
 
 
 def main() -> None:
     """Execute one request."""
     request = json.loads(sys.stdin.readline())
-    # The parent keeps stdin open without writing, so end of file means that the parent has exited.
-    Thread(target=lambda: (os.read(0, 1), os._exit(1)), daemon=True).start()
+    Thread(target=_exit_with_parent, daemon=True).start()
+    signal.signal(signal.SIGTERM, _exit_quietly)
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)
     sys.path += request["path"]
@@ -36,7 +40,33 @@ def main() -> None:
     sys.addaudithook(reads.on_audit_event)
     result = execute(request)
     result["unarchived"] = result.get("unarchived", []) + reads.unarchived()
+    result["modules"] = _module_files()
+    sys.stdout.flush()
     print(json.dumps(result), file=output, flush=True)
+
+
+def _exit_with_parent() -> None:
+    """End this process and its children when the parent closes stdin, or exits."""
+    os.read(0, 1)
+    if hasattr(os, "killpg"):
+        with suppress(ProcessLookupError):  # not started as the leader of a group
+            os.killpg(os.getpid(), signal.SIGTERM)
+    os._exit(1)
+
+
+def _exit_quietly(number: int, frame: object) -> None:
+    """Unwind a cancelled run, so that it cleans up, and discard any traceback."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    sys.exit(128 + number)
+
+
+def _module_files() -> list[str]:
+    """Return the files from which gossipbook's modules were imported."""
+    files = []
+    for name, module in sys.modules.copy().items():
+        if name.partition(".")[0] == "gossipbook" and (file := getattr(module, "__file__", None)):
+            files.append(file)
+    return files
 
 
 def execute(request: dict[str, Any]) -> dict[str, Any]:
@@ -69,16 +99,34 @@ class Reads:
     def on_audit_event(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event in ("open", "sqlite3.connect") and not isinstance(arguments[0], int):
             path = os.path.abspath(os.fsdecode(arguments[0]))
-            if path.endswith(".pyc") and "__pycache__" in path:
-                path = source_from_cache(path)
+            if path.endswith(".pyc"):
+                with suppress(ValueError):  # not in a cache
+                    path = source_from_cache(path)
             is_write = event == "open" and arguments[2] & (os.O_WRONLY | os.O_TRUNC)
             self._is_input.setdefault(path, not is_write)
 
     def unarchived(self) -> list[str]:
         """Return the files outside the run's archive, the installed libraries and the system."""
-        paths = [Path(path).resolve() for path, is_input in self._is_input.items() if is_input]
-        others = [path for path in paths if not any(map(path.is_relative_to, self._known))]
-        return [str(path) for path in others if path.is_file()]
+        paths = [Path(path) for path, is_input in self._is_input.items() if is_input]
+        others = {path for path in paths if path.is_file() and not self._is_known(path.resolve())}
+        for folder in map(Path, sys.path):
+            if any(path.is_relative_to(folder) for path in others):
+                others -= _installed_files(folder)
+        return sorted(str(path.resolve()) for path in others)
+
+    def _is_known(self, path: Path) -> bool:
+        if LIBRARY_FOLDERS.intersection(path.parts):  # also those of another environment
+            return True
+        return any(map(path.is_relative_to, self._known))
+
+
+def _installed_files(folder: Path) -> set[Path]:
+    """Return the files that an installer has put into a folder, as `pip install --target` does."""
+    files = set()
+    for record in folder.glob("*.dist-info/RECORD"):
+        lines = record.read_text(encoding="utf-8").splitlines()
+        files |= {folder / row[0] for row in csv.reader(lines) if row}
+    return files
 
 
 def _plain(name: str, value: Any, *, is_sample: bool = False) -> Any:

@@ -43,7 +43,7 @@ class FakeRunner:
         self.executed: list[tuple[int, int]] = []
         self.stops_before = -1
 
-    def measure(self, archive: bytes, digest: str, request: str) -> dict[str, Any]:
+    def measure(self, archive: bytes, digest: str, request: str, **_: object) -> dict[str, Any]:
         if len(self.executed) == self.stops_before:
             raise KeyboardInterrupt
         parsed = json.loads(request)
@@ -255,7 +255,7 @@ def test_code_directory_of_another_user_is_refused(
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(os, "getuid", lambda: user)
     with pytest.raises(PermissionError, match="belongs to another user; set TMPDIR"):
-        launch.measure(b"", "digest", "{}")
+        launch.measure(b"", "digest", "{}", lambda: False)
 
 
 @pytest.mark.long
