@@ -91,14 +91,14 @@ def _result_of(future: Future[Result]) -> Result:
 @contextmanager
 def _threads(jobs: int) -> Iterator[_Workers]:
     """Yield local threads. On exit, end their runs and wait for that."""
-    cancelled = Event()
+    pool, cancelled = ThreadPoolExecutor(jobs), Event()
 
-    def measure(archive: bytes, digest: str, request: str) -> Result:
-        return launch.measure(archive, digest, request, is_cancelled=cancelled.is_set)
+    def submit(archive: bytes, digest: str, request: str) -> Future[Result]:
+        return pool.submit(launch.measure, archive, digest, request, is_cancelled=cancelled.is_set)
 
-    with ThreadPoolExecutor(jobs) as pool:
+    with pool:
         try:
-            yield _Workers(partial(pool.submit, measure), jobs)
+            yield _Workers(submit, jobs)
         finally:
             cancelled.set()
 
