@@ -11,6 +11,9 @@ from gossipbook.errors import UsageError
 from gossipbook.experiments.worlds._settings import ARGUMENTS, is_event
 from gossipbook.util.plain import plain
 
+MOST_RUNS = 1_000_000
+"""The limit of a study."""
+
 
 def takes_function(setting: str) -> bool:
     """Return whether the value of a flat setting names a function."""
@@ -33,6 +36,8 @@ class Converter:
             prefix = "" if key in ("", "sweep", "cases", "panels", "small") else f"{key}."
             items = plain(list(value.items()))
             return {str(name): self.to_toml(f"{prefix}{name}", item) for name, item in items}
+        if isinstance(value, range) and value[MOST_RUNS:]:
+            raise UsageError(f"{key} = {value!r}; give at most {MOST_RUNS:,} values")
         if isinstance(value, list | tuple | range):
             return [self.to_toml(key, item) for item in value]
         if isinstance(value, os.PathLike):

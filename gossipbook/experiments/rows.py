@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from gossipbook.experiments.archive import Code
+from gossipbook.experiments.scenario import may_be_measure
 from gossipbook.experiments.summary import median_or_none, pooled
 
 Row = dict[str, Any]
@@ -27,6 +28,8 @@ CENSORED = "censored."
 """The prefix of the fields that count a measure's infinite samples."""
 MISSING = "run.missing"
 """The field that marks a run without a result."""
+NAMESAKES = "run.namesakes"
+"""The field that lists a row's measures that are named like a setting, if it has any."""
 UNUSED, UNARCHIVED = "run.unused", "run.unarchived"
 
 
@@ -103,6 +106,9 @@ class Rows:
                 details = self.details.get(row["run"], {}) if lists else {}
                 # Commits with identical packages share a row, so the query names the commit.
                 rows.append({name: details.get(name, row[name]) for name in row} | asked)
+                namesakes = [name for name in row if may_be_measure(name) and name not in asked]
+                if lists and namesakes:
+                    rows[-1][NAMESAKES] = namesakes
             elif missing and "world" in asked:
                 rows.append(asked | {MISSING: True})
         return rows

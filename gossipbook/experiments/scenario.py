@@ -14,11 +14,12 @@ from difflib import get_close_matches
 from functools import cache
 from importlib import import_module
 from itertools import product
+from math import prod
 from pathlib import Path
 from typing import Any
 
 from gossipbook.errors import UsageError
-from gossipbook.experiments.python_values import Converter, takes_function
+from gossipbook.experiments.python_values import MOST_RUNS, Converter, takes_function
 from gossipbook.experiments.worlds import module_of
 from gossipbook.experiments.worlds._settings import PARAMS
 from gossipbook.util.toml import read_table
@@ -73,7 +74,16 @@ class Scenario:
     notices: Sequence[str] = ()
 
     def combinations(self) -> list[Settings]:
-        """Return the runs' distinct settings: each case with each combination of the sweep."""
+        """Return the runs' distinct settings: each case with each combination of the sweep.
+
+        Raises ScenarioError, before it lists any, if the study has too many runs.
+        """
+        count = len(self.cases) * prod(map(len, self.sweep.values()))
+        if count * self.seeds > MOST_RUNS:
+            raise ScenarioError(
+                f"{count:,} combinations with {self.seeds:,} seeds; a study has at most "
+                f"{MOST_RUNS:,} runs, so use fewer seeds or values"
+            )
         combinations = (
             {**self.settings, **case, **dict(zip(self.sweep, values, strict=True))}
             for case in self.cases
@@ -257,6 +267,13 @@ def is_setting(world: str, name: str) -> bool:
     """Return whether ``name`` is a setting of this harness, as opposed to a measure."""
     pattern = f"{PARAMS}NAME" if name.startswith(PARAMS) else re.sub(r"\.\d+\..+", "", name)
     return pattern in known_settings(world)
+
+
+def may_be_measure(name: str) -> bool:
+    """Return whether a measure may have this setting's name, in a run that lacks the setting.
+    Scenarios from before 0.7 had these names to themselves.
+    """
+    return name in ("genesis", "load.programs") or name.startswith(PARAMS)
 
 
 def _checked(world: str, name: str, value: Any) -> Any:

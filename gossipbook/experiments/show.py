@@ -15,7 +15,7 @@ from textwrap import wrap
 from typing import Any
 
 from gossipbook.experiments.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
-from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, Row
+from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, NAMESAKES, Row
 from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
 from gossipbook.experiments.summary import (
     Summary,
@@ -158,7 +158,7 @@ def _completed(wanted: dict[str, Any], rows: Sequence[Row], varied: list[str]) -
 
 def measures_of(rows: Sequence[Row]) -> list[str]:
     """Return the names of all measures in the rows."""
-    others = {*_settings(rows), *LABELS, MISSING}
+    others = {*_settings(rows), *LABELS, MISSING, NAMESAKES}
     names = dict.fromkeys(name for row in rows for name in row)
     return [name for name in names if name not in others and not name.startswith(CENSORED)]
 
@@ -188,9 +188,11 @@ def _has_numbers(rows: Sequence[Row], name: str) -> bool:
     return any(isinstance(value, int | float) for value in pooled(rows, name))
 
 
-def _settings(rows: Iterable[Row]) -> list[str]:
+def _settings(rows: Sequence[Row]) -> list[str]:
     names = dict.fromkeys((name, row["world"]) for row in rows for name in row)
-    return [name for name, world in names if name == "commit" or is_setting(world, name)]
+    settings = [name for name, world in names if name == "commit" or is_setting(world, name)]
+    measures = {name for row in rows for name in row.get(NAMESAKES, ())}
+    return [name for name in settings if name not in measures]
 
 
 def print_table(view: View, rows: Sequence[Row]) -> None:
@@ -291,8 +293,11 @@ def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, 
 
 def setting_of(row: Row, name: str) -> Any:
     """Return a row's setting as a hashable value."""
-    value = row.get(name)
-    return tuple(value) if isinstance(value, list) else value
+    return _frozen(row.get(name))
+
+
+def _frozen(value: Any) -> Any:
+    return tuple(map(_frozen, value)) if isinstance(value, list) else value
 
 
 def is_number(value: Any) -> bool:
@@ -309,4 +314,4 @@ def is_list(rows: Sequence[Row], name: str) -> bool:
     range, do not count.
     """
     listed = any(isinstance(row.get(name), list) for row in rows)
-    return listed and not is_setting(rows[0]["world"], name)
+    return listed and name not in _settings(rows)

@@ -13,8 +13,16 @@ from gossipbook.experiments.archive import archive_codes, import_path
 from gossipbook.experiments.cores import usable_cores
 from gossipbook.experiments.execution import execute_runs
 from gossipbook.experiments.figure import save_figure, save_grid
-from gossipbook.experiments.rows import LABELS, UNARCHIVED, UNUSED, Rows, Run
-from gossipbook.experiments.scenario import Scenario, ScenarioError, from_mapping, is_setting, load
+from gossipbook.experiments.preflight import check_functions, check_values, unused_settings
+from gossipbook.experiments.rows import LABELS, NAMESAKES, UNARCHIVED, UNUSED, Rows, Run
+from gossipbook.experiments.scenario import (
+    Scenario,
+    ScenarioError,
+    from_mapping,
+    is_setting,
+    load,
+    may_be_measure,
+)
 from gossipbook.experiments.show import (
     grouped,
     is_numeric,
@@ -75,10 +83,13 @@ class Results:
     def rows(self) -> list[dict[str, Any]]:
         """A flat dict for each run, with its seed, its settings and the median of each measure."""
         names = measures_of(self._rows)
-        return [
+        rows = [
             row | {name: median_or_none(row[name]) for name in names if type(row.get(name)) is list}
             for row in self._rows
         ]
+        for row in rows:
+            row.pop(NAMESAKES, None)
+        return rows
 
     @plain_arguments
     def summary(self, measure: str, *, mean: bool = False) -> list[dict[str, Any]]:
@@ -131,6 +142,7 @@ def complete(
     against: Iterable[str] = (),
 ) -> list[str]:
     """Execute and store the scenario's missing runs. Return a sentence for each problem."""
+    warnings = check_values(scenario)
     codes = archive_codes(scenario, against, results=rows.path.parent)
     runs = [  # interleave the commits
         rows.reusable(Run(scenario.world, settings, seed, code))
@@ -138,11 +150,14 @@ def complete(
         for seed in range(1, scenario.seeds + 1)
         for code in codes
     ]
-    rows.record_query(runs)
     distinct = {item.id: item for item in reversed(runs)}
     todo = [item for item in runs if distinct[item.id] is item and item.id not in rows.by_run]
+    context = {"path": import_path(scenario), "pickles": scenario.pickles}
+    if todo:
+        check_functions(scenario, codes[0], context=context, dask=dask)
+    rows.record_query(runs)
     _report(f"{scenario.name}: {len(distinct)} runs, {len(distinct) - len(todo)} already stored")
-    for notice in scenario.notices:
+    for notice in (*scenario.notices, *warnings):
         _report(notice)
     for code in codes[1:]:
         if code.digest == codes[0].digest:
@@ -161,7 +176,6 @@ def complete(
         jobs = len(todo)
     elif jobs is None:
         jobs = usable_cores() if scenario.parallel else 1
-    context = {"path": import_path(scenario), "pickles": scenario.pickles}
     execute_runs(
         todo, context=context, jobs=max(1, jobs), dask=dask, on_result=on_result, report=_report
     )
@@ -172,7 +186,8 @@ def complete(
             f"runs that used {', '.join(unarchived)} will not be reused; import each function from "
             "a module, list other files in `inputs`, and open them by that relative path"
         )
-    return _unused_settings(scenario, runs, rows)
+    unused = [(item.settings, rows.details[item.id][UNUSED]) for item in runs]
+    return unused_settings(scenario, unused)
 
 
 def _failure(item: Run, result: dict[str, Any]) -> str | None:
@@ -180,20 +195,10 @@ def _failure(item: Run, result: dict[str, Any]) -> str | None:
     if "lacks" in result:
         return f"{item.code.commit} lacks {result['lacks']}"
     for name in result.get("measures", ()):
-        if name in LABELS or is_setting(item.world, name):
+        is_reserved = is_setting(item.world, name) and not may_be_measure(name)
+        if is_reserved or name in LABELS or name in item.settings:
             return f"the measure {name!r} has the name of a setting; rename it"
     return result.get("error")
-
-
-def _unused_settings(scenario: Scenario, runs: list[Run], rows: Rows) -> list[str]:
-    """Describe each given value that some runs had, but none of them used."""
-    problems = {}
-    unused = [(item.settings, rows.details[item.id][UNUSED]) for item in runs]
-    for name, value in scenario.given:
-        ignored = [name in names for settings, names in unused if settings.get(name) == value]
-        if ignored and all(ignored):
-            problems[name] = f"no run used {name} = {value!r}; remove it, or enable what it affects"
-    return list(problems.values())
 
 
 def _hide_traceback(interrupt: KeyboardInterrupt) -> None:

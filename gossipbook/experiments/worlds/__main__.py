@@ -71,11 +71,16 @@ def _module_files() -> list[str]:
 
 def execute(request: dict[str, Any]) -> dict[str, Any]:
     """Run the requested harness. The result has the key "measures" on success, "lacks" if the
-    package lacks a required feature, and "error" otherwise.
+    package lacks a required feature, and "error" otherwise. With "check", nothing runs: the
+    result has "unused" for each of those settings.
     """
     settings = RunSettings(request["settings"], request["seed"], request.get("pickles"))
     try:
-        measures = import_module(module_of(request["world"])).run(settings, request["seed"])
+        harness = import_module(module_of(request["world"]))
+        if "check" in request:
+            planned = [RunSettings(values, 1, request["pickles"]) for values in request["check"]]
+            return {"unused": [sorted(harness.check(values)) for values in planned]}
+        measures = harness.run(settings, request["seed"])
         return {
             "measures": {str(name): _plain(name, value) for name, value in measures.items()},
             "unused": sorted(settings.unused),

@@ -12,9 +12,11 @@ from typing import Any
 
 import gossipbook as gb
 from gossipbook.experiments.worlds import MissingFeature, tables
+from gossipbook.experiments.worlds._events import EVENTS
 from gossipbook.experiments.worlds._flow import SYMBOL
 from gossipbook.experiments.worlds._settings import RunSettings
 from gossipbook.experiments.worlds._topologies import TOPOLOGIES
+from gossipbook.experiments.worlds._uptimes import Uptimes
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
@@ -56,6 +58,8 @@ def make_cluster(
         )
     except TypeError as error:  # an older package lacks a setting
         raise MissingFeature(str(error)) from None
+    if _is_read_by_user(settings):
+        _count_rollbacks(cluster)
     cluster.run_for(settings["warm_s"])
     if settings["resting"]:
         fill_books(cluster, symbols, settings["resting"], settings["levels"])
@@ -66,6 +70,27 @@ def make_cluster(
             "a market closed before its book was filled"
         )
     return cluster, SeededRandom(seed).child("orders")
+
+
+def _is_read_by_user(settings: RunSettings) -> bool:
+    """Return whether one of the user's functions gets the cluster."""
+    events = [settings.function(key, EVENTS) for key in settings.event_keys()]
+    has_own_event = any(event and unwrap(event) not in EVENTS.values() for event in events)
+    return bool(has_own_event or settings.function("play") or settings.function("measures"))
+
+
+def _count_rollbacks(cluster: Any) -> None:
+    """Have all peers record their updates and count busted trades. This costs CPU time, but unlike
+    ``watched``, it does not change the run.
+    """
+
+    def trace(peer: Any) -> None:
+        if peer.alive:
+            peer.replica.traced = True
+
+    Uptimes(cluster, trace)
+    for peer in cluster.peers:
+        trace(peer)
 
 
 def gossip_config(settings: RunSettings) -> GossipConfig:

@@ -186,7 +186,10 @@ def _times_of(event: dict[str, Any], stop_s: float | None) -> list[float]:
     if "every_s" not in event:
         return [event["s"]]
     if stop_s is None:
-        raise gb.UsageError("at: every_s needs a load, whose end it stops at; set follow = 0")
+        raise gb.UsageError(
+            "at: every_s needs a load, whose end it stops at; use load.seconds without follow and "
+            "play, or list each occurrence as an event"
+        )
     first_s, every_s = event["s"], event["every_s"]
     if not isinstance(every_s, int | float) or every_s <= 0:
         raise gb.UsageError(f"at: every_s = {every_s!r}; give a positive number of seconds")

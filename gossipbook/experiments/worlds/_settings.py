@@ -68,7 +68,7 @@ class RunSettings(dict[str, Any]):
             self.unused.discard(key)
             return None
         function = self._find(key, name, built_in)
-        params = self.params_of(key, function)
+        params = self._params_of(key, function)
         bound, used = partial(function, **params), {key, *(PARAMS + param for param in params)}
 
         @wraps(function)
@@ -85,7 +85,24 @@ class RunSettings(dict[str, Any]):
 
         return call
 
-    def params_of(self, key: str, function: Function) -> dict[str, Any]:
+    def check_call(self, key: str, built_in: Mapping[str, Function] = {}) -> None:
+        """Raise UsageError if a setting's function would not accept its arguments. Otherwise, count
+        the setting and those parameters as used.
+        """
+        if (call := self.function(key, built_in)) is None:
+            return
+        function = inspect.unwrap(call, stop=lambda wrapper: wrapper is not call)
+        params = self._params_of(key, function)
+        try:
+            inspect.signature(function, follow_wrapped=False).bind(*ARGUMENTS[key], **params)
+        except TypeError as error:
+            raise UsageError(
+                f"{key} = {self.get(key, UNASKED.get(key))!r}: {error}; the function gets "
+                f"({', '.join(ARGUMENTS[key])}), and each further parameter NAME from params.NAME"
+            ) from None
+        self.unused -= {key, *(PARAMS + param for param in params)}
+
+    def _params_of(self, key: str, function: Function) -> dict[str, Any]:
         """Return the parameters that the function of a setting names after its usual arguments."""
         if key not in ARGUMENTS or not any(name.startswith(PARAMS) for name in self):
             return {}

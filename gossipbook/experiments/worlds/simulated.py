@@ -11,7 +11,7 @@ from functools import partial
 from math import ceil, inf
 from statistics import mean
 from time import process_time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import gossipbook as gb
 from gossipbook.experiments.worlds import Measures
@@ -19,8 +19,9 @@ from gossipbook.experiments.worlds._cluster import DEADLINE_S, make_cluster
 from gossipbook.experiments.worlds._events import timed_actions
 from gossipbook.experiments.worlds._flow import Flow, random_order
 from gossipbook.experiments.worlds._platform import resident_bytes
-from gossipbook.experiments.worlds._settings import PARAMS, RunSettings, checked_measures
+from gossipbook.experiments.worlds._settings import ARGUMENTS, PARAMS, RunSettings, checked_measures
 from gossipbook.experiments.worlds._theory import push_rounds
+from gossipbook.experiments.worlds._topologies import TOPOLOGIES
 from gossipbook.experiments.worlds._waits import Waits
 from gossipbook.experiments.worlds._watching import (
     WATCHERS,
@@ -32,6 +33,9 @@ from gossipbook.experiments.worlds._watching import (
 )
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.randomness import SeededRandom
+
+if TYPE_CHECKING:
+    from gossipbook.experiments.worlds._programs import ProgramLoad
 
 LATER_DEADLINE_S = 10.0
 """The timeout for an order if an earlier one never made the books equal."""
@@ -83,10 +87,9 @@ POSITIVE = "markets", "levels", "regions", "load.batch", "load.prices", "load.au
 def run(settings: RunSettings, seed: int) -> Measures:
     """Run the experiments that the settings request, and return their measures."""
     _check_ranges(settings)
+    _require_work(settings)
     if settings.function("load.programs"):
-        from gossipbook.experiments.worlds._programs import ProgramLoad  # imports trio
-
-        return ProgramLoad(settings, seed).run()
+        return _program_load(settings, seed).run()
     if play := settings.function("play"):
         cluster, random = make_cluster(settings, seed, tracked=True)
         with events_scheduled(settings, cluster, random):
@@ -98,13 +101,39 @@ def run(settings: RunSettings, seed: int) -> Measures:
             if both := sorted(measures.keys() & followed.keys() - {"trace"}):
                 raise gb.UsageError(f"follow and watch both measure {both[0]}; use one of them")
             measures |= followed
-    elif settings["follow"]:
-        cluster, measures = follow_orders(settings, seed)
     else:
-        raise gb.UsageError("nothing to do: set follow, or load.seconds")
+        cluster, measures = follow_orders(settings, seed)
     if own := settings.function("measures"):
         measures |= checked_measures("measures", own(cluster))
     return measures
+
+
+def check(settings: RunSettings) -> set[str]:
+    """Raise UsageError for what can be refused without a run. Return the settings that a run is
+    certain not to use.
+    """
+    _check_ranges(settings)
+    _require_work(settings)
+    if settings.function("load.programs"):
+        _program_load(settings, 1)
+        known = settings.keys() - settings.event_keys()
+    else:
+        known = {name for name in settings if name.startswith(PARAMS)}
+    for key in ARGUMENTS:
+        settings.check_call(key, TOPOLOGIES if key == "topology" else {})
+    return settings.unused & known
+
+
+def _program_load(settings: RunSettings, seed: int) -> ProgramLoad:
+    from gossipbook.experiments.worlds._programs import ProgramLoad  # only programs need trio
+
+    return ProgramLoad(settings, seed)
+
+
+def _require_work(settings: RunSettings) -> None:
+    has_function = settings.function("play") or settings.function("load.programs")
+    if not (has_function or settings.get("load.seconds") or settings.get("follow")):
+        raise gb.UsageError("nothing to do: set follow, load.seconds or play")
 
 
 def _check_ranges(settings: RunSettings) -> None:
@@ -148,6 +177,8 @@ def follow_orders(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     measures = deliveries.measures() | {"equal_s": waits.samples()}
     measures |= _in_rounds(measures, settings, cluster, mean(live_counts))
     measures |= {"fanout": cluster.config.fanout, "trace": cluster.trace_hash.hex()[:16]}
+    if settings.function("push"):  # which replaces the fan-out
+        measures |= {"fanout": None, "push_model_s": None}
     return cluster, measures
 
 

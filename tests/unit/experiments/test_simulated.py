@@ -397,3 +397,46 @@ def test_traffic_is_measured_while_the_first_peer_is_down() -> None:
 def test_work_is_unavailable_once_a_peer_has_lost_its_counters() -> None:
     found = measured(peers=2, load={"seconds": 0.2}, at=[{"s": 0.1, "do": "crash"}], watch=["work"])
     assert found["checks_per_order"] is found["cpu_ms_per_s"] is None
+
+
+def bust_a_trade(cluster: Any, random: SeededRandom | None = None) -> Measures:
+    """Have a restarted peer see a trade that is then rolled back, and return its count of them."""
+
+    def submit(index: int, side: Any) -> None:
+        cluster.submit(index, gb.LimitOrder("M1-USD", side, price=1, quantity=1))
+        cluster.run_for(1)
+
+    cluster.crash(2)
+    cluster.restart(2)
+    submit(0, "buy")
+    cluster.partition([2])
+    submit(1, "sell")
+    submit(2, "sell")
+    assert cluster.peers[2].trades("M1-USD")
+    cluster.heal()
+    return {"busted": cluster.run_until_converged().peers[2].busted}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("key", ["play", "measures"])
+def test_own_functions_read_a_true_count_of_rollbacks(key: str) -> None:
+    changes = {"peers": 3, "markets": 2, "follow": 1, key: f"{__name__}:bust_a_trade"}
+    assert measured(**changes)["busted"] == 1
+
+
+def busted(cluster: Any) -> Measures:
+    return {"busted": sum(peer.busted for peer in cluster.report().peers)}
+
+
+@pytest.mark.long
+def test_counting_rollbacks_does_not_change_a_load() -> None:
+    at = [{"s": 0.1, "do": "crash"}, {"s": 0.2, "do": "restart"}, {"s": 0.5, "do": "split"}]
+    changes = {"peers": 4, "load": {"seconds": 3.0, "prices": 1}, "at": at}
+    counted = measured(**changes, measures=f"{__name__}:busted")
+    assert counted["busted"] > 0 and counted["trace"] == measured(**changes)["trace"]
+
+
+def test_repeated_event_with_play_is_refused_with_a_remedy_that_applies() -> None:
+    at = [{"s": 0, "do": "heal", "every_s": 1}]
+    with pytest.raises(gb.UsageError, match="without follow and play"):
+        measured(peers=1, play=f"{__name__}:bust_a_trade", at=at)

@@ -170,3 +170,58 @@ def test_options_before_the_command_apply():
 def test_type_checkers_know_the_package_but_a_star_import_leaves_it_out():
     stub = Path(gb.__file__).with_suffix(".pyi").read_text()
     assert "import experiments as experiments" in stub and "experiments" not in gb.__all__
+
+
+def test_measures_may_be_named_like_the_settings_of_programs():
+    body = "return {'genesis': [1, 2, 9], 'params.size': cluster.seed}"
+    found = play(body, seeds=3)
+    assert [(row["genesis"], row["params.size"]) for row in found.rows] == [(2, 1), (2, 2), (2, 3)]
+    assert [line["median"] for line in found.summary("params.size")] == [2]
+    assert not any(name.startswith("run.") for name in found.rows[0])
+
+
+def test_own_push_warns_of_the_fanout_and_has_no_measures_of_it(capsys):
+    Path("ideas.py").write_text("def flood(sender, author, candidates, random): return candidates")
+    (row,) = run(follow=1, push="ideas:flood", gossip={"fanout": 1}).rows
+    assert (row["fanout"], row["push_model_s"]) == (None, None)
+    assert "replaces gossip.fanout" in capsys.readouterr().err
+
+
+TRADERS = """
+import gossipbook as gb
+
+def genesis(peers):
+    return gb.Genesis("test", [gb.Market("TEA")])
+
+def programs(peers, bids):
+    async def program(peer):
+        await peer.submit([gb.LimitOrder("TEA", "buy", price=p, quantity=q) for p, q in bids])
+    return {0: program}
+"""
+TRADERS_TOML = """
+python = "traders.py"
+peers = 2
+seeds = 1
+genesis = "genesis"
+load = { programs = "programs", seconds = 1 }
+sweep = { params.bids = [[[1, 1]], [[1, 1], [2, 1]]] }
+"""
+
+
+def test_programs_in_a_toml_file_run_on_dask_and_resume_without_it(capsys):
+    distributed = pytest.importorskip("distributed")
+    Path("traders.py").write_text(TRADERS)
+    Path("mine.toml").write_text(TRADERS_TOML)
+    local = {"host": "127.0.0.1", "dashboard_address": "127.0.0.1:0", "protocol": "tcp"}
+    with distributed.LocalCluster(n_workers=1, processes=False, **local) as cluster:
+        first = experiments.run("mine.toml", results="results", dask=cluster.scheduler_address)
+    assert [line["median"] for line in first.summary("orders")] == [1, 2]
+    Path("mine.toml").write_text(TRADERS_TOML.replace("[[[1, 1]],", "[[[1, 1]], [[3, 1]],"))
+    again = experiments.run("mine.toml", results="results")
+    assert "3 runs, 2 already stored" in capsys.readouterr().err
+    assert again.rows[::2] == first.rows
+
+
+def test_genesis_function_of_a_python_file_does_not_apply_unasked():
+    Path("traders.py").write_text(TRADERS)
+    assert "genesis" not in run(python="traders.py", follow=1).rows[0]

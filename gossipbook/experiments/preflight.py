@@ -1,0 +1,144 @@
+"""Checks of a study before its first run, and of the settings that its runs leave unused.
+
+Values are checked in this process. The user's functions are inspected in a process like that of a
+run, because only there are they imported.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from fnmatch import fnmatchcase
+from typing import Any
+
+from gossipbook.experiments.archive import Code
+from gossipbook.experiments.execution import execute_runs
+from gossipbook.experiments.rows import Run
+from gossipbook.experiments.scenario import Scenario, ScenarioError, Settings, defaults
+from gossipbook.experiments.worlds._settings import DEFAULTS, PARAMS
+
+WORLD = "simulated"
+"""The harness that takes the user's functions."""
+MOST_PEERS, MOST_REAL_PEERS = 100_000, 1_000
+
+FOR_PROGRAMS = (
+    *("case", "peers", "witnesses", "warm_s", "disk_ms", "gossip.*", "genesis", "params.*"),
+    *("link.*", "regions", "apart_ms", "between", "between.*", "at", "at.*"),
+    *("load.programs", "load.seconds", "load.rest_s", "watch", "measures"),
+)
+"""The patterns of the settings that apply to ``load.programs``."""
+REPLACED = {
+    "push": ("gossip.fanout",),
+    "topology": (
+        *("gossip.links_dialled", "gossip.link_limit", "gossip.address_book_limit"),
+        *("gossip.peers_sample", "gossip.renew_us"),
+    ),
+    "link.function": (
+        *("link.latency_ms", "link.loss", "link.duplication", "link.kb_per_s"),
+        *("regions", "apart_ms", "between.*"),
+    ),
+    "play": ("follow", "load.*", "watch", "sample_s"),
+}
+"""The patterns of the settings that a function replaces, by the setting that names it."""
+
+
+def check_values(scenario: Scenario) -> list[str]:
+    """Raise ScenarioError if a run is too large, or has a setting that its load does not support.
+    Return a warning for each given setting that a function replaces.
+    """
+    if scenario.world != WORLD:
+        return []
+    usual, warnings = defaults(WORLD), {}
+    for settings in scenario.combinations():
+        _check_peers(settings)
+        given = [name for name, value in settings.items() if value != usual.get(name, "default")]
+        _check_load(settings, given)
+        for key, patterns in REPLACED.items():
+            if _has_function(settings, key):
+                for name in [name for name in given if _matches(name, patterns)]:
+                    warnings[key, name] = f"warning: {key} = {settings[key]!r} replaces {name}"
+    return list(warnings.values())
+
+
+def _check_peers(settings: Settings) -> None:
+    peers = max(settings["peers"], settings["witnesses"])
+    for name, value in settings.items():
+        if name.endswith(".do") and value == "join":
+            count = settings.get(name.removesuffix("do") + "count", 1)
+            peers += count if isinstance(count, int) else 0  # else the event reports it
+    has_programs = _has_function(settings, "load.programs")
+    if peers > (most := MOST_REAL_PEERS if has_programs else MOST_PEERS):
+        load = "with load.programs " if has_programs else ""
+        raise ScenarioError(f"{peers:,} peers; a run {load}has at most {most:,}, so lower `peers`")
+
+
+def _check_load(settings: Settings, given: list[str]) -> None:
+    if not _has_function(settings, "load.programs"):
+        if _has_function(settings, "genesis"):
+            raise ScenarioError(
+                f"genesis = {settings['genesis']!r} applies only to load.programs; set that, or "
+                "give genesis only to the cases that have it"
+            )
+        return
+    for name in given:
+        if not _matches(name, FOR_PROGRAMS) and settings[name] not in DEFAULTS:
+            raise ScenarioError(
+                f"{name} = {settings[name]!r} does not apply to load.programs; remove it, or give "
+                "it only to the cases without programs"
+            )
+
+
+def check_functions(
+    scenario: Scenario, code: Code, *, context: dict[str, Any], dask: str | None
+) -> None:
+    """Raise ScenarioError if a run has nothing to do, if programs cannot have its events or
+    watchers, or if the parameters do not fit the functions.
+    """
+    combinations = scenario.combinations()
+    if scenario.world != WORLD or not any(map(_needs_inspection, combinations)):
+        return
+    result: dict[str, Any] = {}
+    execute_runs(
+        [Run(WORLD, {}, 1, code)],
+        context=context | {"check": combinations},
+        jobs=1,
+        dask=dask,
+        on_result=lambda _, answer: result.update(answer),
+        report=lambda _: None,
+    )
+    if failure := result.get("error") or result.get("lacks"):
+        raise ScenarioError(failure)
+    unused = list(zip(combinations, result["unused"], strict=True))
+    if problems := unused_settings(scenario, unused):
+        raise ScenarioError("\n".join(problems))
+
+
+def _needs_inspection(settings: Settings) -> bool:
+    """Return whether a check could fail. Other studies are spared the time of its process."""
+    has_work = settings["follow"] or settings["load.seconds"] or _has_function(settings, "play")
+    has_params = any(name.startswith(PARAMS) for name in settings)
+    return has_params or _has_function(settings, "load.programs") or not has_work
+
+
+def unused_settings(
+    scenario: Scenario, unused: Sequence[tuple[Settings, Collection[str]]]
+) -> list[str]:
+    """Describe each given value that some runs have, but none of them uses. ``unused`` has the
+    settings of each run, and the names of those that it does not use.
+    """
+    problems = {}
+    for name, value in scenario.given:
+        ignored = [name in names for settings, names in unused if settings.get(name) == value]
+        if ignored and all(ignored):
+            cause, remedy = "no run used", "enable what it affects"
+            if name.startswith(PARAMS):
+                cause, remedy = "no function takes", "name it after a function's usual arguments"
+            problems[name] = f"{cause} {name} = {value!r}; remove it, or {remedy}"
+    return list(problems.values())
+
+
+def _has_function(settings: Settings, key: str) -> bool:
+    return settings.get(key, "default") not in DEFAULTS
+
+
+def _matches(name: str, patterns: Collection[str]) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in patterns)

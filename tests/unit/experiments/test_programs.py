@@ -1,0 +1,237 @@
+"""Tests of trading programs as the load of an experiment."""
+
+import json
+import os
+import random
+import subprocess
+import sys
+import time
+from datetime import UTC, datetime
+from functools import partial
+
+import pytest
+import trio
+
+import gossipbook as gb
+from gossipbook.experiments import scenario
+from gossipbook.experiments.preflight import check_values
+from gossipbook.experiments.worlds.__main__ import execute
+
+pytestmark = pytest.mark.long
+
+CALLS = []
+"""What the programs of the latest run have noted."""
+
+
+def genesis(peers, closes_s=None):
+    closes = closes_s and datetime(2026, 1, 1, second=closes_s, tzinfo=UTC)
+    return gb.Genesis("test", [gb.Market("TEA", closes=closes)])
+
+
+async def trade(peer, side, after_s, quantity):
+    await trio.sleep(after_s)
+    order = gb.LimitOrder("TEA", side, price=1, quantity=quantity)
+    await peer.submit(order, client_id=1, retry=True)
+
+
+def race(peers, *, quantity=1):
+    """Two sellers want the one bid. The later one is behind a slow link."""
+    plans = ("buy", 0), ("sell", 0.5), ("sell", 0.6)
+    return {
+        index: partial(trade, side=side, after_s=after_s, quantity=quantity)
+        for index, (side, after_s) in enumerate(plans)
+    }
+
+
+def link(sender, receiver):
+    return gb.Link((0.3, 0.3) if 2 in (sender, receiver) else (0.01, 0.01))
+
+
+async def quote(peer):
+    while True:
+        await trio.sleep(random.uniform(0.1, 0.3))
+        side = random.choice(["buy", "sell"])
+        await peer.submit(gb.LimitOrder("TEA", side, price=random.randint(1, 3), quantity=1))
+
+
+def quoters(peers):
+    return dict.fromkeys(range(peers), quote)
+
+
+async def note_life(peer):
+    started_s = trio.current_time()
+    try:
+        await trio.sleep_forever()
+    finally:
+        CALLS.append((round(started_s, 1), round(trio.current_time(), 1)))
+
+
+async def place_on_exit(peer):
+    try:
+        await trio.sleep_forever()
+    finally:
+        with trio.CancelScope(shield=True):
+            await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+
+
+async def fail(peer):
+    raise ValueError("a bug")
+
+
+async def never_end(peer):
+    with trio.CancelScope(shield=True):
+        await trio.sleep_forever()
+
+
+async def watch_the_clock(peer):
+    started_s = time.monotonic()
+    while time.monotonic() < started_s + 1_000:
+        await trio.sleep(0.1)
+
+
+def only(peers, program, index=0):
+    return {index: globals()[program]}
+
+
+def nothing(peers):
+    return None
+
+
+async def books(cluster):
+    await trio.lowlevel.checkpoint()
+    return {
+        "bought": cluster.peers[0].position("TEA").quantity,
+        "busted": sum(peer.statistics().busted_trades for peer in cluster.members),
+        "running": len(cluster.members),
+    }
+
+
+def named(function):
+    return f"{__name__}:{function.__name__}"
+
+
+def settings_of(programs=race, **changes):
+    given = {"genesis": named(genesis), "load.programs": named(programs), "load.seconds": 1.5}
+    given |= {"peers": 3, "warm_s": 2.0}
+    return scenario.defaults("simulated") | given | scenario.flat(changes)
+
+
+def result_of(programs=race, **changes):
+    CALLS.clear()
+    return execute({"world": "simulated", "settings": settings_of(programs, **changes), "seed": 1})
+
+
+def measured(programs=race, **changes):
+    result = result_of(programs, **changes)
+    assert "measures" in result, result["error"]
+    return result["measures"]
+
+
+def test_late_seller_sees_one_of_four_trades_rolled_back():
+    found = measured(watch=["trades"], link={"function": named(link)}, measures=named(books))
+    assert (found["orders"], found["trades"], found["busted"]) == (3, 1, 1)
+    assert (found["told_trades"], found["taken_back_0s"]) == (4, 0.25)
+
+
+def test_parameter_reaches_the_function_that_names_it():
+    assert measured(params={"quantity": 5}, measures=named(books))["bought"] == 5
+
+
+def test_order_that_is_repeated_after_a_restart_is_counted_and_timed_once():
+    at = [{"s": 1.5, "do": "crash", "share": 1.0}, {"s": 1.6, "do": "restart"}]
+    found = measured(witnesses=1, watch=["finality", "trades"], at=at, load={"seconds": 4.0})
+    assert (found["orders"], len(found["final_s"]), found["not_final"]) == (3, 3, 0)
+    assert max(found["final_s"]) < 1
+
+
+def test_program_runs_from_the_warm_up_and_each_restart_until_the_load_ends():
+    times = {0.5: "crash", 1: "restart", 2: "leave", 2.5: "restart"}
+    at = [{"s": time_s, "do": event} for time_s, event in times.items()]
+    measured(only, peers=1, params={"program": "note_life"}, at=at)
+    assert CALLS == [(2.0, 2.5), (3.0, 3.5)]
+
+
+def test_churn_leaves_no_peer_with_stale_books():
+    at = [{"s": 0, "do": "churn", "share_per_s": 1.0, "down_s": 100.0}]
+    assert measured(at=at, measures=named(books))["running"] == 3
+
+
+def test_cleanup_that_waits_for_finality_outlasts_a_partition():
+    at = [{"s": 0, "do": "split", "parts": 3}]
+    found = measured(only, params={"program": "place_on_exit"}, witnesses=3, at=at)
+    assert found["orders"] == 1
+
+
+def test_run_depends_on_neither_the_hash_seed_nor_hypothesis():
+    events = "split", "heal", "leave", "restart"
+    at = [{"s": number / 4, "do": event} for number, event in enumerate(events)]
+    at += [{"s": 0, "do": event, "ms": 20} for event in ("slow", "clock")]
+    settings = settings_of(quoters, witnesses=3, watch=["trades", "finality"], at=at)
+    request = {"world": "simulated", "settings": settings | {"link.loss": 0.05}, "seed": 1}
+    script = (
+        "import json, sys; sys.modules['hypothesis'] = None\n"
+        "from gossipbook.experiments.worlds.__main__ import execute\n"
+        f"print(json.dumps(execute({request})))"
+    )
+    found = []
+    for hash_seed in "12":
+        variables = {"PYTHONHASHSEED": hash_seed, "PYTHONPATH": os.pathsep.join(sys.path)}
+        output = subprocess.check_output([sys.executable, "-c", script], env=os.environ | variables)
+        measures = json.loads(output)["measures"]
+        found.append({name: value for name, value in measures.items() if "cpu" not in name})
+    assert found[0] == found[1] and found[0]["trades"] > 0
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"witnesses": 1},
+        {"warm_s": 2.5},
+        {"disk_ms": [50, 60]},
+        {"link.latency_ms": [200, 200]},
+        {"link.loss": 0.2},
+        {"link.kb_per_s": 1.0},
+        {"regions": 2, "apart_ms": 200.0},
+        {"regions": 2, "between": [{"regions": [0, 1], "latency_ms": [200, 200]}]},
+        {"gossip.ping_us": 100_000},
+        {"at": [{"s": 0, "do": "slow", "ms": 200}]},
+        {"at": [{"s": 0, "do": "clock", "ms": 200}]},
+    ],
+    ids=str,
+)
+def test_setting_that_applies_to_programs_changes_their_run(change):
+    def outcome(**changes):
+        found = measured(
+            quoters, **{"peers": 2, "load.seconds": 0.6, **changes}, watch=["finality"]
+        )
+        return found["trace"], found["settled_s"], found["final_s"]
+
+    study = scenario.from_mapping(settings_of(**change))
+    assert check_values(study) == [] and outcome(**change) != outcome()
+
+
+def test_markets_with_hours_refuse_a_late_start():
+    slow = {"link": {"latency_ms": [200, 200]}, "warm_s": 0.1}
+    assert "raise warm_s = 0.1" in result_of(params={"closes_s": 9}, **slow)["error"]
+    assert measured(**slow)["orders"] == 3
+
+
+def test_program_that_waits_for_the_real_clock_is_named(capsys):
+    measured(only, peers=1, params={"program": "watch_the_clock"})
+    assert "peer 0 was waiting for the real clock in watch_the_clock" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("programs", "changes", "message"),
+    [
+        (nothing, {}, "load.programs returned None"),
+        (race, {"genesis": named(nothing)}, "genesis returned a NoneType"),
+        (only, {"params": {"program": "fail"}}, "ValueError: a bug"),
+        (only, {"params": {"program": "nothing"}}, "is not async"),
+        (only, {"params": {"program": "quote", "index": 1}}, "peers are 0 to 0"),
+        (only, {"params": {"program": "never_end"}}, "still running"),
+        (quoters, {"at": [{"s": 0, "do": "crash"}]}, "no peer is left"),
+    ],
+)
+def test_broken_run_fails_with_its_cause(programs, changes, message):
+    assert message in result_of(programs, peers=1, **changes)["error"]
