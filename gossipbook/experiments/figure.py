@@ -1,11 +1,11 @@
 """Figures of benchmark results. The view's ``x`` and ``y`` select the kind of plot:
 
-- numbers against a setting: medians;
-- numbers with ``stack = true``: means as stacked bars, and the median of their total;
-- lists against ``x = "second"``: time series of the median;
-- lists without ``x``: the cumulative distribution, and the median.
+- numbers against a setting: their summaries, which are medians, means or shares;
+- numbers with ``stack = true``: means as stacked bars, and the summary of their total;
+- lists against ``x = "second"``: time series of the summary;
+- lists without ``x``: the cumulative distribution, and the summary.
 
-Each median has its confidence interval. Infinite values are drawn at the panel's upper edge.
+Each summary has its confidence interval. Infinite values are drawn at the panel's upper edge.
 
 Each ``y`` gets a panel; the measures of an inner list share one. ``lines`` selects reference lines.
 A scenario with ``panels`` gets a grid instead, with the first ``y`` of each.
@@ -14,28 +14,38 @@ A scenario with ``panels`` gets a grid instead, with the first ``y`` of each.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import cycle, groupby, product
+from itertools import cycle, product
 from math import ceil, inf, nan
 from pathlib import Path
 from statistics import mean
-from textwrap import wrap
-from typing import Any
+from textwrap import fill
+from typing import Any, NamedTuple
 
-from gossipbook.experiments.measures import MODELS, REFERENCES, Caption, caption
+from gossipbook.experiments import axes
+from gossipbook.experiments.measures import MODELS, REFERENCES, Caption
 from gossipbook.experiments.rows import MISSING, Row
 from gossipbook.experiments.scenario import ScenarioError
-from gossipbook.experiments.show import View, grouped, is_list, is_number
-from gossipbook.experiments.summary import Summary, describe_intervals, pooled, summarize
+from gossipbook.experiments.show import View, grouped, is_list, setting_of
+from gossipbook.experiments.summary import Summary, describe_intervals, pooled
 from gossipbook.experiments.worlds import tables
 
 Part = tuple[View, Sequence[Row]]
 
-STYLE = Path(__file__).with_name("print.mplstyle")
 GREY: Any = {"color": "0.3", "linewidth": 0.8, "marker": ""}
-AXIS_WIDTH_IN = 0.7
-"""The space to the left of a panel, for its ticks and axis label."""
 GRID_COLUMNS = 2
-GRID_ROW_IN = 2.25
+GRID_PANEL_IN = 1.3
+"""The height of the data in a panel of a grid."""
+SHIFT_PT, ALL_SHIFTS_PT = 4, 16
+"""The distance between the error bars of two lines, and the most between the first and the last."""
+
+
+class Line(NamedTuple):
+    """A measure in a group of runs, and how it is told from the others of its panel."""
+
+    name: str
+    rows: list[Row]
+    style: dict[str, Any]
+    shift_pt: float
 
 
 def save_figure(view: View, rows: Sequence[Row], path: Path | None, *, width_in: float) -> Any:
@@ -51,6 +61,8 @@ def save_grid(title: str, parts: Sequence[Part], path: Path | None, *, width_in:
 def _save(draw: Callable[[], Any], path: Path | None) -> Any:
     from matplotlib import style
 
+    from gossipbook.experiments.print_figure import STYLE
+
     if path and path.suffix not in (".png", ".svg", ".pdf"):
         raise ScenarioError(f"cannot save {path}: use a file name that ends in .png, .svg or .pdf")
     with style.context(STYLE):
@@ -63,55 +75,62 @@ def _save(draw: Callable[[], Any], path: Path | None) -> Any:
 
 def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
     """Return a matplotlib figure with one panel for each ``y``, stacked vertically."""
-    from matplotlib.backends.backend_agg import FigureCanvasAgg
-    from matplotlib.figure import Figure
+    from gossipbook.experiments.print_figure import new_figure
 
     count, summaries = len(view.y), []
-    height_in = 0.35 + (2.1 if count == 1 else 1.55) * count + 0.06 * _longest_x_label(view, rows)
-    figure = Figure(figsize=(width_in, height_in), layout="constrained")
-    FigureCanvasAgg(figure)  # needed to measure the legends
+    height_in = 0.1 + (1.9 if count == 1 else 1.45) * count
+    figure = new_figure(width_in, height_in)
     panels = figure.subplots(count, squeeze=False, sharex=bool(view.x) and count > 1)
     shown: set[str] = set()
     for panel, names in zip(panels.flat, view.y, strict=True):
-        summaries += _draw(panel, view, names, rows)
-        height_in += _add_legend(panel, shown, width_in)
-        if panel is panels.flat[-1] or not view.x:
-            keys = [view.x or names[0], *(reversed(view.by) if view.stack else ())]
-            panel.set_xlabel("; ".join(view.caption(key).axis for key in keys))
-    note = "Bars: means. Total: " * view.stack + _footnote(rows, summaries)
-    figure.supxlabel("\n".join(wrap(note, 75)), x=0.99, ha="right", fontsize=6, color="0.4")
-    if heading := "\n".join(wrap(view.title, 50) + wrap(_fixed_settings(view, rows), 50)):
-        figure.suptitle(heading, fontsize=7.5)
-        height_in += 0.13 * len(heading.splitlines())
-    figure.set_figheight(height_in)
+        summaries += _draw(panel, view, names, rows, width_in)
+        if panel is not panels.flat[-1] and view.x:
+            panel.set_xlabel("")
+        height_in += _add_legend(panel, shown, width_in) + _x_axis_in(panel)
+    note = _footnote(rows, summaries)
+    note = fill(f"Bars: means. Total: {note}" if view.stack else note, round(21 * width_in))
+    texts = [figure.supxlabel(note, x=0.99, ha="right", fontsize=6, color="0.4")]
+    if heading := _paragraphs([view.title, _fixed_settings(view, rows)], 14 * width_in):
+        texts.append(figure.suptitle(heading, fontsize=7.5))
+    figure.set_figheight(height_in + sum(_height_in([text]) for text in texts))
     return figure
 
 
 def draw_grid(title: str, parts: Sequence[Part], *, width_in: float) -> Any:
     """Return a matplotlib figure with a titled panel for each part, two in a row."""
-    from matplotlib.figure import Figure
+    from gossipbook.experiments.print_figure import new_figure
 
-    lines = ceil(len(parts) / GRID_COLUMNS)
-    size_in = GRID_COLUMNS * width_in, 0.6 + GRID_ROW_IN * lines
-    figure = Figure(figsize=size_in, layout="constrained")
-    figure.get_layout_engine().set(hspace=0.06, wspace=0.05)  # type: ignore[call-arg, union-attr]
-    summaries = []
+    lines, whole_in = ceil(len(parts) / GRID_COLUMNS), GRID_COLUMNS * width_in
+    figure = new_figure(whole_in, GRID_PANEL_IN * lines)
+    figure.get_layout_engine().set(hspace=0.06, wspace=0.05)
+    summaries, tallest_in = [], 0.0
     for number, (view, rows) in enumerate(parts, 1):
         panel = figure.add_subplot(lines, GRID_COLUMNS, number)
-        summaries += _draw(panel, view, view.y[0], rows)
-        panel.set_xlabel(view.caption(view.x or view.y[0][0]).axis)
-        panel.set_title(view.title, loc="left", fontsize=8.5, fontweight="bold", pad=15)
-        below_title: Any = {"transform": panel.transAxes, "fontsize": 6.5, "color": "0.3"}
-        panel.text(0, 1.04, _fixed_settings(view, rows), **below_title).set_in_layout(False)
-        if panel.get_legend_handles_labels()[0]:
-            low, high = panel.get_ylim()  # make room for the legend above the data
-            panel.set_ylim(low, high * ((high / low) ** 0.25 if "y" in view.log else 1.25))
-            panel.legend(loc="upper left")
+        summaries += _draw(panel, view, view.y[0], rows, width_in)
+        added_in = _add_heading(panel, view.title, _fixed_settings(view, rows), width_in)
+        added_in += _add_inner_legend(panel, width_in) + _x_axis_in(panel)
+        tallest_in = max(tallest_in, GRID_PANEL_IN + added_in)
     footnote = _footnote([row for _, rows in parts for row in rows], summaries)
     notes = [footnote, *dict.fromkeys(view.note for view, _ in parts)]
-    figure.suptitle(title, fontsize=11, fontweight="bold")
-    figure.supxlabel("\n".join(filter(None, notes)), fontsize=6.5, color="0.3")
+    texts = [
+        figure.suptitle(fill(title, round(10 * whole_in)), fontsize=11, fontweight="bold"),
+        figure.supxlabel(_paragraphs(notes, 19 * whole_in), fontsize=6.5, color="0.3"),
+    ]
+    figure.set_figheight((tallest_in + 0.3) * lines + sum(_height_in([text]) for text in texts))
     return figure
+
+
+def _paragraphs(texts: Sequence[str], letters: float) -> str:
+    return "\n".join(fill(text, round(letters)) for text in texts if text)
+
+
+def _x_axis_in(panel: Any) -> float:
+    return _height_in(panel.get_xticklabels()) + _height_in([panel.xaxis.label])
+
+
+def _height_in(artists: Sequence[Any]) -> float:
+    """Return the height of the tallest text or legend."""
+    return max((item.get_window_extent().height / item.figure.dpi for item in artists), default=0)
 
 
 def _footnote(rows: Sequence[Row], summaries: list[Summary]) -> str:
@@ -135,7 +154,30 @@ def _describe(view: View, setting: str, value: Any) -> str:
     """Format a setting with its value and unit, such as "latency: 5 ms"."""
     setting_caption = view.caption(setting)
     text = f"{setting_caption.format_value(value)} {setting_caption.unit}".strip()
-    return text if setting == "commit" else f"{setting_caption.label}: {text}"
+    return text if setting in ("commit", "case") else f"{setting_caption.label}: {text}"
+
+
+def _add_heading(panel: Any, title: str, settings: str, width_in: float) -> float:
+    """Add a title with the settings below it, and return their height in inches."""
+    small: Any = {"transform": panel.transAxes, "fontsize": 6.5, "color": "0.3", "va": "bottom"}
+    below = panel.text(0, 1.02, fill(settings, round(18 * width_in)), **small)
+    below.set_in_layout(False)
+    bold: Any = {"loc": "left", "fontsize": 8.5, "fontweight": "bold"}
+    below_in = _height_in([below])
+    above = panel.set_title(fill(title, round(12 * width_in)), pad=7 + 72 * below_in, **bold)
+    return below_in + _height_in([above])
+
+
+def _add_inner_legend(panel: Any, width_in: float) -> float:
+    """Extend the panel upwards by a legend, and return the legend's height in inches."""
+    handles, labels = panel.get_legend_handles_labels()
+    if not labels:
+        return 0.0
+    wrapped = [fill(label, round(14 * width_in)) for label in labels]
+    legend_in = _height_in([panel.legend(handles, wrapped, loc="upper left", borderaxespad=0.2)])
+    legend_in += 0.05  # the space around it
+    axes.add_headroom(panel, legend_in / GRID_PANEL_IN)
+    return legend_in
 
 
 def _add_legend(panel: Any, shown: set[str], width_in: float) -> float:
@@ -151,161 +193,171 @@ def _add_legend(panel: Any, shown: set[str], width_in: float) -> float:
         return 0.0
     shown.update(new)
     place = {"loc": "lower left", "bbox_to_anchor": (0, 1), "borderaxespad": 0.2}
-    wrapped = ["\n".join(wrap(label, round(14 * width_in))) for label in new]
+    wrapped = [fill(label, round(14 * width_in)) for label in new]
     for columns in (3, 2, 1):
         legend = panel.legend(new.values(), wrapped, ncols=columns, columnspacing=1, **place)
         size_in = legend.get_window_extent().size / panel.figure.dpi
-        if size_in[0] <= width_in - AXIS_WIDTH_IN:
+        if size_in[0] <= width_in - axes.AXIS_WIDTH_IN:
             break
     return float(size_in[1])
 
 
-def _longest_x_label(view: View, rows: Sequence[Row]) -> int:
-    """Return the length of the longest text value on the x axis."""
-    return max(len(value) if isinstance(value := row.get(view.x), str) else 0 for row in rows)
-
-
-def _draw(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> list[Summary]:
-    """Draw one panel: stacked bars, or a line for each measure and group of runs.
-
-    Return the summaries that it shows.
-    """
-    y_caption = caption(names[0])
-    if view.stack:
-        panel.set_ylabel(y_caption.unit)
-        return _draw_stack(panel, view, names, [row for row in rows if MISSING not in row])
-    draw = _draw_series if is_list(rows, view.x) else _draw_points if view.x else _draw_distribution
-    summaries = []
-    for name, (key, group) in product(names, grouped(rows, view.by)):
-        parts = [view.caption(name).label] if len(names) > 1 else []
-        parts += [_describe(view, *setting) for setting in zip(view.by, key, strict=True)]
-        if measured := [row for row in group if pooled([row], name)]:
-            summaries += draw(panel, view, name, measured, ", ".join(parts))
+def _draw(
+    panel: Any, view: View, names: list[str], rows: Sequence[Row], width_in: float
+) -> list[Summary]:
+    """Draw one panel with its axes, and return the summaries that it shows."""
+    label, unit = axes.measures_label(view, names), axes.scale_unit(view, names)
+    lines = _lines(view, names, rows)
     if not view.x:
-        panel.set(ylabel="cumulative share (%)", ylim=(0, 1.02))
-        panel.yaxis.set_major_formatter(lambda value, _: f"{100 * value:.0f}")
-        panel.set_xscale("log" if "x" in view.log else "linear")
-        panel.xaxis.set_major_formatter("{x:g}")
+        summaries = [_draw_distribution(panel, view, line) for line in lines]
+        samples = [sample for line in lines for sample in pooled(line.rows, line.name)]
+        axes.set_scale(panel, "x", samples, log="x" in view.log, unit=unit)
+        axes.set_scale(panel, "y", [], log=False, unit="%")
+        panel.set(xlabel=fill(label, round(14 * width_in)), ylabel="cumulative share (%)")
+        panel.set_ylim(0, 1.02)
         return summaries
-    _set_scales(panel, view, rows, with_lines="rounds" in names[0])
-    unit = {"s": "seconds", "ms": "milliseconds"}.get(y_caption.unit, y_caption.unit)
-    label = y_caption.axis if len(set(names) - set(MODELS)) == 1 else unit
-    label = view.caption(names[0]).axis if len(names) == 1 else label
-    panel.set_ylabel("\n".join(wrap(label, 34 if len(view.y) == 1 else 27)))
-    panel.yaxis.set_major_formatter(lambda value, _: y_caption.format_value(value))
+    settings = [view.x, *reversed(view.by)] if view.stack else [view.x]
+    x_label = "; ".join(view.caption(name).axis for name in settings)
+    panel.set_xlabel(fill(x_label, round(14 * width_in)))
+    if view.stack:
+        summaries = _draw_stack(panel, view, names, rows, width_in)
+    elif is_list(rows, view.x):
+        summaries = [summary for line in lines for summary in _draw_series(panel, view, line)]
+        axes.set_scale(panel, "x", pooled(rows, view.x), log="x" in view.log, unit="")
+    else:
+        places = axes.places_of(rows, view.x)
+        summaries = [item for line in lines for item in _draw_points(panel, view, line, places)]
+        axes.set_setting_axis(panel, view, places, width_in)
+        if view.x == "peers" and "rounds" in names[0]:
+            _draw_references(panel, view, rows, min(places), max(places))
+    values = [summary.value for summary in summaries]
+    axes.set_scale(panel, "y", values, log="y" in view.log, unit=unit)
+    axes.include_zero(panel, names)
+    if is_list(rows, view.x) and (events := tables(rows[0], "at")):
+        _mark_events(panel, events)
+    panel.set_ylabel(fill(label, 30 if len(view.y) == 1 else 24))
     return summaries
 
 
-def _draw_points(
-    panel: Any, view: View, name: str, rows: Sequence[Row], label: str
-) -> list[Summary]:
-    """Draw medians against a setting."""
-    points = {
-        x if is_number(x) else view.caption(view.x).format_value(x): summary
-        for (x,), group in grouped(rows, [view.x])
-        if (summary := view.summarize(group, name))
-    }
-    if name in MODELS:
-        medians = [summary.value for summary in points.values()]
-        panel.plot(list(points), medians, "--", label=label, **GREY | {"marker": "_"})
+def _lines(view: View, names: list[str], rows: Sequence[Row]) -> list[Line]:
+    """Return a line for each measure and group of runs. Even one without samples uses up a style,
+    so that a legend holds for all panels.
+    """
+    from matplotlib import rcParams
+
+    groups, styles = grouped(rows, view.by), list(rcParams["axes.prop_cycle"])
+    names = sorted(names, key=lambda name: name in MODELS)
+    count = len(groups) * len([name for name in names if name not in MODELS])
+    step_pt = min(SHIFT_PT, ALL_SHIFTS_PT / max(1, count - 1))
+    lines = []
+    for number, (name, (key, group)) in enumerate(product(names, groups)):
+        parts = [view.caption(name).label] if len(names) > 1 else []
+        parts += [_describe(view, *setting) for setting in zip(view.by, key, strict=True)]
+        style = styles[number % len(styles)] | {"label": ", ".join(parts)}
+        if number >= len(styles):
+            style |= {"fillstyle": "none", "linestyle": "-."}
+        if measured := [row for row in group if pooled([row], name)]:
+            lines.append(Line(name, measured, style, step_pt * (number - (count - 1) / 2)))
+    return lines
+
+
+def _draw_points(panel: Any, view: View, line: Line, places: dict[Any, float]) -> list[Summary]:
+    """Draw summaries against a setting. Categories are not joined."""
+    points = {}
+    for value, place in places.items():
+        group = [row for row in line.rows if setting_of(row, view.x) == value]
+        if summary := view.summarize(group, line.name):
+            points[place] = summary
+    if line.name in MODELS:
+        values = [summary.value for summary in points.values()]
+        panel.plot(list(points), values, "--", label=line.style["label"], **GREY | {"marker": "_"})
         return []
-    categorical = any(isinstance(x, str) for x in points)  # categories are not joined by a line
-    if categorical and _longest_x_label(view, rows) > 12:
-        panel.tick_params(axis="x", rotation=90)
-    return _draw_medians(panel, points, linestyle="" if categorical else "-", label=label)
-
-
-def _draw_medians(panel: Any, points: dict[Any, Summary], **style: Any) -> list[Summary]:
-    """Draw each median with its interval, which ends in an arrow if it has no upper bound."""
-    (line,) = panel.plot(list(points), [summary.value for summary in points.values()], **style)
-    color, upper_edge = line.get_color(), panel.get_xaxis_transform()
-    for x, summary in points.items():
-        panel.plot([x, x], [summary.low, summary.high], "_-", color=color, linewidth=0.7)
-        if summary.high == inf:
-            panel.plot([x], [1], "^", color=color, transform=upper_edge, clip_on=False)
-        if summary.high == inf > summary.low:
-            arrow = {"arrowstyle": "-", "color": color, "linewidth": 0.7}
-            panel.annotate("", (x, summary.low), (x, 1), textcoords=upper_edge, arrowprops=arrow)
+    style = line.style if axes.is_to_scale(places) else line.style | {"linestyle": ""}
+    _draw_summaries(panel, points, style, shift_pt=line.shift_pt)
     return list(points.values())
 
 
-def _draw_series(
-    panel: Any, view: View, name: str, rows: Sequence[Row], label: str
-) -> list[Summary]:
-    """Draw the median of a time series, with a band of the intervals at each instant."""
-    instants = zip(*(row[name] for row in rows), strict=True)
+def _draw_summaries(
+    panel: Any, points: dict[float, Summary], style: dict[str, Any], *, shift_pt: float = 0
+) -> None:
+    """Draw each value with its interval, which ends in an arrow if it has no upper bound."""
+    marks = panel.plot(list(points), [summary.value for summary in points.values()], **style)
+    thin, upper_edge = {"color": style["color"], "linewidth": 0.7}, panel.get_xaxis_transform()
+    for x, summary in points.items():
+        marks += panel.plot([x, x], [summary.low, summary.high], "_-", **thin)
+        if summary.high == inf:
+            marks += panel.plot([x], [1], "^", transform=upper_edge, clip_on=False, **thin)
+        if summary.high == inf > summary.low:
+            panel.annotate(
+                "",
+                (x, summary.low),
+                (x, 1),
+                xycoords=_shifted(panel, panel.transData, x_pt=shift_pt),
+                textcoords=_shifted(panel, upper_edge, x_pt=shift_pt),
+                arrowprops={"arrowstyle": "-", "shrinkA": 0, "shrinkB": 0, **thin},
+            )
+    for mark in marks:
+        mark.set_transform(_shifted(panel, mark.get_transform(), x_pt=shift_pt))
+
+
+def _shifted(panel: Any, transform: Any, *, x_pt: float = 0, y_pt: float = 0) -> Any:
+    """Return a transform that shifts marks on the paper, so that their data stay exact."""
+    from matplotlib.transforms import ScaledTranslation
+
+    return transform + ScaledTranslation(x_pt / 72, y_pt / 72, panel.figure.dpi_scale_trans)
+
+
+def _draw_series(panel: Any, view: View, line: Line) -> list[Summary]:
+    """Draw the summaries of a time series, with a band of their intervals."""
+    name, times = line.name, line.rows[0][view.x]
+    instants = zip(*(row[name] for row in line.rows), strict=True)
     summaries = [view.summarize([{name: value} for value in values], name) for values in instants]
-    medians, lows, highs = zip(*((item or [nan] * 3)[:3] for item in summaries), strict=True)
-    (line,) = panel.plot(rows[0][view.x], medians, marker="", label=label)
-    panel.fill_between(rows[0][view.x], lows, highs, facecolor=line.get_color(), alpha=0.25)
+    values, lows, highs = zip(*((item or [nan] * 3)[:3] for item in summaries), strict=True)
+    panel.plot(times, values, **line.style | {"marker": ""})
+    panel.fill_between(times, lows, highs, facecolor=line.style["color"], alpha=0.25)
     return list(filter(None, summaries))
 
 
-def _draw_distribution(
-    panel: Any, view: View, name: str, rows: Sequence[Row], label: str
-) -> list[Summary]:
+def _mark_events(panel: Any, events: list[dict[str, Any]]) -> None:
+    axes.add_headroom(panel, 0.08)  # for their names
+    for event in events:
+        panel.axvline(event["s"], linestyle=":", **GREY)
+        place = {"transform": panel.get_xaxis_transform(), "va": "top", "fontsize": 6}
+        panel.text(event["s"], 1, f" {event['do']}", color="0.3", **place)
+
+
+def _draw_distribution(panel: Any, view: View, line: Line) -> Summary:
     """Draw the cumulative distribution of all samples. Censored ones keep it below 100 %."""
-    values, summary = sorted(pooled(rows, name)), view.summarize(rows, name)
+    values, summary = sorted(pooled(line.rows, line.name)), view.summarize(line.rows, line.name)
     assert summary is not None
-    shares = [(place + 1) / len(values) for place in range(len(values))]
-    (line,) = panel.step(values, shares, where="post", marker="", label=label)
-    panel.plot(summary[:3], [0.5] * 3, "|-", color=line.get_color(), linewidth=0.7)
-    return [summary]
+    shares = [place / len(values) for place in range(len(values) + 1)]
+    panel.step([values[0], *values], shares, where="post", **line.style | {"marker": ""})
+    (interval,) = panel.plot(summary[:3], [0.5] * 3, "|-", color=line.style["color"], linewidth=0.7)
+    interval.set_transform(_shifted(panel, panel.transData, y_pt=line.shift_pt))
+    return summary
 
 
-def _draw_stack(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> list[Summary]:
-    """Draw a stacked bar of means for each group of runs, and the median of their totals."""
+def _draw_stack(
+    panel: Any, view: View, names: list[str], rows: Sequence[Row], width_in: float
+) -> list[Summary]:
+    """Draw a stacked bar of means for each group of runs, and the summary of their totals."""
     keys = [*view.by, view.x]
-    groups = grouped(rows, keys)
+    groups = grouped([row for row in rows if MISSING not in row], keys)
     places, floors = range(len(groups)), [0.0] * len(groups)
     for name in names:
         heights = [mean(pooled(group, name) or [0]) for _, group in groups]
         panel.bar(places, heights, 0.65, floors, label=view.caption(name).label)
         floors = [floor + height for floor, height in zip(floors, heights, strict=True)]
-    totals = {}
+    totals: dict[float, Summary] = {}
     for place, (_, group) in enumerate(groups):
         complete = [row for row in group if all(pooled([row], name) for name in names)]
         sums = [{"sum": sum(mean(pooled([row], name)) for name in names)} for row in complete]
-        if summary := summarize(sums, "sum"):
+        if summary := view.summarize(sums, "sum"):
             totals[place] = summary
     labels = [list(map(Caption.format_value, map(view.caption, keys), key)) for key, _ in groups]
-    _label_bars(panel, labels)
-    return _draw_medians(panel, totals, color="black", linestyle="", marker=".")
-
-
-def _label_bars(panel: Any, bars: list[list[str]]) -> None:
-    """Label the x axis of a bar chart. Each bar is labelled with the value of its last setting. A
-    setting value that adjacent bars share is printed once, below the group.
-    """
-    depth = len(bars[0])
-    ticks: dict[float, list[str]] = {}
-    for level in range(depth):
-        starts = [bar[: level + 1] for bar in bars]
-        for start, group in groupby(range(len(bars)), starts.__getitem__):
-            ticks.setdefault(mean(group), [""] * depth)[level] = start[-1]
-    panel.set_xticks(list(ticks), ["\n".join(reversed(lines)) for lines in ticks.values()])
-    panel.tick_params(axis="x", length=0)
-    panel.grid(visible=False, axis="x")
-
-
-def _set_scales(panel: Any, view: View, rows: Sequence[Row], *, with_lines: bool) -> None:
-    """Set scales and ticks, and draw the reference lines or mark the scenario's events."""
-    values = sorted({row[view.x] for row in rows if is_number(row.get(view.x))})
-    if values:
-        if 0 < 30 * values[0] <= values[-1] or ("x" in view.log and len(values) > 1):
-            panel.set_xscale("log")
-            panel.set_xticks([], minor=True)
-        if len(values) <= 7:
-            panel.set_xticks(values, list(map(view.caption(view.x).format_value, values)))
-    if view.x == "peers" and with_lines:
-        _draw_references(panel, view, rows, values[0], values[-1])
-    for event in tables(rows[0], "at") if is_list(rows, view.x) else ():
-        panel.axvline(event["s"], linestyle=":", **GREY)
-        place = {"transform": panel.get_xaxis_transform(), "va": "top", "fontsize": 6}
-        panel.text(event["s"], 1, f" {event['do']}", color="0.3", **place)
-    panel.set_yscale("log" if "y" in view.log else "linear")
-    if "y" not in view.log:
-        panel.set_ylim(min(0, 1.05 * panel.dataLim.y0), max(0, 1.05 * panel.get_ylim()[1]))
+    axes.label_categories(panel, labels, width_in)
+    _draw_summaries(panel, totals, {"color": "black", "linestyle": "", "marker": "."})
+    return list(totals.values())
 
 
 def _draw_references(

@@ -72,9 +72,9 @@ class View:
             return Caption(label or name, "%")
         return Caption(label, unit) if label else caption(name)
 
-    def format_measure(self, name: str, value: float) -> str:
-        """Format a value of a measure. A custom label does not change its scale."""
-        return (self.caption(name) if name in self.shares else caption(name)).format_value(value)
+    def unit_of(self, measure: str) -> str:
+        """Return the unit that decides how a measure is scaled. A custom label has no say."""
+        return "%" if measure in self.shares else caption(measure).unit
 
 
 def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
@@ -230,7 +230,7 @@ def _cell(view: View, name: str, group: Sequence[Row], rows: Sequence[Row]) -> s
         return values.pop() if len(values) == 1 else "differ"
     if (summary := view.summarize(group, name)) is None:
         return "-"
-    middle, low, high = (view.format_measure(name, value) for value in summary[:3])
+    middle, low, high = map(Caption(name, view.unit_of(name)).format_value, summary[:3])
     text = middle if low == high else f"{middle} ({low}-{high})"
     if summary.censored:
         text += f" [{summary.censored:,} of {summary.samples:,} never]"

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import pickle
+from io import BytesIO
+from itertools import combinations
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -10,11 +14,11 @@ from support.bench_rows import ROWS, row
 from support.repetition import repeated
 
 from gossipbook.experiments import scenario
-from gossipbook.experiments.figure import STYLE, draw_figure, draw_grid, save_figure
+from gossipbook.experiments.figure import draw_grid, save_figure, save_grid
 from gossipbook.experiments.rows import Row
 from gossipbook.experiments.show import view_of
 
-style = pytest.importorskip("matplotlib.style")
+matplotlib = pytest.importorskip("matplotlib")
 pytestmark = pytest.mark.long
 
 
@@ -47,9 +51,8 @@ def test_each_plot_kind_is_saved_in_each_format(
 
 
 def drawn(rows: list[Row], wanted: dict[str, Any]) -> Any:
-    with style.context(STYLE):
-        figure = draw_figure(view_of(rows, wanted), rows, width_in=3.5)
-        figure.draw_without_rendering()
+    figure = save_figure(view_of(rows, wanted), rows, None, width_in=3.5)
+    figure.draw_without_rendering()
     return figure
 
 
@@ -116,3 +119,135 @@ def test_own_measure_has_its_label_and_its_negative_values() -> None:
     rows = [row(peers=2, profit=-5), row(peers=3, profit=5)]
     (panel,) = drawn(rows, {"y": "profit", "labels": {"profit": "gain (USD)"}}).axes
     assert panel.get_ylabel() == "gain (USD)" and panel.get_ylim()[0] < -5
+
+
+def x_labels(panel: Any) -> list[str]:
+    return [label.get_text() for label in panel.get_xticklabels()]
+
+
+def overlap(texts: list[Any]) -> bool:
+    boxes = [text.get_window_extent() for text in texts]
+    return any(box.overlaps(other) for box, other in combinations(boxes, 2))
+
+
+def test_cases_keep_their_order_even_if_the_first_line_lacks_one() -> None:
+    rows = [row(case=case, hops=1, all_s=2) for case in ("none", "low", "high")]
+    rows[0]["hops"] = None
+    (panel,) = drawn(rows, {"y": [["hops", "all_s"]]}).axes
+    assert x_labels(panel) == ["none", "low", "high"]
+    assert list(panel.lines[0].get_xdata()) == [1, 2]
+    assert panel.get_ylabel().replace("\n", " ") == "hops on longest path, time to all peers (s)"
+
+
+def latencies(*ranges: list[int], **wanted: Any) -> Any:
+    rows = [row(link__latency_ms=ends, all_s=1) for ends in ranges]
+    (panel,) = drawn(rows, {"y": "all_s", **wanted}).axes
+    return panel
+
+
+def test_range_of_latencies_lies_at_its_middle() -> None:
+    panel = latencies([100, 100], [5, 55], [10, 10])
+    assert (list(panel.get_xticks()), panel.get_xscale()) == ([10, 30, 100], "linear")
+    assert x_labels(panel) == ["10", "5 to 55", "100"]
+    assert latencies([10, 10], [20, 20], log="x").get_xscale() == "log"
+
+
+def test_logarithmic_axis_keeps_a_zero_and_a_linear_one_does_not_crowd_its_ticks() -> None:
+    ranges = [0, 0], [1, 1], [300, 300]
+    panel = latencies(*ranges, log="x")
+    assert x_labels(panel) == ["0", "1", "300"] and panel.get_xlim()[0] < 0
+    assert not overlap(latencies(*ranges).get_xticklabels())
+
+
+def test_ranges_with_one_middle_are_categories_which_have_no_logarithm() -> None:
+    with pytest.warns(UserWarning, match="link.latency_ms are categories"):
+        assert x_labels(latencies([5, 55], [30, 30], log="x")) == ["5 to 55", "30"]
+
+
+@pytest.mark.parametrize(
+    ("name", "count", "first", "rotation"),
+    [
+        ("constrained, {} ms", 3, "constrained,\n0 ms", 0),
+        ("constrained, {} ms", 8, "constrained, 0 ms", 40),
+        ("constrained traders, split for {} s", 8, "1", 0),
+    ],
+    ids=["wrapped", "slanted", "numbered"],
+)
+def test_long_case_names_stay_readable(name: str, count: int, first: str, rotation: int) -> None:
+    figure = drawn([row(case=name.format(number), hops=1) for number in range(count)], {})
+    (panel,) = figure.axes
+    labels = panel.get_xticklabels()
+    assert (labels[0].get_text(), labels[0].get_rotation()) == (first, rotation)
+    assert rotation or not overlap(labels)
+    assert (f"8: {name.format(7)}" in panel.get_xlabel()) == (first == "1")
+    assert panel.bbox.height / figure.dpi > 1.4
+
+
+def test_error_bars_of_equal_results_lie_side_by_side() -> None:
+    (panel,) = drawn(ROWS, {"x": "peers", "y": "all_s"}).axes
+    bars = [line for line in panel.lines if list(line.get_xdata()) == [8, 8]]
+    left, right = (bar.get_window_extent() for bar in bars)
+    assert left.x1 < right.x0
+
+
+def test_line_has_one_colour_in_all_panels() -> None:
+    rows = [run | {"all_s": None} if run["link.loss"] == 0 else run for run in ROWS]
+    panels = drawn(rows, {"x": "peers", "y": ["all_s", "hops"]}).axes
+    lines = [line for panel in panels for line in panel.lines if "20 %" in line.get_label()]
+    assert [line.get_color() for line in lines] == ["#d55e00"] * 2
+
+
+@pytest.mark.parametrize(
+    ("values", "from_zero"),
+    [((0.9991, 0.9994), False), ((0.5, 0.9), True), ((3, 3), True), ((inf, inf), True)],
+)
+def test_axis_starts_at_zero_unless_that_hides_the_effect(values, from_zero: bool) -> None:
+    rows = [row(peers=peers, gain=value) for peers, value in enumerate(values, 2)]
+    (panel,) = drawn(rows, {}).axes
+    labels = [label.get_text() for label in panel.get_yticklabels()]
+    assert (panel.get_ylim()[0] == 0, len(set(labels))) == (from_zero, len(labels))
+
+
+def test_figure_draws_means_and_shares() -> None:
+    rows = [row(peers=2, seed=seed, gain=seed**2, won=seed > 1) for seed in (1, 2, 3, 4)]
+    gain, won = drawn(rows, {"y": ["gain", "won"], "mean": True}).axes
+    assert [panel.lines[0].get_ydata()[0] for panel in (gain, won)] == [7.5, 0.75]
+    assert (won.get_ylabel(), won.yaxis.get_major_formatter()(0.75)) == ("won (%)", "75")
+
+
+def test_legend_of_a_grid_covers_no_data() -> None:
+    rows = [row(peers=peers, link__loss=loss / 10, hops=3) for peers in (2, 3) for loss in range(5)]
+    figure = save_grid("All", [(view_of(rows, {}), rows)], None, width_in=3.5)
+    figure.draw_without_rendering()
+    (panel,) = figure.axes
+    assert not overlap([panel.get_legend(), panel.lines[0]])
+
+
+def save_as_page(figure: Any, file: BytesIO) -> None:
+    from matplotlib.backends.backend_pdf import PdfPages
+
+    with PdfPages(file) as pages:
+        pages.savefig(figure)
+
+
+@pytest.mark.parametrize(
+    ("save", "wanted", "unwanted"),
+    [
+        (lambda figure, file: figure.savefig(file, format="pdf"), b"/FontFile2", b"/Type3"),
+        (lambda figure, file: figure.savefig(file, format="eps"), b"FontType 42", b"FontType 3"),
+        (lambda figure, file: figure.savefig(file, format="svg"), b"DejaVuSans-", b"<text"),
+        (lambda figure, file: figure.canvas.print_figure(file, format="pdf"), b"%PDF", b"/Type3"),
+        (save_as_page, b"%PDF", b"/BaseFont"),
+    ],
+    ids=["pdf", "eps", "svg", "canvas", "pages"],
+)
+def test_figure_needs_no_installed_and_no_type_3_font_however_it_is_saved(save, wanted, unwanted):
+    figure, file = pickle.loads(pickle.dumps(drawn(ROWS, {"y": "all_s"}))), BytesIO()
+    figure.axes[0].set_title("added later")
+    save(figure, file)
+    assert wanted in file.getvalue() and unwanted not in file.getvalue()
+    assert matplotlib.rcParams["pdf.fonttype"] == 3
+
+
+def test_figure_has_an_image_for_notebooks() -> None:
+    assert drawn(ROWS, {"y": "all_s"})._repr_png_().startswith(b"\x89PNG")

@@ -1,0 +1,193 @@
+"""The axes of a figure's panel: where a setting's values lie, and the scales, ticks and labels."""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections.abc import Sequence
+from functools import partial
+from itertools import groupby, pairwise
+from math import floor, isfinite, log10
+from statistics import mean
+from textwrap import fill, wrap
+from typing import Any
+
+from gossipbook.experiments.measures import MODELS, Caption, caption
+from gossipbook.experiments.rows import Row
+from gossipbook.experiments.show import View, grouped, is_number
+
+AXIS_WIDTH_IN = 0.7
+"""The space to the left of a panel, for its ticks and axis label."""
+LETTER_IN = 0.062
+"""The width of a digit of a tick's label. Most letters are narrower."""
+LOG_RATIO = 30
+"""Positive settings that differ by this factor get a logarithmic axis unasked."""
+SMALL_EFFECT = 0.25
+"""An axis starts at 0 unless the data would fill less than this share of it."""
+MOST_TICKS = 7
+MOST_LINES, SLANTED_LETTERS = 4, 24
+"""The limits of a category's name, wrapped or slanted."""
+UNIT_NAMES = {"s": "seconds", "ms": "milliseconds", "%": "per cent"}
+
+
+def places_of(rows: Sequence[Row], setting: str) -> dict[Any, float]:
+    """Return the place of each value on the axis: to scale if possible, and otherwise in order."""
+    values = [value for (value,), _ in grouped(rows, [setting])]
+    return _scaled_places(values) or {value: place for place, value in enumerate(values)}
+
+
+def is_to_scale(places: dict[Any, float]) -> bool:
+    """Return whether the values are numbers or ranges at their places, as opposed to categories."""
+    return bool(_scaled_places(list(places)))
+
+
+def _scaled_places(values: Sequence[Any]) -> dict[Any, float]:
+    """Place each number at itself, and each range at its middle, if that tells all values apart."""
+    places = {}
+    for value in values:
+        ends = value if isinstance(value, tuple) and len(value) == 2 else (value,)
+        if all(is_number(end) and isfinite(end) for end in ends):
+            places[value] = mean(ends)
+    if len(set(places.values())) < len(values):
+        return {}
+    return dict(sorted(places.items(), key=lambda item: item[1]))
+
+
+def set_setting_axis(panel: Any, view: View, places: dict[Any, float], width_in: float) -> None:
+    """Scale the x axis, with a tick at each value if their labels fit."""
+    setting, numbers = view.caption(view.x), list(places.values())
+    labels = list(map(setting.format_value, places))
+    if not is_to_scale(places):
+        if "x" in view.log:
+            cause = f"the values of {view.x} are categories"
+            warnings.warn(f"log = {view.log!r}: {cause}; remove the x", stacklevel=1)
+        label_categories(panel, [[label] for label in labels], width_in)
+        return
+    panel.set_xmargin(0.07)  # room for shifted error bars
+    is_log = "x" in view.log or 0 < LOG_RATIO * numbers[0] <= numbers[-1]
+    set_scale(panel, "x", numbers, log=is_log, unit=setting.unit)
+    if len(numbers) <= MOST_TICKS and _labels_fit(panel, numbers, labels, width_in):
+        panel.set_xticks(numbers, labels)
+        panel.set_xticks([], minor=True)
+
+
+def _labels_fit(panel: Any, places: list[float], labels: list[str], width_in: float) -> bool:
+    left, right, *scaled = panel.xaxis.get_transform().transform([*panel.get_xlim(), *places])
+    letters_per_unit = (width_in - AXIS_WIDTH_IN) / LETTER_IN / (right - left)
+    return all(
+        (place - previous) * letters_per_unit >= (len(label) + len(previous_label)) / 2 + 0.5
+        for (previous, previous_label), (place, label) in pairwise(zip(scaled, labels, strict=True))
+    )
+
+
+def label_categories(panel: Any, categories: list[list[str]], width_in: float) -> None:
+    """Label the places 0, 1, 2 and so on, each with the last of its names. An earlier name that
+    neighbours share is printed once, below them.
+
+    Names are wrapped if they then fit, or else slanted. Longer ones get a key below the axis label.
+    """
+    letters = max(1, int((width_in - AXIS_WIDTH_IN) / len(categories) / LETTER_IN))
+    own = [_wrapped(names[-1], letters) for names in categories]
+    whole, places = [", ".join(names) for names in categories], range(len(categories))
+    if all(len(lines) <= MOST_LINES and len(max(lines, key=len)) <= letters for lines in own):
+        ticks = _nested_labels(categories, own)
+        panel.set_xticks(list(ticks), ["\n".join(lines) for lines in ticks.values()])
+    elif max(map(len, whole)) <= SLANTED_LETTERS:
+        panel.set_xticks(places, whole, rotation=40, ha="right", rotation_mode="anchor")
+    else:
+        panel.set_xticks(places, [str(place + 1) for place in places])
+        key = [f"{place + 1}: {whole[place]}" for place in places]
+        key = [fill(line, round(15 * width_in), subsequent_indent="    ") for line in key]
+        panel.set_xlabel("\n".join([panel.get_xlabel(), *key]), multialignment="left", fontsize=7)
+    panel.set_xlim(-0.5, len(categories) - 0.5)
+    panel.tick_params(axis="x", length=0)
+    panel.grid(visible=False, axis="x")
+
+
+def _wrapped(name: str, letters: int) -> list[str]:
+    """Break a name that is too long at its commas, and then between words."""
+    parts = [name] if len(name) <= letters else re.split("(?<=,) ", name)
+    return [line for part in parts for line in wrap(part, letters, break_long_words=False)] or [""]
+
+
+def _nested_labels(categories: list[list[str]], own: list[list[str]]) -> dict[float, list[str]]:
+    """Return the lines of each tick: a category's own, and then one for each shared name."""
+    shared = len(categories[0]) - 1
+    height = max(map(len, own)) + shared
+    ticks: dict[float, list[str]] = {
+        place: lines + [""] * (height - len(lines)) for place, lines in enumerate(own)
+    }
+    for level in range(shared):
+        starts = [names[: level + 1] for names in categories]
+        for start, group in groupby(range(len(categories)), starts.__getitem__):
+            ticks.setdefault(mean(group), [""] * height)[-1 - level] = start[-1]
+    return ticks
+
+
+def set_scale(panel: Any, name: str, values: Sequence[float], *, log: bool, unit: str) -> None:
+    """Scale the axis "x" or "y". A logarithmic one turns linear near 0 if a value needs that."""
+    from matplotlib.ticker import LogLocator, NullFormatter
+
+    axis = panel.xaxis if name == "x" else panel.yaxis
+    choose = panel.set_xscale if name == "x" else panel.set_yscale
+    finite = [value for value in values if isfinite(value)]
+    sizes = [abs(value) for value in finite if value]
+    if log and sizes and min(finite) > 0:
+        choose("log")
+        if max(sizes) < 100 * min(sizes):  # too few powers of ten
+            axis.set_major_locator(LogLocator(subs=(1, 2, 5)))
+    elif log and sizes:
+        choose("symlog", linthresh=10 ** floor(log10(min(sizes))), linscale=0.5)
+    panel.autoscale(axis=name)
+    axis.set_major_formatter(partial(_format_tick, factor=100 if unit == "%" else 1))
+    axis.set_minor_formatter(NullFormatter())
+
+
+def _format_tick(value: float, _: int, *, factor: int) -> str:
+    """Keep the digits that tell close ticks apart, but not the errors of rounding."""
+    return f"{factor * value:,.12g}"
+
+
+def include_zero(panel: Any, names: Sequence[str]) -> None:
+    """Extend a linear y axis to 0, unless that would hide the differences. A model always gets the
+    0, since it is judged by its ratio to the measurement.
+    """
+    low, high = panel.dataLim.intervaly
+    is_small = 0 < high - low < SMALL_EFFECT * max(high, -low) and set(names).isdisjoint(MODELS)
+    if is_small or panel.get_yscale() != "linear":
+        return
+    if low > high or low == high == 0:  # nothing but zeros and infinite values
+        panel.set_ylim(0, 1)
+    else:
+        margin = 0.05 * (max(high, 0) - min(low, 0))
+        panel.set_ylim(low - margin if low < 0 else 0, high + margin if high > 0 else 0)
+
+
+def add_headroom(panel: Any, share: float) -> None:
+    """Extend the y axis upwards by a share of its length."""
+    scale = panel.yaxis.get_transform()
+    low, high = scale.transform(panel.get_ylim())
+    panel.set_ylim(scale.inverted().transform([low, high + share * (high - low)]))
+
+
+def scale_unit(view: View, names: Sequence[str]) -> str:
+    """Return the unit in which all these measures are shown, or "" if they differ."""
+    units = {view.unit_of(name) for name in names}
+    return units.pop() if len(units) == 1 else ""
+
+
+def measures_label(view: View, names: Sequence[str]) -> str:
+    """Return the label of an axis of measures: the unit that they share, or else their names."""
+    measured = [name for name in names if name not in MODELS] or names
+    if len(measured) == 1:  # beside a model, a custom label is the one for the legend
+        is_compared = len(names) > 1 and caption(measured[0]).unit
+        return (caption if is_compared else view.caption)(measured[0]).axis
+    captions = [view.caption(name) for name in measured]
+    if len({item.unit for item in captions}) == 1 and (unit := captions[0].unit):
+        return UNIT_NAMES.get(unit, unit)
+    # On an axis with other units, a share is a fraction.
+    captions = [
+        Caption(item.label) if view.unit_of(name) == "%" else item
+        for name, item in zip(measured, captions, strict=True)
+    ]
+    return ", ".join(item.axis for item in captions)
