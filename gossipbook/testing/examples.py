@@ -19,7 +19,9 @@ def as_example(timeline: Timeline) -> Iterator[bool]:
     """Wrap a run, and yield whether it is an example. If so, it shares its test's ``Activity``, and
     reports each program's fills and rollbacks as events.
     """
-    # Imported late, so that a missing Hypothesis gets the message in strategies.py.
+    if sys.modules.get("hypothesis") is None:  # it may not even be installed
+        yield False
+        return
     from hypothesis import assume, currently_in_test_context, event, settings
 
     if not currently_in_test_context():

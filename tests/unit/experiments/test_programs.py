@@ -1,16 +1,15 @@
 """Tests of trading programs as the load of an experiment."""
 
 import json
-import os
 import random
-import subprocess
-import sys
 import time
 from datetime import UTC, datetime
 from functools import partial
+from pathlib import Path
 
 import pytest
 import trio
+from support.programs import run_python
 
 import gossipbook as gb
 from gossipbook.experiments import scenario
@@ -175,8 +174,9 @@ def test_run_depends_on_neither_the_hash_seed_nor_hypothesis():
     )
     found = []
     for hash_seed in "12":
-        variables = {"PYTHONHASHSEED": hash_seed, "PYTHONPATH": os.pathsep.join(sys.path)}
-        output = subprocess.check_output([sys.executable, "-c", script], env=os.environ | variables)
+        output = run_python(
+            "-c", script, cwd=Path(__file__).parent, PYTHONHASHSEED=hash_seed
+        ).stdout
         measures = json.loads(output)["measures"]
         found.append({name: value for name, value in measures.items() if "cpu" not in name})
     assert found[0] == found[1] and found[0]["trades"] > 0
