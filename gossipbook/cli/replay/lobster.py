@@ -8,7 +8,7 @@ number. The resulting trades must equal the file's executions.
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,6 +16,8 @@ from gossipbook.cli.replay.cases import MAX_INTEGER, Amend, Cancel, Case, Expect
 from gossipbook.cli.replay.csv_records import cells_of, separator_of
 from gossipbook.cli.replay.table_columns import NAMES
 from gossipbook.cli.replay.table_rows import (
+    OTHER_ORDER,
+    WHOLE_CANCEL,
     Column,
     Row,
     Warnings,
@@ -54,6 +56,12 @@ class Layout(NamedTuple):
     """The column of each field in `FIELDS`."""
     header: int | None = None
     """The index of the line that names the columns."""
+
+
+class _Resting(NamedTuple):
+    size: int
+    price: int
+    direction: int
 
 
 def find_layout(lines: Sequence[str]) -> Layout | None:
@@ -100,19 +108,28 @@ def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
     """
     steps: list[tuple[str, Step]] = []
     trades: list[Trade] = []
-    placed: set[int] = set()
+    placed: dict[int, _Resting] = {}
     left_out: Counter[str] = Counter()
     where, warnings = str(path), Warnings(path)
     warn_of_title(lines, layout.start if layout.header is None else layout.header, warnings)
-    if layout.header is not None:
-        columns = map(Column._make, enumerate(cells_of(lines[layout.header], layout.separator)))
-        warn_of_ignored(path, [column for column in columns if column not in layout.columns])
+    heads = [] if layout.header is None else cells_of(lines[layout.header], layout.separator)
+    columns = map(Column._make, enumerate(heads))
+    warn_of_ignored(path, [column for column in columns if column not in layout.columns])
+    width = len(heads) or 1 + len(FIELDS)
     for row in rows_from(path, lines, layout.start, layout.separator, warnings):
         where, number = row.where, row.line
         kind, order, size, price, direction = _read_message(row, layout.columns)
         side, other = _SIDES[direction]
+        for place, cell in enumerate(row.cells[width:], width):
+            if cell:
+                warnings.add_ignored(row.line, Column(place, ""), "LOBSTER has no such field")
         if kind == SUBMISSION:
-            placed.add(order)
+            placed[order] = _Resting(size, price, direction)
+        elif kind <= EXECUTION and order in placed:
+            stated = _Resting(size, price, direction)
+            for column, reason in _ignored_cells(kind, stated, placed[order], layout.columns):
+                warnings.add_ignored(row.line, column, reason)
+            placed[order] = placed[order]._replace(size=placed[order].size - size)
         if kind > EXECUTION:
             left_out["hidden executions, crosses and halts"] += 1
         elif order not in placed:
@@ -134,6 +151,21 @@ def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
     if count := left_out[UNPLACED]:
         doubt = f"the file is truncated: {count:,} {UNPLACED} may have traded with others here"
     return Case(str(path), Path(path).name, "both", steps, doubt, warns_of_rejections=True)
+
+
+def _ignored_cells(
+    kind: int, stated: _Resting, order: _Resting, columns: Sequence[Column]
+) -> Iterator[tuple[Column, str]]:
+    """Yield the cells in which a cancellation differs from its order, each with the reason."""
+    *_, size, price, direction = columns
+    if kind == EXECUTION:  # it is compared with the engine's trade
+        return
+    if kind == DELETION and stated.size != order.size:
+        yield size, WHOLE_CANCEL
+    if stated.price != order.price:
+        yield price, OTHER_ORDER
+    if stated.direction != order.direction:
+        yield direction, OTHER_ORDER
 
 
 def _read_message(row: Row, columns: Sequence[Column]) -> list[int]:

@@ -23,6 +23,7 @@ from gossipbook.cli.replay.cases import (
     Market,
     Step,
 )
+from gossipbook.cli.replay.ignored_cells import IgnoredCells
 from gossipbook.cli.replay.table_columns import Table, read_table
 from gossipbook.cli.replay.table_numbers import Numbers, decimals_of
 from gossipbook.cli.replay.table_rows import Column, Row, Warnings, warn
@@ -42,7 +43,7 @@ class _Request(NamedTuple):
 
 
 def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
-    """Return a test case for each symbol, and report the skipped rows on stderr.
+    """Return a test case for each symbol, and report skipped rows and ignored cells on stderr.
 
     Raises UsageError with the line, column and value.
     """
@@ -58,6 +59,8 @@ def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
         for column in _number_columns(table, request)
     )
     numbers = Numbers(cells, table.separator)
+    for requests in by_symbol.values():
+        _warn_of_cells(requests, IgnoredCells(table, numbers), warnings)
     warnings.print()
     return [
         _case(path, f"{path}: {symbol}" if len(by_symbol) > 1 else path, table, requests, numbers)
@@ -128,6 +131,16 @@ def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
                 placed.add((symbol, order_id))
                 symbol_of[order_id] = symbol
             yield _Request(row, symbol, order_id, action, traits)
+
+
+def _warn_of_cells(requests: Sequence[_Request], ignored: IgnoredCells, warnings: Warnings) -> None:
+    for row, _, order_id, action, traits in requests:
+        if action == "new":
+            cells = ignored.of_new(order_id, row, traits)
+        else:
+            cells = ignored.of_change(order_id, row, action)
+        for column, reason in cells:
+            warnings.add_ignored(row.line, column, reason)
 
 
 def _symbols(table: Table, warnings: Warnings) -> dict[int, str]:

@@ -18,6 +18,8 @@ MAX_TITLE_LINES = 20
 
 LISTED_LINES = 10
 MAX_ROW_LENGTH = 65_536  # each cell of a possible header is compared with every known name
+WHOLE_CANCEL = "a cancel removes the whole order"
+OTHER_ORDER = "it differs from the order, which is found by its id"
 
 
 class Row(NamedTuple):
@@ -52,22 +54,32 @@ class Column(NamedTuple):
 
 class Warnings:
     """A collection of warnings about a file. Each distinct warning is printed once, with the first
-    few of its line numbers.
+    few of its line numbers. One about an ignored cell has them all.
     """
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._lines: dict[str, list[int]] = defaultdict(list)
+        self._ignored: dict[tuple[Column, str], list[int]] = defaultdict(list)
 
     def add(self, line: int, warning: str) -> None:
         self._lines[warning].append(line)
 
+    def add_ignored(self, line: int, column: Column, reason: str) -> None:
+        """Record that a row is replayed without one of its filled cells."""
+        self._ignored[column, reason].append(line)
+
     def print(self) -> None:
         for warning, lines in self._lines.items():
-            listed = ", ".join(map(str, lines[:LISTED_LINES]))
-            if len(lines) > LISTED_LINES:
-                listed += f" and {len(lines) - LISTED_LINES:,} more"
-            warn(f"{self._path}: {'line' if len(lines) == 1 else 'lines'} {listed}: {warning}")
+            self._print(warning, lines, LISTED_LINES)
+        for (column, reason), lines in self._ignored.items():
+            self._print(f"column {column} is ignored: {reason}", sorted(lines), len(lines))
+
+    def _print(self, warning: str, lines: list[int], most: int) -> None:
+        listed = ", ".join(map(str, lines[:most]))
+        if len(lines) > most:
+            listed += f" and {len(lines) - most:,} more"
+        warn(f"{self._path}: {'line' if len(lines) == 1 else 'lines'} {listed}: {warning}")
 
 
 def warn(text: str) -> None:

@@ -6,7 +6,7 @@ means.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
 from gossipbook.cli.replay.table_rows import Column, Row, columns_named, spelling
@@ -42,9 +42,12 @@ _WORDS = {
     **_meaning("post, post only, po, gtx, alo, limit maker, maker only", tif="post"),
 }
 _CONDITIONAL = re.compile("stop|trail|takeprofit")
-_UNCHANGED = re.compile(
+_TRADED = re.compile(
     "(partial|partially|part|fully)?(fill|filled|executed|matched|traded)|partial"
-    "|accepted|acknowledged|received|active|live|resting|booked|done|closed|completed?"
+    "|done|closed|completed?"
+)
+_UNCHANGED = re.compile(
+    f"{_TRADED.pattern}|accepted|acknowledged|received|active|live|resting|booked"
     "|pending.*|.*pending|(cancel|replace|amend|modify)(reject|rejected|requested)"
 )
 """The statuses that neither cancel nor amend an order."""
@@ -144,12 +147,31 @@ def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
     return traits
 
 
+def contrary_columns(row: Row, columns: Sequence[WordColumn], replayed: Traits) -> Iterator[Column]:
+    """Yield the columns in which a row has an unknown word, or one that is not as replayed."""
+    stated = traits_of(row, columns)
+    for column, meanings, _ in columns:
+        traits = meanings[column.text(row)]
+        if traits is None:
+            yield column
+            continue
+        contrary = {role for role, value in traits.items() if replayed.get(role, value) != value}
+        is_flag = spelling(column.text(row)) in _POST_ONLY_CODES
+        # A default yields to the rest of its row, and "not post-only" allows any other order.
+        if traits.get("tif") == "gtc" and (
+            stated["tif"] != "gtc" or (is_flag and replayed["tif"] != "post")
+        ):
+            contrary.discard("tif")
+        if contrary:
+            yield column
+
+
 def has_statuses(column: Column, rows: Sequence[Row]) -> bool:
     """Return whether a status column implies any action. Raises UsageError if only some of its
     values are known: an unknown one could be a cancellation.
     """
     first_rows = {column.text(row): row for row in reversed(rows)}
-    filled = [text for text in first_rows if spelling(text) not in _BLANKS]
+    filled = [text for text in first_rows if not is_blank(text)]
     unknown = [
         first_rows[text]
         for text in filled
@@ -174,6 +196,15 @@ def status_action(text: str) -> str | None:
     if word in ("replaced", "modified", "amended"):
         return "amend"
     return "new" if word in ("new", "open", "created", "placed", "submitted", "working") else None
+
+
+def is_outcome(status: str) -> bool:
+    """Return whether a status says that its order has traded or changed."""
+    return status_action(status) == "amend" or bool(_TRADED.fullmatch(spelling(status)))
+
+
+def is_blank(text: str) -> bool:
+    return spelling(text) in _BLANKS
 
 
 def is_side(text: str) -> bool:

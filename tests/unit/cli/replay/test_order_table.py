@@ -380,3 +380,62 @@ def test_mutated_table_is_replayed_or_refused_with_line_number(tmp_path: Path) -
             assert len(str(error)) < 1_000
             refused += 1
     assert 50 < refused < 200  # both outcomes are exercised
+
+
+def ignored_cells(outcome: Outcome) -> list[str]:
+    """Return the lines and the column of each warning about ignored cells."""
+    assert outcome.status == 0, outcome.stderr
+    found = re.findall(r"lines? ([\d, ]+): column '?(\w+).* is ignored: ", outcome.stderr)
+    return [f"{lines} {column}" for lines, column in found]
+
+
+@pytest.mark.parametrize(
+    ("rows", "named"),
+    [
+        ("cancel,a,sell,limit,gtc,no,7.250,30.0", []),
+        ("cancel,a,,,,,n/a,", []),
+        ("cancel,a,,,,,,3", ["3 qty"]),
+        ("cancel,a,,,,,8,all", ["3 price", "3 qty"]),
+        ("cancel,a,buy,market,ioc,,,", ["3 side", "3 type", "3 tif"]),
+        ("cancel,a,left,,,yes,,", ["3 side", "3 post"]),
+        ("amend,a,sell,limit,day,,8,20\ncancel,a,,,,,8,20", []),
+        ("amend,a,,,,,,20\ncancel,a,,,,,7.25,30", ["4 qty"]),
+        ("amend,a,buy,stop,fok,,8,", ["3 side", "3 type", "3 tif"]),
+        ("new,b,buy,market,ioc,no,,1\nnew,c,buy,market,,no,,1", []),
+        ("new,b,buy,market,gtc,,7,1", ["3 price", "3 tif"]),
+        ("new,b,buy,sell limit,,,7,1", ["3 type"]),
+        ("new,b,buy,limit,gtc,yes,7,1\ncancel,b,buy,limit,gtc,yes,7,1", []),
+        ("new,b,buy,limit,,yes,7,1\namend,b,,,,no,6,", ["4 post"]),
+    ],
+)
+def test_cell_without_effect_is_named_unless_it_repeats_its_order(
+    replay: Replay, rows: str, named: list[str]
+) -> None:
+    top = "action,id,side,type,tif,post only,price,qty\nnew,a,sell,limit,gtc,no,7.25,30\n"
+    assert ignored_cells(replay(top + rows)) == named
+
+
+def test_every_partial_cancel_is_named_and_still_removes_the_whole_order(replay: Replay) -> None:
+    rows = "".join(f"new,{order},sell,7,30\ncancel,{order},sell,7,3\n" for order in range(12))
+    outcome = replay("action,id,side,price,qty\n" + rows)
+    assert ignored_cells(outcome) == [", ".join(map(str, range(3, 26, 2))) + " qty"]
+    assert outcome.rows("asks") == []
+
+
+def test_status_of_a_traded_order_is_named_in_its_first_row(replay: Replay) -> None:
+    rows = "a,buy,7,1,new\nb,buy,7,1,filled\nc,buy,7,1,active\nd,buy,7,1,replaced"
+    assert ignored_cells(replay("id,side,price,qty,status\n" + rows)) == ["3, 5 status"]
+
+
+@pytest.mark.parametrize(
+    ("last", "named"),
+    [
+        ("3,9,20,500,1", []),
+        ("3,9,5,500,1", ["4 size"]),
+        ("2,9,5,501,-1", ["4 price", "4 direction"]),
+        ("2,9,5,500,1,NSDQ", ["4 7"]),
+    ],
+)
+def test_lobster_cell_without_effect_is_named(replay: Replay, last: str, named: list[str]) -> None:
+    messages = f"1.1,1,9,30,500,1\n1.2,2,9,6,500,1\n1.3,4,9,4,500,1\n1.4,{last}\n"
+    assert ignored_cells(replay(messages)) == named

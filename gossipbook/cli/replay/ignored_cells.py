@@ -1,0 +1,61 @@
+"""Finds the filled cells that have no effect, in the rows of a table that are replayed.
+
+Exported tables repeat an order's side and price in its cancel. A cell that only repeats what is
+replayed loses nothing, so only one that says something else counts as ignored.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from gossipbook.cli.replay.table_columns import Table
+from gossipbook.cli.replay.table_numbers import Numbers
+from gossipbook.cli.replay.table_rows import OTHER_ORDER, WHOLE_CANCEL, Column, Row
+from gossipbook.cli.replay.table_words import Traits, contrary_columns, is_blank, is_outcome
+from gossipbook.errors import UsageError
+
+
+class _Order(NamedTuple):
+    traits: Traits
+    stated_in: dict[Column, Row]
+    """The latest row that has set the price, and the quantity."""
+
+
+class IgnoredCells:
+    """Follows the orders of one symbol, whose rows it must be given in order."""
+
+    def __init__(self, table: Table, numbers: Numbers) -> None:
+        self._table, self._numbers = table, numbers
+        self._orders: dict[str, _Order] = {}
+
+    def of_new(self, order_id: str, row: Row, traits: Traits) -> Iterator[tuple[Column, str]]:
+        """Yield the column of each ignored cell of a new order, and the reason."""
+        table, replayed = self._table, {"type": "limit", "tif": "gtc", **traits}
+        self._orders[order_id] = _Order(replayed, {table.price: row, table.quantity: row})
+        for column in contrary_columns(row, table.words, replayed):
+            yield column, "another column says otherwise"
+        if replayed["type"] == "market" and not is_blank(table.price.text(row)):
+            yield table.price, "a market order has no limit"
+        if replayed["type"] == "market" and replayed["tif"] == "gtc":
+            for column in contrary_columns(row, table.words, {"tif": "ioc"}):
+                yield column, "a market order never rests"
+        if table.status is not None and is_outcome(table.status.text(row)):
+            yield table.status, "an order's first row places it, and the engine computes its trades"
+
+    def of_change(self, order_id: str, row: Row, action: str) -> Iterator[tuple[Column, str]]:
+        """Like `of_new`, for the action "cancel" or "amend"."""
+        table, order = self._table, self._orders[order_id]
+        for column in contrary_columns(row, table.words, {**order.traits, "action": action}):
+            yield column, OTHER_ORDER
+        for column, reason in ((table.price, OTHER_ORDER), (table.quantity, WHOLE_CANCEL)):
+            if is_blank(column.text(row)):
+                continue
+            if action == "amend":
+                order.stated_in[column] = row
+            elif not self._is_equal(column, row, order.stated_in[column]):
+                yield column, reason
+
+    def _is_equal(self, column: Column, row: Row, other: Row) -> bool:
+        try:
+            return self._numbers.read(row, column) == self._numbers.read(other, column)
+        except UsageError:  # a cancel needs no valid number
+            return column.text(row) == column.text(other)
