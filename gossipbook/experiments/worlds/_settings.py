@@ -83,6 +83,8 @@ class RunSettings(dict[str, Any]):
                 )
             return result
 
+        if params:  # the simulator checks that it can supply all arguments
+            vars(call)["__signature__"] = inspect.signature(bound)
         return call
 
     def check_call(self, key: str, built_in: Mapping[str, Function] = {}) -> None:

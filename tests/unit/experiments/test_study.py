@@ -187,6 +187,13 @@ def test_own_push_warns_of_the_fanout_and_has_no_measures_of_it(capsys):
     assert "replaces gossip.fanout" in capsys.readouterr().err
 
 
+def test_push_function_receives_a_parameter_without_a_default():
+    head = "def first(sender, author, candidates, random, count)"
+    Path("ideas.py").write_text(f"{head}: return candidates[:count]")
+    (row,) = run(follow=1, push="ideas:first", params={"count": 1}).rows
+    assert row["hops"] == 1
+
+
 TRADERS = """
 import gossipbook as gb
 
