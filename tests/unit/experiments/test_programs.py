@@ -15,6 +15,7 @@ import gossipbook as gb
 from gossipbook.experiments import scenario
 from gossipbook.experiments.preflight import check_values
 from gossipbook.experiments.worlds.__main__ import execute
+from gossipbook.experiments.worlds._watching import Finality, Submit
 
 pytestmark = pytest.mark.long
 
@@ -146,8 +147,20 @@ def test_order_that_is_repeated_after_a_restart_is_counted_and_timed_once():
 def test_program_runs_from_the_warm_up_and_each_restart_until_the_load_ends():
     times = {0.5: "crash", 1: "restart", 2: "leave", 2.5: "restart"}
     at = [{"s": time_s, "do": event} for time_s, event in times.items()]
-    measured(only, peers=1, params={"program": "note_life"}, at=at)
+    measured(only, peers=1, params={"program": "note_life"}, at=at, load={"rest_s": 2.0})
     assert CALLS == [(2.0, 2.5), (3.0, 3.5)]
+
+
+def test_order_that_is_final_when_its_submit_returns_is_timed():
+    cluster, submits = gb.sim.Cluster(genesis(1), peers=1, witnesses=1), []
+    watcher = Finality(cluster, submits, 0.0)
+    order = gb.LimitOrder("TEA", "buy", price=1, quantity=1)
+    pendings = [cluster.submit_nowait(0, order) for _ in range(2)]
+    cluster.run_for(2)
+    for pending in pendings:
+        submits.append(Submit(0, 0, pending))
+        watcher.after_step(cluster)
+    assert watcher.measures()["final_s"] == [2, 2]
 
 
 def test_churn_leaves_no_peer_with_stale_books():
