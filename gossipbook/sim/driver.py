@@ -183,8 +183,8 @@ class Driver:
         elif kind == LEDGER:
             self.give(peer, self._use_ledger(peer, payload))
         elif kind == CONNECTED:
-            if not self.network.complete_dial(peer, payload):
-                self.network.fail_dial(peer, payload)
+            address, deadline_us = payload
+            self.network.end_handshake(peer, address, deadline_us)
         elif kind == CONNECTED_LATE and self.scheduler.now_us in peer.slow_dials.get(payload, ()):
             self.network.complete_dial(peer, payload)
         elif kind == DIAL_FAILED:

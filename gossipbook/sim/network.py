@@ -24,8 +24,10 @@ from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import (
     NO_PARTITION,
+    Link,
     LinkModel,
     Links,
+    RandomStream,
     RandomStreams,
     link_between,
     trip_us,
@@ -40,7 +42,11 @@ DIAL_TIMEOUTS = 3
 SLOW_DIAL_US = 20_000_000
 """How long the oldest dial to an address continues after its timeout."""
 CLOSE_BYTES = 40
-"""The size of the packet that closes a connection."""
+"""The size of the packet that closes or resets a connection."""
+RETRANSMISSION_US = 1_000_000
+"""When a lost packet of a handshake is first repeated. The delay then doubles, as in RFC 6298."""
+MAX_RETRANSMISSIONS = 6
+"""These take longer than any dial stays open."""
 
 
 class Network:
@@ -65,6 +71,7 @@ class Network:
         self.advertise = True  # whether peers behind NAT give an address when they dial
         self.message_hooks: list[Callable[[SentMessage], object]] = []
         self._listeners: dict[Address, SimulatedPeer] = {}
+        self._unpowered: set[int] = set()  # the peers that have crashed, and not restarted
         self._peers = peers
         self._scheduler = scheduler
         self._chances = chances
@@ -100,8 +107,24 @@ class Network:
         return cuts(peer.index, other.index) or cuts(other.index, peer.index)
 
     def can_dial(self, peer: SimulatedPeer, target: SimulatedPeer) -> bool:
-        """Return whether a peer can dial ``target``, given NAT, the partition and sleep."""
-        return target.dialable and not self.is_cut_either_way(peer, target)
+        """Return whether the host of ``target`` answers a peer's dial, if only with a refusal."""
+        is_open = target.dialable and target.index not in self._unpowered
+        return is_open and not self.is_cut_either_way(peer, target)
+
+    def power_off(self, peer: SimulatedPeer) -> None:
+        """Make a peer's host silent. The frames in its send queues are lost with it."""
+        self._unpowered.add(peer.index)
+        now_us = self._scheduler.now_us
+        for connection in peer.connections.values():
+            other, model = connection.other_end(peer.index)
+            if model.busy_until_us > now_us:
+                latency_us = max(link_between(self.links, peer.index, other.peer)._trips_us)
+                self._counters.messages_cut += self._scheduler.drop_frames(
+                    other, after_us=now_us + latency_us
+                )
+
+    def power_on(self, peer: SimulatedPeer) -> None:
+        self._unpowered.discard(peer.index)
 
     # ---------------------------------------------------------------- frames
 
@@ -112,7 +135,7 @@ class Network:
         if send.droppable and model.busy_until_us > now_us + QUEUE_LIMIT_US:
             self._counters.messages_dropped += 1
             return
-        arrive_us = self._arrival_times_us(model, peer, send, other)
+        arrive_us = self._arrival_times_us(connection, peer, send)
         frame = (peer.index, other.link, send.data)
         for at_us in arrive_us:
             self._scheduler.push(at_us, FRAME, other.peer, other.incarnation, frame)
@@ -123,10 +146,11 @@ class Network:
                 hook(message)
 
     def _arrival_times_us(
-        self, model: LinkModel, peer: SimulatedPeer, send: gossip.Send, other: End
+        self, connection: Connection, peer: SimulatedPeer, send: gossip.Send
     ) -> tuple[int, ...]:
         """Count a frame that is sent now, and return its arrival times: none if it is lost."""
         counters, size_bytes = self._counters, len(send.data)
+        other, model = connection.other_end(peer.index)
         counters.messages += 1
         counters.message_bytes += size_bytes
         arrivals = model.arrivals(size_bytes, self._scheduler.now_us)
@@ -138,11 +162,18 @@ class Network:
             return ()
         receiver = self._peers[other.peer]
         if receiver.incarnation != other.incarnation or send.link in peer.missed_closes:
-            if receiver._is_awake:  # it answers the stale connection with a reset
-                self._scheduler.schedule(arrivals[0], CLOSED, peer, send.link)
+            if receiver._is_awake:
+                self._send_reset(receiver, connection, at_us=arrivals[0])
             counters.messages_cut += 1
             return ()
         return arrivals
+
+    def _send_reset(self, peer: SimulatedPeer, connection: Connection, *, at_us: int) -> None:
+        """Tell the other end that the peer does not have this connection. That can be lost."""
+        other, model = connection.other_end(peer.index)
+        arrivals = model.arrivals(CLOSE_BYTES, at_us)
+        if arrivals and not self._is_unheard(peer, other):
+            self._scheduler.push(arrivals[0], CLOSED, other.peer, other.incarnation, other.link)
 
     def _is_unheard(self, peer: SimulatedPeer, other: End) -> bool:
         return peer.asleep_since_us is not None or self.partition.cuts(peer.index, other.peer)
@@ -157,8 +188,10 @@ class Network:
         if target is not None and self.can_dial(peer, target):
             connected_us = scheduler.now_us + self.handshake_us(peer, target)
             if connected_us <= deadline_us:
-                kind = CONNECTED if target.alive else DIAL_FAILED
-                scheduler.schedule(connected_us, kind, peer, address)
+                if target.alive:
+                    scheduler.schedule(connected_us, CONNECTED, peer, (address, deadline_us))
+                else:  # it has left, and its host refuses the connection
+                    scheduler.schedule(connected_us, DIAL_FAILED, peer, address)
                 return
         scheduler.schedule(deadline_us, DIAL_FAILED, peer, address)
         if target is not None:
@@ -180,9 +213,22 @@ class Network:
         peer.slow_dials[address] = [*older, end_us]
 
     def handshake_us(self, peer: SimulatedPeer, target: SimulatedPeer) -> int:
-        """Draw the duration of a handshake: three one-way trips, for TCP, TLS and signed hellos."""
-        link = link_between(self.links, peer.index, target.index)
-        return 3 * trip_us(link, self._chances.of(peer.index, target.index))
+        """Draw the duration of a handshake: a packet there, one back and one there again."""
+        there = link_between(self.links, peer.index, target.index)
+        back = link_between(self.links, target.index, peer.index)
+        random = self._chances.of(peer.index, target.index)
+        there_us = trip_us(there, random)
+        back_us = there_us if back == there else trip_us(back, random)
+        lost_us = sum(_retransmissions_us(link, random) for link in (there, back, there))
+        return 2 * there_us + back_us + lost_us
+
+    def end_handshake(self, peer: SimulatedPeer, address: Address, deadline_us: int) -> None:
+        """Connect or refuse a dial, or let it time out if its target has fallen silent."""
+        if not self.can_dial(peer, self._listeners[address]):
+            timeout_us = max(deadline_us, self._scheduler.now_us)  # the peer may have slept
+            self._scheduler.schedule(timeout_us, DIAL_FAILED, peer, address)
+        elif not self.complete_dial(peer, address):
+            self.fail_dial(peer, address)
 
     def fail_dial(self, peer: SimulatedPeer, address: Address) -> None:
         """Report a failed dial to the peer that started it."""
@@ -225,10 +271,7 @@ class Network:
     def send_close(self, peer: SimulatedPeer, connection: Connection) -> None:
         """Mark a connection as closed, and notify its other end. The notification can be lost."""
         connection.open = False
-        other, model = connection.other_end(peer.index)
-        arrivals = model.arrivals(CLOSE_BYTES, self._scheduler.now_us)
-        if arrivals and not self._is_unheard(peer, other):
-            self._scheduler.push(arrivals[0], CLOSED, other.peer, other.incarnation, other.link)
+        self._send_reset(peer, connection, at_us=self._scheduler.now_us)
 
     def _model(self, sender: int, receiver: int) -> LinkModel:
         link = link_between(self.links, sender, receiver)
@@ -238,6 +281,18 @@ class Network:
 def address_of(index: int) -> Address:
     """Return the address of the peer with this index."""
     return str(index).encode()
+
+
+def _retransmissions_us(link: Link, random: RandomStream) -> int:
+    """Draw the time that a packet of a handshake spends on being lost and repeated."""
+    if not link.loss:
+        return 0
+    delay_us = 0
+    for count in range(MAX_RETRANSMISSIONS):
+        if random.bits(32) >= link.loss * 2**32:
+            break
+        delay_us += RETRANSMISSION_US << count
+    return delay_us
 
 
 def _new_end(peer: SimulatedPeer) -> End:
