@@ -11,6 +11,7 @@ stay idle unless their own state changes, so peers cannot keep each other awake.
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.link import Link, PerLink
+from gossipbook.randomness import jittered
 
 IDLE_AFTER_US = 10_000_000
 """How long a peer stays awake after a change, to repair lost messages at the full rate."""
@@ -49,6 +50,17 @@ class Idling(Component):
         if self._is_idle:
             self._outbox.after("ping", 0)
         self._is_idle, self._woken_us = False, self._outbox.now_us
+
+    def next_delay_us(self, interval_us: int) -> int:
+        """Return a jittered interval. An idle peer takes the one that ends with its next round of
+        pings, if the jitter allows that, so that it wakes once for both.
+        """
+        ping_us = self._outbox.due_us("ping")
+        if self._is_idle and ping_us is not None:
+            delay_us = ping_us - self._outbox.now_us
+            if abs(delay_us - interval_us) <= interval_us // 4:
+                return delay_us
+        return jittered(interval_us, self._random)
 
     def may_rest(self, link: Link) -> bool:
         """Return whether this end of a link can do with few pings. A new link needs them to measure

@@ -182,7 +182,7 @@ def peer_with_live_link(gap_us: int, pings: int) -> Peer:
 
 def test_idle_peer_wakes_only_for_pings_comparisons_and_addresses() -> None:
     wakes = len(outputs_of(fire_timers(Peer(), 100_000_000), SetTimer))
-    assert 200 < wakes < 240  # a ping and a comparison each second, and rarer timers
+    assert 100 < wakes < 145  # one tick a second for pings and comparisons, and rarer timers
 
 
 @pytest.mark.parametrize(("gap_us", "allowed_us"), [(250_000, 1_740_000), (500_000, 3_450_000)])
