@@ -7,10 +7,12 @@ from dataclasses import dataclass, fields
 from functools import partial
 from itertools import pairwise, product
 from typing import Literal, get_args
+from unittest.mock import patch
 
 from campaigns.byzantine.case import LATECOMER, NEWCOMER, TRADER, TRADER_NAME, TWIN, Brief
 from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET
 from campaigns.byzantine.forms import Entry, Signer
+from campaigns.byzantine.oracles import require
 
 import gossipbook as gb
 from gossipbook.book.order_types import IOC
@@ -20,6 +22,7 @@ from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
+from gossipbook.gossip.peering import MAX_PEERS, Peers
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
@@ -34,6 +37,8 @@ FRAME_BYTES = 100_000
 FRAME_ENTRIES = 256
 FRAME_GAP_S = 0.005
 LONGEST_WAIT_S = 2
+SEARCH_DIALS = 70
+"""The documented budget of searches, and what it regains within a minute."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -329,9 +334,40 @@ class Mistime(Brief):
         return 0
 
 
+@dataclass(frozen=True, repr=False)
+class Lure(Brief):
+    """The liar gossips many dead addresses, which only an open network accepts. The trader's links
+    then keep pausing, so that it searches among them.
+    """
+
+    at: str = "trade"
+    pauses: int = 2
+    pause_s: float = 2.8
+
+    def begin(self, cluster):
+        names = [b"lure %d" % number for number in range(4 * MAX_PEERS)]
+        for first in range(0, len(names), MAX_PEERS):
+            peers = [(hash_bytes(b"lure", name), name) for name in names[first : first + MAX_PEERS]]
+            cluster.broadcast(encode_message(Peers(tuple(peers))))
+        cluster.run_for(0.1)
+        network, began_s = cluster._network, cluster.now
+        with patch.object(network, "dial", wraps=network.dial) as dial:
+            for _ in range(self.pauses):
+                cluster.set_links_of(TRADER, gb.Link(loss=1))
+                cluster.run_for(self.pause_s)
+                cluster.set_links_of(TRADER, None)
+                cluster.run_for(1)
+        dials = [call.args for call in dial.call_args_list]
+        count = sum(peer.index == TRADER and address in names for peer, address, _ in dials)
+        usual_count = 4 * (1 + (cluster.now - began_s) / 3)  # four at a time, for 3 s each
+        require(count <= SEARCH_DIALS + usual_count, "dials", f"{count} to false addresses")
+        cluster.tally["searches"] += count > usual_count
+        return 2
+
+
 LIES = get_args(Misstate.__annotations__["lie"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
-ACTS += (Usurp, Misgovern, StepClock, Mistime)
+ACTS += (Usurp, Misgovern, StepClock, Mistime, Lure)
 
 
 def _publish(cluster, entries, runs_of):

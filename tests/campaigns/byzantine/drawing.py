@@ -9,6 +9,7 @@ from campaigns.byzantine.acts import (
     Crowd,
     Equivocate,
     Lag,
+    Lure,
     Misgovern,
     Misstate,
     Mistime,
@@ -44,7 +45,14 @@ def draw_case(seed):
         case = _with_guests(random, _draw_case(random, seed, MEMBER_PATHS))
     else:
         case = _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
-    return _with_rounds(Random(f"rounds {seed}"), case)
+    return _with_lure(Random(f"lure {seed}"), _with_rounds(Random(f"rounds {seed}"), case))
+
+
+def _with_lure(random, case):
+    if not case.world.is_open or random.random() < 0.5:
+        return case
+    lure = Lure(random.choice(["trade", "change"]), pauses=random.randint(1, 3))
+    return replace(case, acts=(*case.acts, lure))
 
 
 def _with_rounds(random, case):

@@ -16,6 +16,7 @@ from campaigns.byzantine.acts import (
     Crowd,
     Equivocate,
     Lag,
+    Lure,
     Misgovern,
     Misstate,
     Relink,
@@ -250,6 +251,11 @@ def _long_runs():
         yield Case(0, World(idle_s=25), (rule,))
 
 
+def _lures():
+    for has_guests in (False, True):
+        yield Case(0, World(is_open=True, has_guests=has_guests), acts=(Lure(),))
+
+
 def act_shards():
     """Return the cases with acts and honest faults, by the name of their shard."""
     families = {
@@ -273,6 +279,7 @@ def act_shards():
         shards |= {f"{name}, {role}": _cast(cases, role) for role in ROLES}
     # These are slow, and need no vote.
     shards["crowds, member"] = _cast(_crowds(), "member")
+    shards["lures, member"] = _cast(_lures(), "member")
     shards["slow downloads, member"] = _cast(_slow_downloads(), "member")
     return shards
 

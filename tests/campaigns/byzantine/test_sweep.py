@@ -17,6 +17,7 @@ ACTS_IN_CI = (
     "levels, witness",
     "long runs, member",
     "lost stores, witness",
+    "lures, member",
 )
 
 

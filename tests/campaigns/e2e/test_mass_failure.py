@@ -1,0 +1,91 @@
+"""A mass failure over real TCP: nine in ten peers are on a host that suddenly drops every packet.
+
+Each survivor is a process in a network namespace of its own. With ``-s``, the test prints how long
+the survivors take to receive an order. This file is also the program of those processes.
+"""
+
+import json
+import subprocess
+import sys
+import time
+from contextlib import AsyncExitStack
+from random import Random
+
+import pytest
+import trio
+
+import gossipbook as gb
+
+GENESIS = gb.Genesis("mass failure", [gb.Market("TEA")])
+PEERS, SURVIVORS = 100, 10
+FIRST_PORT = 7000
+WARM_S = 8
+TIMEOUT_S = 120
+
+BLACK_HOLE = """
+table inet silence {
+    chain arriving { type filter hook input priority filter; policy drop; }
+    chain leaving { type filter hook output priority filter; policy drop; }
+}
+"""
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_survivors_find_each_other_when_most_hosts_drop_every_packet():
+    from campaigns.e2e.namespaces import Internet, why_unavailable
+
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    with Internet() as internet:
+        doomed, hosts = internet.server(), [internet.server() for _ in range(SURVIVORS)]
+        places = [doomed] * (PEERS - SURVIVORS) + hosts
+        addresses = [f"{host.public_ip}:{FIRST_PORT + at}" for at, host in enumerate(places)]
+        processes = []
+        for host in [doomed, *hosts]:
+            own = [address for address in addresses if address.startswith(f"{host.public_ip}:")]
+            command = [*host.prefix, sys.executable, __file__, json.dumps([own, addresses])]
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+            processes.append(internet.enter_context(subprocess.Popen(command, **pipes)))
+            internet.callback(processes[-1].kill)
+        for process in processes:
+            assert process.stdout.readline() == b"linked\n"
+        time.sleep(WARM_S)
+        majority, author, *_ = processes
+        doomed.run("nft --file -", stdin=BLACK_HOLE)
+        failed_s = time.time()
+        author.stdin.write(b"submit\n")
+        majority.kill()  # its resets are dropped too
+        delays_s = sorted(float(process.stdout.readline()) - failed_s for process in processes[1:])
+    print("the survivors had the order after", *(f"{delay_s:.1f}" for delay_s in delays_s), "s")
+    assert len(delays_s) == SURVIVORS
+
+
+async def run_peers(own, addresses):
+    """Run peers at these addresses, and print when the first of them has an order."""
+    async with AsyncExitStack() as stack:
+        for address in own:
+            others = [other for other in addresses if other != address]
+            bootstrap = Random(address).sample(others, 3)
+            keypair = gb.Keypair.generate()
+            opening = gb.open_peer(GENESIS, keypair, listen=address, bootstrap=bootstrap)
+            peer = await stack.enter_async_context(opening)
+        nursery = await stack.enter_async_context(trio.open_nursery())
+        nursery.start_soon(submit_when_told, peer)
+        with trio.fail_after(TIMEOUT_S):
+            while len(peer.peers()) < 4:
+                await trio.sleep(0.1)
+            print("linked", flush=True)
+            while not peer.book("TEA").bids:
+                await trio.sleep(0.05)
+        print(time.time(), flush=True)
+        await trio.sleep(TIMEOUT_S)  # the others may need this peer
+
+
+async def submit_when_told(peer):
+    await trio.lowlevel.wait_readable(sys.stdin)
+    await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+
+
+if __name__ == "__main__":
+    trio.run(run_peers, *json.loads(sys.argv[1]))
