@@ -168,6 +168,7 @@ def follow_orders(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     deliveries, waits, live_counts = Deliveries(cluster, [], 0.0), Waits(cluster), []
     with events_scheduled(settings, cluster, random) as last_event_us:
         deliveries.event_us = last_event_us
+        cluster.run_for(0)  # events at `s = 0` come first, so that the first author is a survivor
         for _ in range(settings["follow"]):
             live = live_peers(cluster)
             live_counts.append(len(live))
