@@ -23,6 +23,7 @@ from gossipbook.experiments.scenario import (
     load,
     may_be_measure,
 )
+from gossipbook.experiments.sharing import share_executions
 from gossipbook.experiments.show import (
     grouped,
     is_numeric,
@@ -164,22 +165,7 @@ def complete(
             _report(
                 f"{code.commit} has the same package as the checkout, so both use the same runs"
             )
-    failures: Counter[str] = Counter()
-
-    def on_result(item: Run, result: dict[str, Any]) -> None:
-        if failure := _failure(item, result):
-            failures[failure] += 1
-        else:
-            rows.add(item, result)
-
-    if jobs is None and dask:
-        jobs = len(todo)
-    elif jobs is None:
-        jobs = usable_cores() if scenario.parallel else 1
-    execute_runs(
-        todo, context=context, jobs=max(1, jobs), dask=dask, on_result=on_result, report=_report
-    )
-    if failures:
+    if failures := _execute_and_store(scenario, todo, rows, context=context, jobs=jobs, dask=dask):
         return [f"{count} runs are missing: {failure}" for failure, count in failures.items()]
     if unarchived := sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]}):
         _report(
@@ -188,6 +174,39 @@ def complete(
         )
     unused = [(item.settings, rows.details[item.id][UNUSED]) for item in runs]
     return unused_settings(scenario, unused)
+
+
+def _execute_and_store(
+    scenario: Scenario,
+    todo: list[Run],
+    rows: Rows,
+    *,
+    context: dict[str, Any],
+    jobs: int | None,
+    dask: str | None,
+) -> Counter[str]:
+    """Add a row for each run that succeeds. Return how many have failed, by cause."""
+    groups = share_executions(todo)
+    if shared := len(todo) - len(groups):
+        _report(f"{shared} runs differ from another only in `case`, and share its execution")
+    failures: Counter[str] = Counter()
+
+    def on_result(executed: Run, result: dict[str, Any]) -> None:
+        for item in groups[executed.id]:
+            if failure := _failure(item, result):
+                failures[failure] += 1
+            else:
+                rows.add(item, result)
+
+    if jobs is None and dask:
+        jobs = len(groups)
+    elif jobs is None:
+        jobs = usable_cores() if scenario.parallel else 1
+    firsts = [group[0] for group in groups.values()]
+    execute_runs(
+        firsts, context=context, jobs=max(1, jobs), dask=dask, on_result=on_result, report=_report
+    )
+    return failures
 
 
 def _failure(item: Run, result: dict[str, Any]) -> str | None:

@@ -71,7 +71,7 @@ def test_output_global_randomness_and_number_types_do_not_disturb_a_run():
         "'draw': random.random() + numpy.random.rand() + hash('a') % 99, "
         "'price': decimal.Decimal('1.5'), 'sizes': numpy.array([1, 2, 9])}"
     )
-    first, second = play(body, sweep={"case": ("a", "b")}).rows
+    first, second = play(body, sweep={"peers": (1, 2)}).rows
     assert (first["draw"], first["price"], first["sizes"]) == (second["draw"], 1.5, 2)
 
 
