@@ -5,6 +5,7 @@ notes what the run has read. The process exits when its parent does.
 """
 
 import csv
+import gc
 import json
 import os
 import signal
@@ -43,6 +44,7 @@ def main() -> None:
     result["modules"] = _module_files()
     sys.stdout.flush()
     print(json.dumps(result), file=output, flush=True)
+    gc.freeze()  # collecting the cluster at exit would take a tenth of a short run's time
 
 
 def _exit_with_parent() -> None:

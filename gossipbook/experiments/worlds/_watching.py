@@ -16,7 +16,6 @@ from itertools import pairwise
 from math import inf
 from time import process_time
 from typing import Any, NamedTuple
-from unittest import mock
 
 import gossipbook as gb
 from gossipbook.experiments.worlds import Measures, percentile
@@ -406,14 +405,19 @@ class Work(Watcher):
         self._found: Measures = {}
         self._entry_checks, self._began_s = self._entries_received(), process_time()
 
-    def installed(self) -> AbstractContextManager[object]:
+    @contextmanager
+    def installed(self) -> Iterator[None]:
         is_good = Vote.is_good
 
         def counted(vote: Vote, network_id: bytes) -> bool:
             self._vote_checks[vote.signature] += 1
             return is_good(vote, network_id)
 
-        return mock.patch.object(Vote, "is_good", counted)
+        Vote.is_good = counted  # type: ignore[method-assign, assignment]
+        try:
+            yield
+        finally:
+            Vote.is_good = is_good  # type: ignore[method-assign]
 
     def sample(self, second: float) -> None:
         if self._found or second < self.stopped_s:
