@@ -4,9 +4,9 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from gossipbook.gossip.interface import Address, shown
+from gossipbook.framework.interface import Address, shown
+from gossipbook.framework.outbox import GossipStatistics
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.outbox import GossipStatistics
 from gossipbook.histogram import Distribution
 from gossipbook.identity import PeerId
 from gossipbook.replica.replica import Replica

@@ -7,8 +7,8 @@ from decimal import Decimal
 from gossipbook.book.commands import CommandId, OrderId
 from gossipbook.book.events import Fill, OrderState, OrderStatus
 from gossipbook.book.payload import Instruction, Placement
+from gossipbook.framework.interface import Submitted
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.interface import Submitted
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId
 from gossipbook.market_data.exact import ZERO, add, average, multiply

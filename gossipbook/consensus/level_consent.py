@@ -5,8 +5,8 @@ so in its pings, which only prompt a leader to propose the upgrade seal. The vot
 """
 
 from gossipbook.errors import UsageError
+from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.pings import Pings
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import LEVEL

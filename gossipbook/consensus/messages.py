@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from gossipbook.gossip.decoding import read_bytes, read_int, require
+from gossipbook.framework.decoding import read_bytes, read_int, require
 from gossipbook.log.seal import STATE, Vote, pack_votes, unpack_votes
 
 SEALS_AT_ONCE = 16

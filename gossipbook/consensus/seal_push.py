@@ -12,8 +12,8 @@ one delays nobody else.
 """
 
 from gossipbook.consensus.seal_exchange import SealExchange
+from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.pings import Pings

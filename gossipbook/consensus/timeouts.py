@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 
 LONGEST_ROUND_TRIP_US = 10_000_000

@@ -20,8 +20,8 @@ import trio
 
 from gossipbook.errors import StoreError
 from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
+from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.peer.peer import Peer
 from gossipbook.replica.stored import NEVER, StoredState

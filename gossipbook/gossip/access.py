@@ -10,7 +10,7 @@ Members may do both. Three kinds of key get less, for a limited time::
 
 from collections.abc import Callable, Iterable
 
-from gossipbook.gossip.component import Component, Context
+from gossipbook.framework.component import Component, Context
 from gossipbook.identity import PeerId
 
 REMOVAL_GRACE_US = 2_000_000

@@ -12,8 +12,8 @@ failing.
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Address, shown
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Address, shown
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom, jittered, random_subset
 from gossipbook.util.limits import drop_oldest

@@ -13,8 +13,8 @@ This covers the entries of other authors too, since our entries and seals depend
 refuse to confirm, so the driver limits the wait.
 """
 
+from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.fetching import Fetching, News
 from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.link import Link

@@ -17,8 +17,8 @@ second process. If a transport does not report this, all processes with one key 
 
 from dataclasses import dataclass
 
+from gossipbook.framework.interface import LinkUp
 from gossipbook.gossip.flow_control import round_trip_us
-from gossipbook.gossip.interface import LinkUp
 from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 

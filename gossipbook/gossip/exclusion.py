@@ -6,8 +6,8 @@ refusals count only while the peer has no link, and a working link erases them. 
 plain member is never enough: after the loss of its store, it refuses every key admitted later.
 """
 
-from gossipbook.gossip.component import Component, Context
-from gossipbook.gossip.interface import Address, NotAdmitted
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import Address, NotAdmitted
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
 from gossipbook.util.limits import drop_oldest

@@ -8,8 +8,8 @@ A peer that wakes clears its flag, so both ends of its links return to the full 
 stay idle unless their own state changes, so peers cannot keep each other awake.
 """
 
+from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.randomness import jittered
 

@@ -15,7 +15,7 @@ calls the target of a waiting leg, and removes a leg that has closed or reached 
 from abc import ABC, abstractmethod
 from typing import Generic, Self, TypeVar
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.tunnels import Tunnels
 from gossipbook.identity import PeerId
 

@@ -9,13 +9,13 @@ link's failure detector. ``Peering`` acts on the results: only it closes links.
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.access import Access
 from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, flags_in, mesh_in, ping_token
 from gossipbook.gossip.clock_sync import ClockSync
-from gossipbook.gossip.component import Component, Context
 from gossipbook.gossip.flow_control import round_trip_us
 from gossipbook.gossip.idling import Idling
-from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import FailureDetector, Link
 from gossipbook.gossip.mesh import NO_MESH, mesh_digest
 from gossipbook.identity import PeerId

@@ -15,9 +15,9 @@ from functools import partial
 from itertools import chain
 from typing import NamedTuple
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.flow_control import Mark
-from gossipbook.gossip.interface import LinkId
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 

@@ -7,7 +7,7 @@ loopback, private or public. Only the transport understands addresses, so it sup
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gossipbook.gossip.interface import LOOPBACK, PUBLIC, Address
+from gossipbook.framework.interface import LOOPBACK, PUBLIC, Address
 
 
 class Scopes(NamedTuple):

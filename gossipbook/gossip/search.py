@@ -10,7 +10,7 @@ or slow dials may all succeed. Once the search is over, the peer therefore close
 that it does not need.
 """
 
-from gossipbook.gossip.component import Component, Context
+from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.peering import Peering
 from gossipbook.util.limits import TokenBucket
 

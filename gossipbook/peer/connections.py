@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 import trio
 
 from gossipbook.errors import ConnectionLost, RemoteError
-from gossipbook.gossip import interface as gossip
+from gossipbook.framework import interface
+from gossipbook.framework.interface import PUBLIC, Address, LinkId
 from gossipbook.gossip.flow_control import slowest_round_trip_us
-from gossipbook.gossip.interface import PUBLIC, Address, LinkId
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.event_log import EventLog
 from gossipbook.protocol.machine import GossipProtocol
@@ -71,7 +71,11 @@ class Connections:
     """
 
     def __init__(
-        self, *, protocol: GossipProtocol, give: Callable[[gossip.Input], None], event_log: EventLog
+        self,
+        *,
+        protocol: GossipProtocol,
+        give: Callable[[interface.Input], None],
+        event_log: EventLog,
     ) -> None:
         self.queue_drops = 0
         """The number of pushed messages that were dropped because a send queue was full."""
@@ -89,7 +93,7 @@ class Connections:
         known = self._links.get(link)
         return 0 if known is None else known.queued_bytes
 
-    def send(self, send: gossip.Send) -> None:
+    def send(self, send: interface.Send) -> None:
         link = self._links.get(send.link)
         if link is None or link.closing:
             return
@@ -129,7 +133,7 @@ class Connections:
     async def leave(self) -> None:
         """Send a goodbye on each link, and wait a bounded time for the send queues to drain."""
         self._farewell_s += slowest_round_trip_us(self._protocol.links) / 1e6
-        self._give(gossip.Leave())
+        self._give(interface.Leave())
         with trio.move_on_after(self._farewell_s):
             while self._flushing:
                 await trio.sleep(FLUSH_POLL_S)
@@ -150,7 +154,7 @@ class Connections:
         scope = getattr(connection, "scope", PUBLIC)
         scope = scope if isinstance(scope, str) else PUBLIC
         self._give(
-            gossip.LinkUp(link_id, connection.peer_id, address, dialled, process, via, scope)
+            interface.LinkUp(link_id, connection.peer_id, address, dialled, process, via, scope)
         )
         if link.drop_reason:
             now_s = trio.current_time()
@@ -166,7 +170,7 @@ class Connections:
                 await connection.aclose()
             self._flushing.pop(link, None)
         if self._links.pop(link_id, None) is not None:
-            self._give(gossip.LinkDown(link_id, link.lost_because, link.violation))
+            self._give(interface.LinkDown(link_id, link.lost_because, link.violation))
 
     async def _send_frames(self, link: _Link) -> None:
         """Send queued frames until the link is closing and its queue is empty."""
@@ -190,7 +194,7 @@ class Connections:
             while not link.closing:
                 turn_began_us = 0
                 for frame in await _receive(link.connection):
-                    self._give(gossip.Received(link_id, frame))
+                    self._give(interface.Received(link_id, frame))
                     now_us = self._protocol.now_us
                     turn_began_us = turn_began_us or now_us
                     if now_us - turn_began_us > TURN_US:

@@ -7,9 +7,9 @@ from contextlib import suppress
 import trio
 
 from gossipbook.errors import RemoteError, Unreachable
-from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.events import DialRefused, Event
-from gossipbook.gossip.interface import Address
+from gossipbook.framework import interface
+from gossipbook.framework.events import DialRefused, Event
+from gossipbook.framework.interface import Address
 from gossipbook.identity import short
 from gossipbook.peer.connections import Connections
 from gossipbook.protocol.machine import GossipProtocol
@@ -42,7 +42,7 @@ class Dialer:
         protocol: GossipProtocol,
         endpoint: Endpoint | None,
         connections: Connections,
-        give: Callable[[gossip.Input], None],
+        give: Callable[[interface.Input], None],
         emit: Callable[[Event], None],
     ) -> None:
         self.refusals: dict[Address, DialRefused] = {}
@@ -58,8 +58,8 @@ class Dialer:
         self._dials: dict[Address, list[trio.CancelScope]] = {}  # oldest first
 
     @trio.lowlevel.enable_ki_protection
-    async def dial(self, dial: gossip.Dial) -> None:
-        address, where, is_reported = dial.address, gossip.shown(dial.address), False
+    async def dial(self, dial: interface.Dial) -> None:
+        address, where, is_reported = dial.address, interface.shown(dial.address), False
         timeout_s = self._protocol.config.dial_timeout_us / 1e6
         scope = trio.CancelScope(deadline=trio.current_time() + timeout_s + SLOW_DIAL_S)
         dials = self._dials.setdefault(address, [])
@@ -69,7 +69,7 @@ class Dialer:
             nonlocal is_reported
             if not is_reported:
                 is_reported = True
-                self._give(gossip.DialFailed(address, problem))
+                self._give(interface.DialFailed(address, problem))
 
         @trio.lowlevel.enable_ki_protection
         async def time_out() -> None:
@@ -98,7 +98,7 @@ class Dialer:
         self._unreachable.discard(address)
         await self._connections.run_link(outcome, address, True)
 
-    async def _connect(self, dial: gossip.Dial) -> Connection | str:
+    async def _connect(self, dial: interface.Dial) -> Connection | str:
         """Return a connection, or the reason why the dial failed."""
         try:
             return "" if self._endpoint is None else await self._endpoint.dial(*dial)
@@ -108,18 +108,18 @@ class Dialer:
         except RemoteError as error:
             self._report_refusal(dial.address, str(error))
             if isinstance(error, KeyRefused) and error.key in (None, self._protocol.own_id):
-                self._give(gossip.NotAdmitted(dial.address))
-            return f"no link to {gossip.shown(dial.address)}: {error}"
+                self._give(interface.NotAdmitted(dial.address))
+            return f"no link to {interface.shown(dial.address)}: {error}"
 
     @trio.lowlevel.enable_ki_protection
-    async def open_tunnel(self, tunnel: gossip.OpenTunnel) -> None:
+    async def open_tunnel(self, tunnel: interface.OpenTunnel) -> None:
         assert isinstance(self._endpoint, TunnelEndpoint), "this transport cannot open tunnels"
         witness, relay, address, timeout_us = tunnel
         connection = None
         with trio.move_on_after(timeout_us / 1e6), suppress(Unreachable, RemoteError):
             connection = await self._endpoint.open_tunnel(address, relay, witness)
         if connection is None:
-            self._give(gossip.TunnelFailed(witness, relay))
+            self._give(interface.TunnelFailed(witness, relay))
         else:
             await self._connections.run_link(connection, None, False, relay)
 
@@ -130,7 +130,7 @@ class Dialer:
             log.warning("%s; retrying", reason, extra={**self._own, "address": address.decode()})
 
     def _report_refusal(self, address: Address, reason: str) -> None:
-        refusal = DialRefused(gossip.shown(address), reason)
+        refusal = DialRefused(interface.shown(address), reason)
         if self.refusals.get(address) != refusal:
             self.refusals[address] = refusal
             drop_oldest(self.refusals, self._protocol.config.address_book_limit)

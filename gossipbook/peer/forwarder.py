@@ -11,7 +11,7 @@ from contextlib import suppress
 import trio
 
 from gossipbook.errors import ConnectionLost
-from gossipbook.gossip.interface import Input, TunnelRequested
+from gossipbook.framework.interface import Input, TunnelRequested
 from gossipbook.gossip.junction import CALL_AGAIN_US, Junction, JunctionLeg
 from gossipbook.identity import short
 from gossipbook.protocol.machine import GossipProtocol

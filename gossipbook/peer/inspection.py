@@ -19,9 +19,9 @@ from gossipbook.book.order_book import PriceLevel
 from gossipbook.book.outcomes import Totals
 from gossipbook.book.payload import Placement
 from gossipbook.book.snapshot import decode_market
+from gossipbook.framework.interface import PUBLIC
 from gossipbook.genesis import Funds, Genesis, Market, time_at
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.interface import PUBLIC
 from gossipbook.gossip.peering import NO_ROOM
 from gossipbook.identity import PeerId
 from gossipbook.ledger.query import Snapshot

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 import trio
 
 from gossipbook.errors import PeerClosed, StoreError
-from gossipbook.gossip import interface as gossip
+from gossipbook.framework import interface
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.storage.environment import BUSY, condition_of, explain
 from gossipbook.storage.interface import LedgerStore
@@ -18,7 +18,7 @@ log = logging.getLogger("gossipbook.storage")
 @dataclass(eq=False, repr=False)
 class _Load:
     done: trio.Event = field(default_factory=trio.Event)
-    answer: gossip.BlockLoaded | None = None
+    answer: interface.BlockLoaded | None = None
 
 
 class LedgerIo:
@@ -26,7 +26,7 @@ class LedgerIo:
     the results through the ``give`` callback.
     """
 
-    def __init__(self, store: LedgerStore, give: Callable[[gossip.Input], None]) -> None:
+    def __init__(self, store: LedgerStore, give: Callable[[interface.Input], None]) -> None:
         self.damage: list[str] = []
         """Descriptions of the ledger corruption found since the peer started."""
         self._store = store
@@ -46,14 +46,14 @@ class LedgerIo:
         load = self._loads.get(reference.id)
         if load is None and not self._is_closed:
             load = self._loads[reference.id] = _Load()
-            self._give(gossip.LoadBlock(reference))
+            self._give(interface.LoadBlock(reference))
         if load is not None:
             await load.done.wait()
             if load.answer is not None:
                 return load.answer.data
         raise PeerClosed("this peer is closed; read its ledger inside its `async with` block")
 
-    def on_loaded(self, loaded: gossip.BlockLoaded) -> None:
+    def on_loaded(self, loaded: interface.BlockLoaded) -> None:
         load = self._loads.pop(loaded.id)
         load.answer = loaded
         load.done.set()
@@ -65,7 +65,7 @@ class LedgerIo:
             self._loads.popitem()[1].done.set()
 
     @trio.lowlevel.enable_ki_protection
-    async def read(self, read: gossip.ReadBlock) -> None:
+    async def read(self, read: interface.ReadBlock) -> None:
         data = None
         try:
             data = await self._store.get(read.id)
@@ -77,22 +77,22 @@ class LedgerIo:
             if read.id not in self._corrupt:
                 self._corrupt.add(read.id)
                 self._report(f"ledger block {read.id.hex()[:16]} is corrupt")
-        self._give(gossip.BlockRead(read.id, data))
+        self._give(interface.BlockRead(read.id, data))
         self._notice_repairs()
 
     @trio.lowlevel.enable_ki_protection
-    async def write(self, write: gossip.WriteBlocks) -> None:
+    async def write(self, write: interface.WriteBlocks) -> None:
         try:
             await self._store.put(write.blocks, drop_before_ms=write.horizon_ms)
             self._failures.pop("write", None)
         except (StoreError, OSError) as error:
             self._log_failure("write", "the ledger cannot be written, so nothing is pruned", error)
-        self._give(gossip.BlocksWritten(is_durable="write" not in self._failures))
+        self._give(interface.BlocksWritten(is_durable="write" not in self._failures))
         self._notice_repairs()
 
     def _notice_repairs(self) -> None:
         if self._report_repairs():
-            self._give(gossip.LedgerDamaged())
+            self._give(interface.LedgerDamaged())
 
     def _report_repairs(self) -> bool:
         """Report the corruption that the store has found since the last call. Return whether there

@@ -10,8 +10,8 @@ from typing import Any
 import trio
 
 from gossipbook.errors import NotConverged, UsageError
+from gossipbook.framework.config import GossipConfig
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.config import GossipConfig
 from gossipbook.identity import Keypair
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes

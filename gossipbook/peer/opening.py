@@ -16,8 +16,8 @@ from typing import Any, Literal
 import trio
 
 from gossipbook.errors import NotAMember, UsageError
+from gossipbook.framework.config import GossipConfig
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.scopes import Scopes
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier

@@ -20,7 +20,7 @@ from gossipbook.errors import (
     PeerClosed,
     WriteUndecided,
 )
-from gossipbook.gossip.interface import Input, Submit, Submitted, Withdraw
+from gossipbook.framework.interface import Input, Submit, Submitted, Withdraw
 from gossipbook.peer.event_log import EventLog
 from gossipbook.signing.own_log import OwnLog
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 import trio
 
 from gossipbook.errors import WriteRolledBack, WriteUndecided
-from gossipbook.gossip import interface as gossip
+from gossipbook.framework import interface
 from gossipbook.histogram import Histogram
 from gossipbook.log.entry import Entry
 from gossipbook.peer_status import COMMIT_TIMES_S
@@ -24,18 +24,18 @@ class Writer:
     the ``give`` callback.
     """
 
-    def __init__(self, *, store: OpenStore, give: Callable[[gossip.Input], None]) -> None:
+    def __init__(self, *, store: OpenStore, give: Callable[[interface.Input], None]) -> None:
         self.commits = Histogram(COMMIT_TIMES_S)
         """The durations of the store's transactions, in seconds."""
         self._store = store
         self._give = give
-        self._queue: list[gossip.Persist] = []
+        self._queue: list[interface.Persist] = []
         self._wake = trio.lowlevel.ParkingLot()
         self._may_retry = True
         self._is_draining = False
         self._stopped = trio.Event()
 
-    def enqueue(self, write: gossip.Persist) -> None:
+    def enqueue(self, write: interface.Persist) -> None:
         """Queue a write for the next transaction."""
         self._queue.append(write)
         self._wake.unpark_all()
@@ -49,10 +49,10 @@ class Writer:
                 failure = await self._commit(writes)
                 if failure is None:
                     for write in writes:
-                        self._give(gossip.Persisted(write.token))
+                        self._give(interface.Persisted(write.token))
                 else:
                     self._queue.clear()
-                    self._give(gossip.PersistFailed(writes[0].token, failure))
+                    self._give(interface.PersistFailed(writes[0].token, failure))
             if self._is_draining:
                 self._stopped.set()
                 return
@@ -77,7 +77,7 @@ class Writer:
         self._may_retry = False
         self._stopped.set()
 
-    async def _commit(self, writes: Sequence[gossip.Persist]) -> str | None:
+    async def _commit(self, writes: Sequence[interface.Persist]) -> str | None:
         """Run one transaction. Return the reason if it failed."""
         write = Write.merged(persist.write for persist in writes)
         started_s = trio.current_time()
@@ -86,7 +86,7 @@ class Writer:
         except WriteRolledBack as error:
             return str(error)
         except WriteUndecided as error:
-            self._give(gossip.PersistUndecided(writes[0].token, str(error)))
+            self._give(interface.PersistUndecided(writes[0].token, str(error)))
             return await self._resolve_undecided(write.entries, str(error))
         self.commits.add(trio.current_time() - started_s)
         return None

@@ -16,11 +16,11 @@ from gossipbook.consensus.messages import GetSeals, Seals, Votes
 from gossipbook.consensus.witness_status import CannotVote
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import ProtocolViolation
+from gossipbook.framework.decoding import read_int
+from gossipbook.framework.outbox import Message
 from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
-from gossipbook.gossip.decoding import read_int
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
-from gossipbook.gossip.outbox import Message
 from gossipbook.gossip.peering import Goodbye, KeyInUse, Peers
 from gossipbook.gossip.pings import Ping, Pong
 from gossipbook.gossip.tunnels import Seeking, TunnelCall

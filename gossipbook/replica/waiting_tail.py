@@ -2,7 +2,7 @@
 
 An entry that is matched before its seal may be rolled back: by a late entry, at a cut and at a
 checkpoint. One that waits for its seal is matched exactly once. To the markets, a waiting entry is
-simply one that has not arrived. ``gossip/apply_scheduler.py`` decides how long it waits.
+simply one that has not arrived. ``framework/apply_scheduler.py`` decides how long it waits.
 """
 
 from gossipbook.log.entry import Entry, EntryId

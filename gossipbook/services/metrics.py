@@ -45,8 +45,8 @@ from urllib.parse import urlsplit
 
 import trio
 
+from gossipbook.framework.events import WitnessStatus
 from gossipbook.genesis import Market
-from gossipbook.gossip.events import WitnessStatus
 from gossipbook.histogram import Distribution
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer

@@ -7,7 +7,7 @@ shorter, and the number of rounds is limited because keys may be free.
 
 from collections.abc import Iterable
 
-from gossipbook.gossip.claims import CLAIM_TIMEOUT_US, ClaimTimer
+from gossipbook.framework.claims import CLAIM_TIMEOUT_US, ClaimTimer
 from gossipbook.identity import PeerId
 from gossipbook.util.limits import drop_oldest
 

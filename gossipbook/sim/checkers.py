@@ -25,7 +25,7 @@ from gossipbook.book.events import Trade
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Cancellation, decode_payload
 from gossipbook.errors import EncodingError
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.identity import PeerId, short
 from gossipbook.ledger.query import LedgerPage, Query
 from gossipbook.log.author_log import MAX_WAITING

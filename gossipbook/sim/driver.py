@@ -1,7 +1,7 @@
 """The simulator's driver: feeds inputs to the peers' state machines and executes their outputs.
 
 It drives the same ``GossipProtocol`` as ``peer/driver.py`` does, but for all peers of a cluster,
-and in simulated time. ``gossip/interface.py`` specifies a driver's duties.
+and in simulated time. ``framework/interface.py`` specifies a driver's duties.
 
 A step takes the earliest event from the ``Scheduler``, passes the event to its peer as one input,
 and executes the outputs. Frames and dials go to the ``Network``; writes and signature checks
@@ -17,11 +17,11 @@ from typing import Any, Protocol
 
 from gossipbook.book.payload import Instruction
 from gossipbook.errors import GossipbookError
+from gossipbook.framework import interface
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.events import NetworkContinued
+from gossipbook.framework.interface import LinkId
 from gossipbook.genesis import Genesis
-from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.events import NetworkContinued
-from gossipbook.gossip.interface import LinkId
 from gossipbook.log.verification import Verifier
 from gossipbook.randomness import SeededRandom
 from gossipbook.receipts import Receipt, make_receipts
@@ -80,7 +80,7 @@ class DrivenCluster(Protocol):
     @property
     def now(self) -> float: ...
 
-    def _transmit(self, peer: SimulatedPeer, send: gossip.Send) -> None: ...
+    def _transmit(self, peer: SimulatedPeer, send: interface.Send) -> None: ...
 
 
 class Driver:
@@ -162,7 +162,7 @@ class Driver:
         self._last_sender = sender
         if self.arrivals is not None:
             self.arrivals.on_received(peer, sender, data, self._cluster.now)
-        self.give(peer, gossip.Received(link, data))
+        self.give(peer, interface.Received(link, data))
 
     def _step_peer(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
         if kind == TIMER and self.scheduler.now_us != peer.timer_us:
@@ -170,7 +170,7 @@ class Driver:
         self.scheduler.record(peer.index, kind)
         if kind == TIMER:
             peer.timer_us = -1
-            self.give(peer, gossip.TimerFired())
+            self.give(peer, interface.TimerFired())
         elif kind == WRITE_DONE:
             # A blocking submit may have completed this write already; the token shows that.
             if peer.store.pending and peer.store.pending[0].token <= payload:
@@ -190,13 +190,13 @@ class Driver:
         elif kind == DIAL_FAILED:
             self.network.fail_dial(peer, payload)
         elif kind == CLOSED and peer.connections.pop(payload, None) is not None:
-            self.give(peer, gossip.LinkDown(payload))
+            self.give(peer, interface.LinkDown(payload))
         elif kind == CLOSED and self.relays.carries(peer, payload):
             self.relays.on_closed(peer, payload)
         elif kind == INPUT:
             self.give(peer, payload)
 
-    def give(self, peer: SimulatedPeer, event: gossip.Input) -> None:
+    def give(self, peer: SimulatedPeer, event: interface.Input) -> None:
         """Pass one input to a running peer, and execute the outputs."""
         if peer.asleep_since_us is None:
             self.execute(peer, peer.running.handle(event, peer.now(self.scheduler.now_us)))
@@ -205,46 +205,46 @@ class Driver:
 
     # ================================================================ outputs
 
-    def execute(self, peer: SimulatedPeer, outputs: list[gossip.Output]) -> None:
+    def execute(self, peer: SimulatedPeer, outputs: list[interface.Output]) -> None:
         """Execute outputs in order, for as long as the peer is running."""
         for output in outputs:
             if peer.protocol is not None:  # avoids the property `alive` on the hot path
                 self._execute_output(peer, output)
 
-    def _execute_output(self, peer: SimulatedPeer, output: gossip.Output) -> None:
+    def _execute_output(self, peer: SimulatedPeer, output: interface.Output) -> None:
         match output:  # the most frequent first
-            case gossip.Send():
+            case interface.Send():
                 self._cluster._transmit(peer, output)
-            case gossip.SetTimer(at_us):
+            case interface.SetTimer(at_us):
                 peer.timer_us = max(at_us + peer.slept_us, self.scheduler.now_us)
                 self.scheduler.schedule(peer.timer_us, TIMER, peer)
-            case gossip.Verify():
+            case interface.Verify():
                 self._verify(peer, output)
-            case gossip.Persist():
+            case interface.Persist():
                 self._write(peer, output)
-            case gossip.Emit(event):
+            case interface.Emit(event):
                 if isinstance(event, Update):
                     peer.updates.append(event)
                 else:
                     peer.events.append(event)
                     if isinstance(event, NetworkContinued):
                         self._update_genesis(event.genesis)
-            case gossip.Submitted():
+            case interface.Submitted():
                 self._submitted(peer, output)
-            case gossip.Refused(token, error):
+            case interface.Refused(token, error):
                 pending = self._pending.pop((peer.index, token), None)
                 if pending is not None:
                     pending.error = error
-            case gossip.Dial(address, _):
+            case interface.Dial(address, _):
                 self.network.dial(peer, address, self._cluster.config.dial_timeout_us)
-            case gossip.OpenTunnel():
+            case interface.OpenTunnel():
                 self.relays.open(peer, output)
-            case gossip.DropLink(link, _):
+            case interface.DropLink(link, _):
                 self.network.close(peer, link)
-            case gossip.ReadBlock() | gossip.WriteBlocks():
+            case interface.ReadBlock() | interface.WriteBlocks():
                 delay_us = self._chances.of(peer.index, "ledger").between(*self._store_delay_us)
                 self.scheduler.schedule(self.scheduler.now_us + delay_us, LEDGER, peer, output)
-            case gossip.BlockLoaded():
+            case interface.BlockLoaded():
                 peer.loaded_blocks[output.id] = output
             case _:
                 raise AssertionError(f"the simulator cannot execute the output {output!r}")
@@ -256,7 +256,7 @@ class Driver:
 
     # ================================================================ disks and signatures
 
-    def _write(self, peer: SimulatedPeer, persist: gossip.Persist) -> None:
+    def _write(self, peer: SimulatedPeer, persist: interface.Persist) -> None:
         store = peer.store
         delay_us = self._chances.of(peer.index, "disk").between(*self._store_delay_us)
         store.last_completion_us = max(store.last_completion_us, self.scheduler.now_us + delay_us)
@@ -271,20 +271,20 @@ class Driver:
             token = store.pending[0].token
             self._cluster.counters.writes_failed += len(store.pending)
             store.pending.clear()
-            self.give(peer, gossip.PersistFailed(token, "the disk is full"))
+            self.give(peer, interface.PersistFailed(token, "the disk is full"))
         else:
-            self.give(peer, gossip.Persisted(store.complete_write()))
+            self.give(peer, interface.Persisted(store.complete_write()))
 
     def _use_ledger(
-        self, peer: SimulatedPeer, request: gossip.ReadBlock | gossip.WriteBlocks
-    ) -> gossip.Input:
-        if isinstance(request, gossip.WriteBlocks):
-            return gossip.BlocksWritten(peer.store.write_blocks(request))
+        self, peer: SimulatedPeer, request: interface.ReadBlock | interface.WriteBlocks
+    ) -> interface.Input:
+        if isinstance(request, interface.WriteBlocks):
+            return interface.BlocksWritten(peer.store.write_blocks(request))
         block = peer.store.blocks.get(request.id)
-        return gossip.BlockRead(request.id, None if block is None else block.data)
+        return interface.BlockRead(request.id, None if block is None else block.data)
 
-    def _verify(self, peer: SimulatedPeer, verify: gossip.Verify) -> None:
-        verified = gossip.Verified(verify.token, self._verifier.check(verify.entries))
+    def _verify(self, peer: SimulatedPeer, verify: interface.Verify) -> None:
+        verified = interface.Verified(verify.token, self._verifier.check(verify.entries))
         delay_us, longest_us = self._verify_delay_us
         if delay_us < longest_us:
             delay_us = self._chances.of(peer.index, "checks").between(delay_us, longest_us)
@@ -309,7 +309,7 @@ class Driver:
         pending = PendingSubmit(token, peer, instructions)
         self._pending[peer.index, token] = pending
         self.scheduler.record(peer.index, SUBMIT, token)
-        self.give(peer, gossip.Submit(token, instructions, approval, call, is_urgent))
+        self.give(peer, interface.Submit(token, instructions, approval, call, is_urgent))
         return pending
 
     def complete_submit(self, pending: PendingSubmit) -> list[Receipt]:
@@ -320,7 +320,7 @@ class Driver:
         while not pending.done and peer.store.pending:
             self._complete_write(peer)
         if not pending.done:
-            self.give(peer, gossip.Withdraw(pending.token))
+            self.give(peer, interface.Withdraw(pending.token))
             del self._pending[peer.index, pending.token]
             obstacle = peer.running.submit_obstacle()
             assert obstacle is not None, "a submit is pending although nothing prevents signing"
@@ -330,7 +330,7 @@ class Driver:
         assert pending.receipts is not None
         return pending.receipts
 
-    def _submitted(self, peer: SimulatedPeer, submitted: gossip.Submitted) -> None:
+    def _submitted(self, peer: SimulatedPeer, submitted: interface.Submitted) -> None:
         pending = self._pending.pop((peer.index, submitted.token), None)
         if pending is None:
             return
@@ -386,7 +386,7 @@ class Driver:
 
     def leave(self, peer: SimulatedPeer) -> None:
         """Stop a running peer, after it has notified its links and completed its writes."""
-        self.give(peer, gossip.Leave())
+        self.give(peer, interface.Leave())
         while peer.store.pending:
             self._complete_write(peer)
         self._stop(peer, orderly=True)

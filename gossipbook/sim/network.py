@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.interface import Address, LinkId
+from gossipbook.framework import interface
+from gossipbook.framework.interface import Address, LinkId
 from gossipbook.sim.connection import Connection, End
 from gossipbook.sim.counters import ClusterCounters
 from gossipbook.sim.scheduler import (
@@ -64,7 +64,7 @@ class Network:
         scheduler: Scheduler,
         chances: RandomStreams,
         counters: ClusterCounters,
-        deliver: Callable[[SimulatedPeer, gossip.Input], None],
+        deliver: Callable[[SimulatedPeer, interface.Input], None],
     ) -> None:
         self.links = links
         self.partition = NO_PARTITION
@@ -128,7 +128,7 @@ class Network:
 
     # ---------------------------------------------------------------- frames
 
-    def send(self, peer: SimulatedPeer, connection: Connection, send: gossip.Send) -> None:
+    def send(self, peer: SimulatedPeer, connection: Connection, send: interface.Send) -> None:
         """Send a frame over a connection: schedule its arrivals, and call the message hooks."""
         now_us = self._scheduler.now_us
         other, model = connection.other_end(peer.index)
@@ -146,7 +146,7 @@ class Network:
                 hook(message)
 
     def _arrival_times_us(
-        self, connection: Connection, peer: SimulatedPeer, send: gossip.Send
+        self, connection: Connection, peer: SimulatedPeer, send: interface.Send
     ) -> tuple[int, ...]:
         """Count a frame that is sent now, and return its arrival times: none if it is lost."""
         counters, size_bytes = self._counters, len(send.data)
@@ -232,8 +232,8 @@ class Network:
 
     def fail_dial(self, peer: SimulatedPeer, address: Address) -> None:
         """Report a failed dial to the peer that started it."""
-        reason = f"nobody answers at {gossip.shown(address)}"
-        self._deliver(peer, gossip.DialFailed(address, reason))
+        reason = f"nobody answers at {interface.shown(address)}"
+        self._deliver(peer, interface.DialFailed(address, reason))
 
     def complete_dial(self, peer: SimulatedPeer, address: Address) -> bool:
         """Finish a dial's handshake, and return whether it established a connection."""
@@ -249,7 +249,7 @@ class Network:
         own_address = address_of(peer.index) if peer.dialable or self.advertise else None
         for local, remote, remote_address in ((far, near, own_address), (near, far, address)):
             remote_id, process = self._peers[remote.peer].peer_id, remote.incarnation.to_bytes(8)
-            up = gossip.LinkUp(
+            up = interface.LinkUp(
                 local.link, remote_id, remote_address, local is near, process=process
             )
             self._deliver(self._peers[local.peer], up)

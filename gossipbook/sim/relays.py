@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.interface import LinkId
+from gossipbook.framework import interface
+from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.junction import CALL_AGAIN_US, Junction, JunctionLeg
 from gossipbook.sim.connection import Connection
 from gossipbook.sim.counters import ClusterCounters
@@ -28,7 +28,7 @@ class _Leg(JunctionLeg):
     relay: _Relay  # set when the relay accepts the leg
 
     def __init__(
-        self, peer: SimulatedPeer, request: gossip.OpenTunnel, on_close: Callable[[_Leg], None]
+        self, peer: SimulatedPeer, request: interface.OpenTunnel, on_close: Callable[[_Leg], None]
     ) -> None:
         super().__init__(caller=peer.peer_id, target=request.witness)
         self.peer = peer
@@ -64,7 +64,7 @@ class Relays:
         network: Network,
         scheduler: Scheduler,
         counters: ClusterCounters,
-        deliver: Callable[[SimulatedPeer, gossip.Input], None],
+        deliver: Callable[[SimulatedPeer, interface.Input], None],
     ) -> None:
         self._network = network
         self._scheduler = scheduler
@@ -101,7 +101,7 @@ class Relays:
 
     # ---------------------------------------------------------------- opening
 
-    def open(self, peer: SimulatedPeer, request: gossip.OpenTunnel) -> None:
+    def open(self, peer: SimulatedPeer, request: interface.OpenTunnel) -> None:
         """Dial the relay. ``LinkUp`` or ``TunnelFailed`` follows within the request's timeout."""
         leg = _Leg(peer, request, self._close)
         self._scheduler.call_later(request.timeout_us, lambda: self._fail(leg))
@@ -139,7 +139,7 @@ class Relays:
         if leg.other is not None:
             return
         if leg.is_waiting():
-            self._deliver(leg.relay.peer, gossip.TunnelRequested(leg.caller, leg.target))
+            self._deliver(leg.relay.peer, interface.TunnelRequested(leg.caller, leg.target))
             self._later(CALL_AGAIN_US, leg, self._call)
         else:
             leg.relay.junction.remove(leg)
@@ -161,7 +161,7 @@ class Relays:
             near.peer.connections[link] = connection
             relay.by_link[relay_link] = near
             process = far.incarnation.to_bytes(8)
-            up = gossip.LinkUp(link, far.peer.peer_id, None, False, process, relay.peer.peer_id)
+            up = interface.LinkUp(link, far.peer.peer_id, None, False, process, relay.peer.peer_id)
             ups.append((near.peer, up))
         for peer, up in ups:
             self._deliver(peer, up)
@@ -169,7 +169,7 @@ class Relays:
     def _fail(self, leg: _Leg) -> None:
         if leg.is_waiting():
             leg.is_answered = True
-            self._deliver(leg.peer, gossip.TunnelFailed(leg.target, leg.request.relay))
+            self._deliver(leg.peer, interface.TunnelFailed(leg.target, leg.request.relay))
 
     # ---------------------------------------------------------------- copying and closing
 
@@ -188,7 +188,7 @@ class Relays:
         assert leg.connection is not None
         leg.relay.relayed_bytes += len(data)
         self._counters.relayed_bytes += len(data)
-        send = gossip.Send(leg.connection.ends[1].link, data, False)
+        send = interface.Send(leg.connection.ends[1].link, data, False)
         self._network.send(leg.relay.peer, leg.connection, send)
 
     def on_closed(self, peer: SimulatedPeer, link: LinkId) -> None:

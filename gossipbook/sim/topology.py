@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from gossipbook.errors import UsageError
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.util.plain import plain
 

@@ -19,8 +19,8 @@ from time import time
 
 from gossipbook.continuation.migration import first_checkpoint
 from gossipbook.errors import EncodingError, StoreError
+from gossipbook.framework.events import Finality, WitnessStatus
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.events import Finality, WitnessStatus
 from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, block_id, decode_block

@@ -9,8 +9,8 @@ after another::
     no copy is intact       nothing is confirmed until a restart           "unresolved"
 """
 
-from gossipbook.gossip.component import Component, Context
-from gossipbook.gossip.events import CORRUPT_COPY, WRONG_FINAL_TRADES, Divergence
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.events import CORRUPT_COPY, WRONG_FINAL_TRADES, Divergence
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.recomputation import Recomputation
 from gossipbook.replica.stored import NEVER

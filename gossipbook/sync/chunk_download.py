@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from gossipbook.errors import ProtocolViolation
-from gossipbook.gossip.events import SyncProgress
+from gossipbook.framework.events import SyncProgress
 from gossipbook.gossip.flow_control import TRANSFER_TIMEOUT_US, Mark, Window, is_lost, timeout_us
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.identity import PeerId

@@ -15,7 +15,7 @@ from typing import TypeAlias
 import trio
 
 from gossipbook.errors import PeerClosed, SubscriberLagged, UsageError
-from gossipbook.gossip.events import DialRefused, PeerDown, PeerUp
+from gossipbook.framework.events import DialRefused, PeerDown, PeerUp
 from gossipbook.identity import Keypair
 from gossipbook.peer.peer import Peer
 from gossipbook.testing.activity import current_program

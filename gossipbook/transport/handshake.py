@@ -33,8 +33,8 @@ from gossipbook.errors import (
     RemoteError,
     WrongNetwork,
 )
+from gossipbook.framework.interface import LINK_VERSIONS, MAX_ADDRESS_BYTES
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.interface import LINK_VERSIONS, MAX_ADDRESS_BYTES
 from gossipbook.identity import Keypair, PeerId, short, verify
 from gossipbook.transport.framing import framed
 

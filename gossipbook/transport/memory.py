@@ -26,8 +26,8 @@ from weakref import WeakSet
 import trio
 
 from gossipbook.errors import ConnectionLost, Unreachable, UsageError
+from gossipbook.framework.interface import MAX_ADDRESS_BYTES, Address, shown
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.interface import MAX_ADDRESS_BYTES, Address, shown
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.randomness import SeededRandom
 from gossipbook.transport.handshake import PROCESS_BYTES, Hello, check_hello

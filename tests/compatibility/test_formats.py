@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import gossipbook as gb
 from gossipbook import genesis, identity
-from gossipbook.gossip.interface import LINK_VERSIONS
+from gossipbook.framework.interface import LINK_VERSIONS
 from gossipbook.storage import tape
 from gossipbook.storage.sqlite import ledger_file, schema
 

@@ -19,7 +19,11 @@ from typing import NamedTuple
 import gossipbook
 
 SOURCE = Path(gossipbook.__file__).parent
-PACKAGES = "log", "book", "replica", "gossip", "signing", "sync", "consensus", "peer", "folder"
+PACKAGES = (
+    *("log", "book", "replica"),
+    *("framework", "gossip", "signing", "sync", "consensus"),
+    *("peer", "folder"),
+)
 
 
 def _both_ways(*pairs):

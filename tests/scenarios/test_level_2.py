@@ -16,7 +16,7 @@ import gossipbook as gb
 from gossipbook.cli.replay.tape import replay_tape
 from gossipbook.consensus import level_consent
 from gossipbook.encoding import encode
-from gossipbook.gossip.interface import Submit
+from gossipbook.framework.interface import Submit
 from gossipbook.replica.approval_payload import UPGRADE_APPROVAL
 from gossipbook.sim import Cluster
 from gossipbook.storage.tape import write_tape

@@ -8,17 +8,20 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from gossipbook.gossip import interface as gossip
+from gossipbook.framework import interface
 from gossipbook.replica.replica import Replica
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
 from gossipbook.sim.driver import Driver
 
 
 class FailingLedgerDriver(Driver):
-    def _use_ledger(self, peer: SimulatedPeer, request: Any) -> gossip.Input:
-        if isinstance(request, gossip.WriteBlocks) and peer.index in self._cluster.failing_ledgers:
+    def _use_ledger(self, peer: SimulatedPeer, request: Any) -> interface.Input:
+        if (
+            isinstance(request, interface.WriteBlocks)
+            and peer.index in self._cluster.failing_ledgers
+        ):
             self._cluster.tally["failed ledger writes"] += 1
-            return gossip.BlocksWritten(False)
+            return interface.BlocksWritten(False)
         return super()._use_ledger(peer, request)
 
 
@@ -98,7 +101,7 @@ class RollingUpgrade(Cluster):
         lacking = sum(not peer.replica.pruned_history.is_certified for peer in witnesses)
         self.has_lost_positions |= lacking >= membership.quorum
 
-    def _transmit(self, peer: SimulatedPeer, send: gossip.Send) -> None:
+    def _transmit(self, peer: SimulatedPeer, send: interface.Send) -> None:
         kind = SentMessage(0, 0, 0, (), send.data).kind
         if kind == "Block" and peer.correct and len(send.data) > 64:
             self.tally["blocks served"] += 1

@@ -1,7 +1,7 @@
 """A simulated network in which a test rewrites the messages of chosen peers by hand."""
 
 import gossipbook as gb
-from gossipbook.gossip.interface import Send
+from gossipbook.framework.interface import Send
 from gossipbook.protocol.messages import decode_message, encode_message
 
 ORDER = gb.LimitOrder("TEA", "buy", price=10, quantity=1)

@@ -2,9 +2,8 @@
 
 from reference.authors import GENESIS, START_MS, buy
 
-from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import (
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import (
     Input,
     LinkId,
     LinkUp,
@@ -17,6 +16,7 @@ from gossipbook.gossip.interface import (
     Submit,
     TimerFired,
 )
+from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.pings import Ping
 from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant

@@ -17,7 +17,7 @@ from support.trio_peers import keypair, linked_peers, raw_connection, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.link import Link
 from gossipbook.log.entry import encode_run
 from gossipbook.peer_view import (

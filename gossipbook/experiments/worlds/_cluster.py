@@ -11,13 +11,13 @@ from math import ceil
 from typing import Any
 
 import gossipbook as gb
+from gossipbook import GossipConfig
 from gossipbook.experiments.worlds import MissingFeature, tables
 from gossipbook.experiments.worlds._events import EVENTS
 from gossipbook.experiments.worlds._flow import SYMBOL
 from gossipbook.experiments.worlds._settings import RunSettings
 from gossipbook.experiments.worlds._topologies import TOPOLOGIES
 from gossipbook.experiments.worlds._uptimes import Uptimes
-from gossipbook.gossip.config import GossipConfig
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
 

@@ -14,6 +14,7 @@ from time import process_time
 from typing import TYPE_CHECKING, Any
 
 import gossipbook as gb
+from gossipbook import GossipConfig
 from gossipbook.experiments.worlds import Measures
 from gossipbook.experiments.worlds._cluster import DEADLINE_S, make_cluster
 from gossipbook.experiments.worlds._events import timed_actions
@@ -31,7 +32,6 @@ from gossipbook.experiments.worlds._watching import (
     book_measures,
     live_peers,
 )
-from gossipbook.gossip.config import GossipConfig
 from gossipbook.randomness import SeededRandom
 
 if TYPE_CHECKING:

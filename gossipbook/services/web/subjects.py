@@ -9,8 +9,8 @@ from typing import TypeAlias
 
 import trio
 
+from gossipbook.framework.events import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.genesis import Market
-from gossipbook.gossip.events import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.identity import PeerId, short
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer

@@ -19,7 +19,7 @@ from campaigns.byzantine.oracles import OneVoteEach, Violation
 from support.late_activation import delay_readiness
 
 import gossipbook as gb
-from gossipbook.gossip.interface import DropLink, LinkDown, Received, Send, Verified
+from gossipbook.framework.interface import DropLink, LinkDown, Received, Send, Verified
 from gossipbook.merkle import hash_bytes
 from gossipbook.sim.driver import Driver
 from gossipbook.sim.network import address_of

@@ -3,7 +3,10 @@
 import pkgutil
 from importlib import import_module
 
-PACKAGES = ("book", "consensus", "gossip", "ledger", "log", "replica", "signing", "sync")
+PACKAGES = (
+    *("book", "ledger", "log", "replica"),
+    *("framework", "gossip", "signing", "sync", "consensus"),
+)
 LARGEST_COUNT = 2_048
 """Exceeding a higher limit on a number of items takes too long for a simulated run."""
 

@@ -22,7 +22,7 @@ from oracles.judge import judge
 from oracles.wakings import TIE_MS
 
 from gossipbook.errors import HistoryForgotten
-from gossipbook.gossip.events import Divergence
+from gossipbook.framework.events import Divergence
 from gossipbook.log.author_log import MAX_WAITING_BYTES
 from gossipbook.log.entry import MAX_PAYLOAD_BYTES
 from gossipbook.log.seal import ACCEPT, FINAL, SKIP

@@ -10,7 +10,7 @@ from campaigns.byzantine.limits import COUNTS
 from gossipbook.book.payload import decode_calls
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import GossipbookError
-from gossipbook.gossip.config import MAX_FRAME_BYTES
+from gossipbook.framework.config import MAX_FRAME_BYTES
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.tunnels import Seeking
 from gossipbook.log.entry import KIND_APPROVAL, NO_ENTRY, decode_run, encode_run

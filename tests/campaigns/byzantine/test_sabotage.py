@@ -6,7 +6,7 @@ from campaigns.byzantine.sweep import act_shards, play_fields
 
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.consensus.activation import Activation
-from gossipbook.gossip.claims import ClaimTimer
+from gossipbook.framework.claims import ClaimTimer
 from gossipbook.log.seal import is_certificate
 from gossipbook.log.void_entries import VoidEntries
 from gossipbook.replica.delivery import DeliveryQueue

@@ -8,9 +8,9 @@ from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import replaced, wrapped
 
 from gossipbook.consensus.engine import ConsensusEngine
-from gossipbook.gossip import events
+from gossipbook.framework import events
+from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.gossip.clock_sync import ClockSync
-from gossipbook.gossip.sole_witness import SoleWitness
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.signing.head_check import HeadCheck
 

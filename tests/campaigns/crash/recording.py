@@ -13,7 +13,7 @@ from campaigns.crash.journal import Journal, Voted
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Votes
-from gossipbook.gossip.interface import Input, Output, Received
+from gossipbook.framework.interface import Input, Output, Received
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry, encode_run

@@ -74,7 +74,7 @@ SABOTAGES = (
         "peer/driver.py",
         "                self.writer.enqueue(output)\n",
         "                self.writer.enqueue(output)\n"
-        "                self.give(gossip.Persisted(output.token))\n",
+        "                self.give(interface.Persisted(output.token))\n",
         killed,
         "is lost: the log has",
     ),

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections import Counter
 
+from gossipbook.framework.interface import LinkId
 from gossipbook.genesis import MAX_WITNESSES
 from gossipbook.gossip.exclusion import MAX_ADDRESSES
 from gossipbook.gossip.fetching import MAX_BACKOFF_US
 from gossipbook.gossip.forks import MAX_SEARCHES
-from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.requests import Requests
 from gossipbook.log.author_log import MAX_WAITING, MAX_WAITING_BYTES, AuthorLog
 from gossipbook.log.frontier import Head

@@ -1,7 +1,7 @@
 """The harness of the protocol fuzz target: two honest peers, and their links to attackers.
 
-``Side`` is one honest peer: a real protocol state machine, whose driver (``gossip/interface``) is
-operated step by step, so that a script can delay I/O, fail a write or restart the peer. Every
+``Side`` is one honest peer: a real protocol state machine, whose driver (``framework/interface``)
+is operated step by step, so that a script can delay I/O, fail a write or restart the peer. Every
 output is checked: outgoing data must be well formed, verified and persisted. The invariants in
 ``bounds`` are checked after each input.
 
@@ -22,10 +22,10 @@ from support.readers import Reader
 
 from gossipbook.book.payload import Instruction
 from gossipbook.errors import RemoteError
+from gossipbook.framework import interface
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Address, LinkId
 from gossipbook.genesis import Genesis
-from gossipbook.gossip import interface
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Address, LinkId
 from gossipbook.gossip.peering import MAX_ADDRESS_BYTES
 from gossipbook.gossip.pings import Pong
 from gossipbook.identity import Keypair, PeerId

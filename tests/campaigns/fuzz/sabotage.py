@@ -23,15 +23,15 @@ from gossipbook import encoding, genesis
 from gossipbook.book import payload
 from gossipbook.book.payload import Placement, encode_payload
 from gossipbook.errors import EncodingError, ProtocolViolation
+from gossipbook.framework.apply_scheduler import ApplyScheduler
+from gossipbook.framework.interface import Verified
 from gossipbook.gossip import fetching
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.exclusion import Exclusion
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
-from gossipbook.gossip.interface import Verified
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.push import PushGossip, _Checking
 from gossipbook.gossip.requests import Requests

@@ -26,9 +26,9 @@ from support.message_examples import EXAMPLES
 
 from gossipbook.book.events import Carried
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Learn
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Learn
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.protocol import messages

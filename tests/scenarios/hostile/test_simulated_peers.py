@@ -13,7 +13,7 @@ from support.scenario import GENESIS, cluster_of, limit, trade
 import gossipbook as gb
 from gossipbook.consensus.messages import MAX_VOTES
 from gossipbook.consensus.voting import MAX_VIEWS_AHEAD
-from gossipbook.gossip.interface import Received
+from gossipbook.framework.interface import Received
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import (

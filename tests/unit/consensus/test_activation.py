@@ -19,10 +19,10 @@ from support.repetition import repeated
 from support.scenario import limit
 
 import gossipbook as gb
+from gossipbook.framework.interface import Send
 from gossipbook.genesis import time_at
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import News
-from gossipbook.gossip.interface import Send
 from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import ACCEPT, Seal, UpgradeSeal, Vote
 from gossipbook.protocol.messages import decode_message, encode_message

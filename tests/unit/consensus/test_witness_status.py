@@ -9,8 +9,8 @@ from support.scenario import cluster_of, events_of, limit, trade
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals, Votes
 from gossipbook.consensus.witness_status import WIRE_PROBLEMS, CannotVote
+from gossipbook.framework.events import LAST_RESORT, can_recover
 from gossipbook.genesis import EPOCH
-from gossipbook.gossip.events import LAST_RESORT, can_recover
 
 
 def problems(cluster: gb.sim.Cluster, at: int) -> list[str | None]:

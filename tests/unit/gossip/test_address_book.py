@@ -3,9 +3,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Address
 from gossipbook.gossip.address_book import AddressBook
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Address
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 

@@ -5,9 +5,9 @@ from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 from support.scenario import GENESIS
 
 import gossipbook as gb
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
 from gossipbook.gossip.address_book import AddressBook
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
 from gossipbook.gossip.scopes import Scopes
 from gossipbook.gossip.tunnels import Seeking
 from gossipbook.protocol.messages import Peers, decode_message

@@ -10,8 +10,8 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.framework.interface import LinkId, LinkUp
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.interface import LinkId, LinkUp
 from gossipbook.gossip.pings import Pings, Pong
 
 HOURS = 3_600

@@ -2,7 +2,7 @@
 
 from support.protocol_driver import Peer, key, sent_messages
 
-from gossipbook.gossip.interface import Depart
+from gossipbook.framework.interface import Depart
 from gossipbook.protocol.messages import AllHeads, GetHeads
 
 

@@ -2,8 +2,8 @@
 
 from support.protocol_driver import Peer, key, outputs_of
 
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Dial, Learn
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Dial, Learn
 
 
 def test_pending_dials_count_towards_the_link_target():

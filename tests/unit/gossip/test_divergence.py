@@ -8,11 +8,11 @@ from unittest.mock import Mock
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.events import Divergence
+from gossipbook.framework.interface import Emit
+from gossipbook.framework.outbox import Outbox
 from gossipbook.gossip.divergence import Divergences
-from gossipbook.gossip.events import Divergence
-from gossipbook.gossip.interface import Emit
-from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry

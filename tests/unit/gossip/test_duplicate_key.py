@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.trio_peers import keypair
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.duplicate_key import RETURN_US, DuplicateKeys
 from gossipbook.gossip.link import Link
 

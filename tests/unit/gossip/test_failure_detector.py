@@ -5,7 +5,7 @@ interval between arrivals.
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.link import FailureDetector
 
 

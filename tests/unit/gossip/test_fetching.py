@@ -4,9 +4,9 @@ import pytest
 from reference.authors import TestAuthor
 from support.protocol_driver import Peer, outputs_of, sent_messages
 
+from gossipbook.framework.interface import LinkDown, Verified, Verify
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News, ranges_backwards
-from gossipbook.gossip.interface import LinkDown, Verified, Verify
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head

@@ -1,6 +1,6 @@
 """Per-link state: the clock offset estimate, known log lengths, and the bulk transfer allowance."""
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link, RoundTrips
 from gossipbook.identity import PeerId
 

@@ -3,9 +3,9 @@
 import pytest
 from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import DropLink, Learn
 from gossipbook.gossip.capabilities import Capability, flags_in
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import DropLink, Learn
 from gossipbook.gossip.peering import Peers
 from gossipbook.gossip.pings import Ping
 

@@ -6,8 +6,8 @@ from support.repetition import repeated
 from support.scenario import GENESIS
 
 import gossipbook as gb
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Dial, DialFailed, DropLink, Learn, TimerFired
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Dial, DialFailed, DropLink, Learn, TimerFired
 
 OUTBOUND, INBOUND = (2, 3, 4, 5), (6, 7, 8, 9)
 LINKED = (*OUTBOUND, *INBOUND)

@@ -5,9 +5,7 @@ from reference.authors import GENESIS, START_MS
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
 from gossipbook.errors import ProtocolViolation
-from gossipbook.genesis import Genesis
-from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, ping_token
-from gossipbook.gossip.interface import (
+from gossipbook.framework.interface import (
     Dial,
     DialFailed,
     DropLink,
@@ -18,6 +16,8 @@ from gossipbook.gossip.interface import (
     TimerFired,
     TunnelFailed,
 )
+from gossipbook.genesis import Genesis
+from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, ping_token
 from gossipbook.gossip.pings import Ping
 from gossipbook.gossip.tunnels import (
     HIGHER_KEY_WAITS_US,

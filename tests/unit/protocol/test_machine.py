@@ -6,9 +6,9 @@ from support.protocol_driver import CONFIG, Peer, key, outputs_of, ping, sent_me
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.encoding import encode
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.events import PeerUp
-from gossipbook.gossip.interface import (
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.events import PeerUp
+from gossipbook.framework.interface import (
     Dial,
     DropLink,
     Emit,

@@ -2,7 +2,7 @@
 
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
-from gossipbook.gossip.interface import Dial, DialFailed, LinkDown, LinkUp
+from gossipbook.framework.interface import Dial, DialFailed, LinkDown, LinkUp
 from gossipbook.log.entry import NO_ENTRY
 from gossipbook.log.frontier import Head
 from gossipbook.protocol.messages import KeyInUse, Ping, Pong, YourHead

@@ -5,8 +5,8 @@ from support.lies import ORDER, Club, trade_at
 from support.protocol_driver import Peer, ping
 
 import gossipbook as gb
+from gossipbook.framework.interface import TimerFired
 from gossipbook.gossip.fetching import News
-from gossipbook.gossip.interface import TimerFired
 from gossipbook.gossip.peering import KeyInUse
 from gossipbook.log.entry import decode_run, encode_run
 from gossipbook.signing.head_check import YourHead

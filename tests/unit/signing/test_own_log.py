@@ -6,8 +6,8 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
 
 from gossipbook.book.payload import MAX_COMMANDS, decode_payload
 from gossipbook.errors import ClockError, IdentityForked, OwnHeadUnconfirmed, WriteRolledBack
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Submit
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import Submit
 from gossipbook.log.clock import Instant, NetworkClock, hlc_milliseconds
 from gossipbook.log.entry import NO_ENTRY, signature_is_valid
 from gossipbook.replica.replica import Replica

@@ -10,7 +10,7 @@ from support.scenario import limit
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.gossip.interface import Submit
+from gossipbook.framework.interface import Submit
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal

@@ -17,8 +17,8 @@ from gossipbook.errors import (
     WriteRolledBack,
     WriteUndecided,
 )
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import (
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.interface import (
     Address,
     Input,
     LinkUp,

@@ -6,8 +6,8 @@ import pytest
 from reference.authors import START_MS, TestAuthor, at, buy, sell
 from support.scenario import cluster_of, trade
 
+from gossipbook.framework.interface import Persist
 from gossipbook.genesis import Genesis, Market
-from gossipbook.gossip.interface import Persist
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import signed_header
 from gossipbook.log.fork import prove_fork

@@ -10,7 +10,7 @@ from support.lies import Club
 from support.scenario import events_of
 
 import gossipbook as gb
-from gossipbook.gossip.events import CORRUPT_COPY, WRONG_FINAL_TRADES
+from gossipbook.framework.events import CORRUPT_COPY, WRONG_FINAL_TRADES
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.recomputation import Recomputation
 from gossipbook.services import health

@@ -4,7 +4,7 @@ from heapq import heappop, heappush
 
 import pytest
 
-from gossipbook.gossip.config import GossipConfig
+from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.link import Link
 from gossipbook.replica.checkpoint import CHUNK_BYTES, Checkpoint
 from gossipbook.sync.chunk_download import ChunkDownload

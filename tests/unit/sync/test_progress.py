@@ -5,7 +5,7 @@ from reference.authors import TestAuthor
 from support.lies import ORDER, Club
 from support.protocol_driver import Peer, key
 
-from gossipbook.gossip.interface import LinkDown
+from gossipbook.framework.interface import LinkDown
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run
 from gossipbook.protocol.messages import AllHeads, Chunk, Compare, News

@@ -17,8 +17,8 @@ from support.message_examples import (
 from support.scenario import events_of, trade
 
 import gossipbook as gb
-from gossipbook.gossip.config import MAX_FRAME_BYTES
-from gossipbook.gossip.interface import (
+from gossipbook.framework.config import MAX_FRAME_BYTES
+from gossipbook.framework.interface import (
     DropLink,
     Input,
     LinkUp,

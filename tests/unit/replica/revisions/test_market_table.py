@@ -10,7 +10,7 @@ from support.scenario import limit
 import gossipbook as gb
 from gossipbook.book.payload import Placement
 from gossipbook.encoding import encode
-from gossipbook.gossip.interface import Submit
+from gossipbook.framework.interface import Submit
 from gossipbook.replica.approvals.own_approvals import OwnApprovals
 from gossipbook.replica.checkpointer import MAX_HISTORY_INTERVALS
 from gossipbook.replica.membership import approvals_in

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Sequence
 
-from gossipbook.gossip.component import Component, Context
-from gossipbook.gossip.interface import Address, Persist
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import Address, Persist
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.log.fork import ForkProof

@@ -1,6 +1,6 @@
 """The outbox: encodes the messages of a step."""
 
-from gossipbook.gossip.outbox import Outbox
+from gossipbook.framework.outbox import Outbox
 from gossipbook.protocol.messages import Ping, Pong, encode_message
 
 

@@ -13,8 +13,8 @@ entries (the tail) are matched early only
 - while finality stalls, like all entries of a network without witnesses.
 """
 
-from gossipbook.gossip.component import Component, Context
-from gossipbook.gossip.events import Divergence
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.events import Divergence
 
 LONGEST_HOLD_US = 60_000_000
 """The maximum delay of the timers that wait for a future-dated entry or for an order's expiry. The

@@ -6,9 +6,9 @@ constructor shows which mechanisms it depends on.
 
 from dataclasses import dataclass
 
-from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.outbox import Outbox
-from gossipbook.gossip.sole_witness import SoleWitness
+from gossipbook.framework.config import GossipConfig
+from gossipbook.framework.outbox import Outbox
+from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica

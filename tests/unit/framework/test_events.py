@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossipbook.gossip.events import FinalityStalled, WitnessStatus
+from gossipbook.framework.events import FinalityStalled, WitnessStatus
 from gossipbook.identity import PeerId
 
 

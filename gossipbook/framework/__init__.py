@@ -1,0 +1,13 @@
+"""The framework of the protocol: what the components of ``gossip``, ``signing``, ``sync`` and
+``consensus`` are built from, and what they exchange with a driver.
+
+Nothing here does I/O or defines a message. Each component handles inputs and appends outputs to a
+shared outbox; ``protocol/machine.py`` combines the components into one state machine.
+
+Modules, in reading order::
+
+    inputs and outputs    interface.py, events.py, outbox.py
+    a component           component.py, config.py, sole_witness.py
+    distrusting peers     decoding.py, claims.py
+    batching shared work  write_queue.py, apply_scheduler.py
+"""

@@ -1,0 +1,570 @@
+"""Events and status values that the protocol reports to the user."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal, TypeAlias
+
+from gossipbook.genesis import HALTED, Genesis, Market
+from gossipbook.identity import PeerId, short
+from gossipbook.log.fork import ForkProof
+from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.market import Update
+from gossipbook.replica.member_changes import MemberChange
+from gossipbook.replica.names.roster import Name
+from gossipbook.util.pickles import with_defaults_for_old_pickles
+
+
+class _DescribedEvent:
+    """An event with a human-readable description, which the interactive prompt and logging both
+    use.
+    """
+
+    __slots__ = ()
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        """Describe the event in one sentence, using ``name_of`` to format peer ids."""
+        raise NotImplementedError
+
+    def __str__(self) -> str:
+        return self.tell(short)
+
+
+@dataclass(frozen=True, slots=True)
+class PeerUp(_DescribedEvent):
+    """A link to the peer ``peer_id`` has been established."""
+
+    peer_id: PeerId
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"{name_of(self.peer_id)} is linked"
+
+
+@dataclass(frozen=True, slots=True)
+class PeerDown(_DescribedEvent):
+    """The last link to the peer ``peer_id`` has closed. ``reason`` is human-readable."""
+
+    peer_id: PeerId
+    reason: str
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"{name_of(self.peer_id)} is no longer linked: {self.reason}"
+
+
+@dataclass(frozen=True, slots=True)
+class CaughtUp(_DescribedEvent):
+    """The books include all entries that the linked peers held when their links opened."""
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return "caught up: the books show what the linked peers hold"
+
+
+@dataclass(frozen=True, slots=True)
+class FellBehind(_DescribedEvent):
+    """The books may lack orders that other peers hold, until the next ``CaughtUp``. ``reason`` is
+    human-readable.
+    """
+
+    reason: str
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"not caught up, so the books may lack orders: {self.reason}"
+
+
+@dataclass(frozen=True, slots=True)
+class ForkProven(_DescribedEvent):
+    """An author has forked its log (equivocated) by signing two conflicting entries. Its entries
+    from ``proof.seq`` on are void.
+    """
+
+    proof: ForkProof
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return (
+            f"{name_of(self.proof.author)} signed two conflicting versions of its log; its orders "
+            f"from number {self.proof.seq + 1} on are void"
+        )
+
+    def tell_author(self, name_of: Callable[[PeerId], str]) -> str:
+        """Describe the event for the operator whose own key has forked."""
+        return (
+            f"YOUR KEY IS FORKED: {self.tell(name_of)}. Stop all peers that use it, and start one "
+            "with a new key, which the witnesses must approve if the network lists its members"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ClockSkew(_DescribedEvent):
+    """This machine's clock is ``offset_us`` behind the median of its peers' clocks, and that offset
+    is too large to be corrected.
+
+    The event is emitted again when the offset changes by several seconds. When the offset becomes
+    correctable again, the event is emitted with ``beyond_bound`` False.
+    """
+
+    offset_us: int
+    beyond_bound: bool
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        if not self.beyond_bound:
+            return "this machine's clock agrees with the other peers' clocks again"
+        where = "behind" if self.offset_us > 0 else "ahead of"
+        return (
+            f"this machine's clock is {abs(self.offset_us) / 1e6:.1f} s {where} the other "
+            "peers': set whichever is wrong (NTP), or orders may be refused"
+        )
+
+
+WRONG_FINAL_TRADES = "final trades were wrong at this peer, so read them again"
+
+CORRUPT_COPY = "its copy in this peer's memory is corrupt. Restart this peer"
+
+CONTRADICTED = (
+    "the witnesses certified a different checkpoint than this peer computed from the signed logs. "
+    "This peer follows them, which may change final trades: see docs/operations/troubleshooting.md"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Divergence(_DescribedEvent):
+    """Two peers hold the same entries up to ``cut``, but different books.
+
+    - ``status``: "claimed" when a report starts a replay of our own history (the other peer may be
+      corrupt or Byzantine, so this is no cause for alarm); "healed" if the replay found our
+      in-memory state corrupt and restored what the signed logs say; "unresolved" if it confirmed
+      our state, and the other peer's books still differ after 20 s or more, which is repeated every
+      ten minutes. A certified checkpoint that contradicts the replay is "unresolved" at once: this
+      peer installs it, and final trades may change.
+    - ``peer_id``: None if no single peer was involved, as with a checkpoint or a failed matching
+      engine. ``detail`` then describes the fault, and ``ours`` and ``theirs`` may be empty.
+    - ``cut``: the number of a seal or, without witnesses, a whole second since 1970.
+    - ``market``, ``side``, ``price_ticks``: the first difference, if our state was corrupt. Side
+      and price are None if only the history differs (counts and totals of past commands and
+      trades).
+    - ``ours``, ``theirs``: the two Merkle roots of ``market`` or, if that is None, of all markets.
+    """
+
+    status: str
+    peer_id: PeerId | None
+    cut: int
+    market: str | None
+    side: str | None
+    price_ticks: int | None
+    ours: bytes
+    theirs: bytes
+    detail: str = ""
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        if self.status == "unresolved" and self.peer_id is None:
+            return f"checkpoint {self.cut} is in doubt: {self.detail}"
+        location = "" if self.market is None else f": {self.market}"
+        if self.side is not None:
+            location += f", {self.side} side"
+        if self.price_ticks is not None:
+            location += f", price {self.price_ticks} ticks"
+        peer = "a peer" if self.peer_id is None else name_of(self.peer_id)
+        others = f"{peer} holds the same entries but different books at cut {self.cut}"
+        text = {
+            "claimed": f"{others}; checking ours",
+            "healed": f"our book was corrupt in memory and has been repaired{location}",
+            "unresolved": f"{others}; ours were checked and are right",
+        }[self.status]
+        return f"{text} ({self.detail})" if self.detail else text
+
+
+@dataclass(frozen=True, slots=True)
+class DialRefused(_DescribedEvent):
+    """The peer at ``address`` is reachable, but one side refuses the link: for example, because the
+    other is in a different network, or is not a member. The event is emitted once for each reason.
+
+    If a peer with an outdated release has dialled this one, ``address`` gives its short id.
+    """
+
+    address: str
+    reason: str
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"no link: {self.reason} ({self.address})"
+
+
+WitnessProblem: TypeAlias = Literal[
+    "away", "lost votes", "disk", "clock", "unconfirmed", "last word", "new store", "unknown"
+]
+"""The reason why a witness does not vote."""
+
+Absence: TypeAlias = Literal["offline", "unreachable", "indirect", "unknown"]
+"""Whether a witness that is not linked to this peer is online, as far as this peer can tell."""
+
+StallCause: TypeAlias = Literal[
+    "no links", "behind", "faults", "offline", "outdated", "unreachable", "slow", "unknown"
+]
+"""The reason why finality has stalled."""
+
+_PROBLEMS: dict[WitnessProblem, str] = {
+    "lost votes": "has lost the record of its votes: its store is empty or an old copy",
+    "disk": "cannot write its votes: its disk is full or failing",
+    "clock": "has a wrong clock",
+    "unconfirmed": "waits for another peer to confirm its log",
+    "last word": "has given its last word, and never votes again",
+    "new store": "has a new store, and does not vote until enough others are linked to it",
+    "unknown": "cannot vote; its own `status` has the details",
+}
+
+_ABSENCES: dict[Absence | None, str] = {
+    "unreachable": "is online, but not reachable from here",
+    "indirect": "is online; this peer is not a witness, and needs no link to it",
+    "unknown": "is not linked to this peer, which is not a witness and cannot tell if it is online",
+}
+
+
+@with_defaults_for_old_pickles(absence=None, lacks_quorum=False)
+@dataclass(frozen=True, slots=True)
+class WitnessStatus:
+    """The status of a witness, as seen by one peer. ``problem`` is None if the witness votes, and
+    otherwise the reason why it does not:
+
+    - "away": it has had no link to this peer since ``away_since`` or, if that is None, since this
+      peer was opened.
+    - "lost votes": it started from an empty store or an old copy, and must not vote until two more
+      seals are final.
+    - "disk": it cannot write to its store.
+    - "clock": its clock offset is too large to be corrected.
+    - "unconfirmed": no other peer has confirmed its log yet.
+    - "last word": it has signed its last word, a final vote state (``gossipbook last-word``).
+    - "new store": its store is new, and too few witnesses have confirmed that nothing is final yet.
+    - "unknown": it runs a later version, which reports a new reason.
+
+    ``absence`` is the known state of a witness that is neither linked nor this peer:
+
+    - "offline": there is no sign of it. It is stopped, or partitioned from all peers that this one
+      reaches.
+    - "unreachable": a recent signature proves that it is online, but no link to it can be
+      established.
+    - "indirect": it is online, and this peer is not a witness, so it needs no link to it.
+    - "unknown": this peer is not a witness, and could not detect it in an idle market.
+
+    ``lacks_quorum``: the witness is this peer or a linked one, and is itself linked to too few
+    witnesses.
+    """
+
+    peer_id: PeerId
+    problem: WitnessProblem | None = None
+    away_since: datetime | None = None
+    absence: Absence | None = None
+    lacks_quorum: bool = False
+
+    @property
+    def is_online(self) -> bool | None:
+        """Whether the witness is running, linked or not; None if that is unknown."""
+        if self.absence is None:
+            return self.problem != "away"
+        return None if self.absence == "unknown" else self.absence != "offline"
+
+    @property
+    def problem_in_words(self) -> str:
+        """The status as a sentence without its subject, such as "is away since 12:03 UTC"."""
+        if self.problem is None:
+            return "votes"
+        if self.problem != "away":
+            return _PROBLEMS[self.problem]
+        if self.absence in _ABSENCES:
+            return _ABSENCES[self.absence]
+        if self.away_since is None:
+            return "is away, and has not been linked since this peer was started"
+        return f"is away since {self.away_since:%Y-%m-%d %H:%M:%S} UTC"
+
+    def __str__(self) -> str:
+        return f"{short(self.peer_id)} {self.problem_in_words}"
+
+
+def is_merely_unlinked(witness: WitnessStatus) -> bool:
+    """Return whether a witness has the status "away" only because this peer needs no link to it.
+    That is possible only if this peer is not a witness.
+    """
+    return witness.problem == "away" and witness.absence in ("indirect", "unknown")
+
+
+def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
+    """Return whether a quorum would exist if all offline witnesses returned, and all disks and
+    clocks were repaired (``consensus/vote_recovery.py``).
+
+    A witness that has signed its last word does not count. One that has lost its votes needs a
+    quorum of the others, unless the quorum is all witnesses: then it votes again by itself.
+    """
+    witnesses = list(witnesses)
+    gone = ("last word",) if len(witnesses) == needed else ("lost votes", "last word")
+    return sum(witness.problem not in gone for witness in witnesses) >= needed
+
+
+LAST_RESORT = (
+    "Waiting cannot help: too few witnesses still have the record of their votes. Stop the "
+    "witnesses that have that record, and run `gossipbook last-word STORE --key KEY` at each. Then "
+    "run `gossipbook continue STORE --word ...` at one of them: see docs/operations/recovery.md"
+)
+
+LATE_FIRST_START = (
+    "A witness that first started after the others also seems to have lost its votes. Only if its "
+    "key has never run with another store, restart it once with --alone (alone=True) and without "
+    "--rejoin. For a guest's folder, run `gossipbook peer` with its three files"
+)
+
+AWAIT_RECOVERY = (
+    "Start the other members, and wait: a witness that has lost its store votes again once it has "
+    "fetched their seals. Do not restart it with --alone, which may change final trades"
+)
+
+
+_CAUSES: dict[StallCause, str] = {
+    "no links": "this peer has no link to any other",
+    "behind": "other peers have later seals, which this one is still fetching",
+    "faults": "too few witnesses are able to vote",
+    "offline": "too few witnesses are online",
+    "outdated": "witnesses run an outdated release",  # only in old pickles
+    "unreachable": "witnesses that are online cannot reach each other",
+    "slow": "the links are slow",
+    "unknown": "no witness reports a fault, but their votes do not arrive here",
+}
+
+_REMEDIES: dict[StallCause, str] = {
+    "no links": "Check this machine's connection, start the other peers, or join a running peer "
+    "(`join HOST:PORT`)",
+    "behind": "Wait; if the stall lasts, `peers` shows whether the links are too slow for the "
+    "order flow",
+    "faults": "Repair the faults on those witnesses' machines, as "
+    "docs/operations/troubleshooting.md describes",
+    "offline": "Start the witnesses that are offline; if they run, check their connections, and "
+    "`join` one of their peers",
+    "outdated": "Upgrade them",
+    "unreachable": "Open a TCP port at each witness (--listen, --advertise), or have them all join "
+    "a peer that relays. A relay needs an open port, and must run without --no-relay",
+    "slow": "Wait, stop other traffic on the line, or choose witnesses with faster connections",
+    "unknown": "Run `health` at each witness: they may be unable to reach each other, or be "
+    "overloaded",
+}
+
+
+@with_defaults_for_old_pickles(witnesses=(), cause="unknown", round_trip_s=None)
+@dataclass(frozen=True, slots=True)
+class FinalityStalled(_DescribedEvent):
+    """Nothing has become final for several seconds, although a seal is needed. Trading continues.
+
+    - ``present``: the number of witnesses that are linked, or are this peer.
+    - ``needed``: the size of a quorum.
+    - ``witnesses``: whether each witness votes, and if not, why.
+    - ``cause``: this peer has "no links", or is "behind" other peers; too many witnesses have
+      "faults", or are "offline"; they are online, but "unreachable" for each other; the links are
+      "slow", with ``round_trip_s``; or "unknown".
+
+    ``str()`` gives the cause and its remedy. The event is emitted again if the cause changes, and
+    with ``can_recover`` False if waiting cannot help because too many witnesses have lost their
+    votes.
+    """
+
+    present: int
+    needed: int
+    witnesses: tuple[WitnessStatus, ...] = ()
+    cause: StallCause = "unknown"
+    round_trip_s: float | None = None
+
+    @property
+    def can_recover(self) -> bool:
+        """Whether finality will resume once the witnesses are back online and repaired."""
+        if self.cause == "behind":
+            return True  # the seals that this peer lacks may have changed the witnesses
+        return not self.witnesses or can_recover(self.witnesses, self.needed)
+
+    @property
+    def cause_in_words(self) -> str:
+        """The stall's cause as text, with the number of linked witnesses if they are too few."""
+        text = _CAUSES[self.cause]
+        if self.round_trip_s is not None:
+            return f"{text}: a round trip takes {self.round_trip_s:.1f} s"
+        needs_no_links = self.cause == "behind" or any(map(is_merely_unlinked, self.witnesses))
+        if self.present >= self.needed or needs_no_links:
+            return text
+        count = "1 witness is" if self.present == 1 else f"{self.present} witnesses are"
+        return (
+            f"{count} connected, {self.needed} {'is' if self.needed == 1 else 'are'} needed; {text}"
+        )
+
+    @property
+    def remedy(self) -> str:
+        """The advice for an operator, as a sentence."""
+        remedy = _REMEDIES[self.cause] if self.can_recover else LAST_RESORT
+        problems = {witness.problem for witness in self.witnesses}
+        if "lost votes" not in problems or self.cause == "behind":
+            return remedy
+        if len(self.witnesses) > self.needed:
+            return f"{remedy}. {LATE_FIRST_START}"
+        if not self.can_recover:
+            return remedy
+        needs_no_repair = self.cause == "faults" and problems <= {None, "away", "lost votes"}
+        return AWAIT_RECOVERY if needs_no_repair else f"{remedy}. {AWAIT_RECOVERY}"
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        text = f"no trade becomes final: {self.cause_in_words}"
+        for witness in self.witnesses:
+            if witness.problem is not None and not is_merely_unlinked(witness):
+                text += f"; {name_of(witness.peer_id)} {witness.problem_in_words}"
+            elif witness.lacks_quorum and self.cause == "unreachable":
+                text += f"; {name_of(witness.peer_id)} is linked to too few witnesses"
+        return f"{text}. {self.remedy}"
+
+
+@dataclass(frozen=True, slots=True)
+class FinalityResumed(_DescribedEvent):
+    """Finality has resumed after a ``FinalityStalled``."""
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return "trades become final again"
+
+
+@dataclass(frozen=True, slots=True)
+class MembersChanged(_DescribedEvent):
+    """The members or the witnesses have changed. ``members`` and ``witnesses`` are the complete new
+    sets; ``members`` is None if any peer may write.
+    """
+
+    members: tuple[PeerId, ...] | None
+    witnesses: tuple[PeerId, ...]
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        witness_count = f"the number of witnesses is {len(self.witnesses)}"
+        if self.members is None:
+            return f"the witnesses have changed: {witness_count}"
+        return f"the members have changed: there are {len(self.members)}, and {witness_count}"
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkContinued(_DescribedEvent):
+    """The witnesses have listed or revised a market. ``genesis`` has the current markets.
+
+    The network keeps its id, links, orders and history.
+    """
+
+    genesis: Genesis
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        markets = ", ".join(market.symbol for market in self.genesis.markets)
+        return f"the markets of {self.genesis.name!r} have changed, and are now {markets}"
+
+
+@dataclass(frozen=True, slots=True)
+class ApprovalRequested(_DescribedEvent):
+    """The witnesses ``approved_by`` have approved a change, and this witness has not. It needs
+    ``missing`` more approvals. To agree, pass ``change`` to ``Peer.approve``, or a copy or pickle
+    of it. That does nothing once the request has ended: made, overruled or withdrawn.
+
+    The event is emitted once for each change, and only at witnesses. One witness's approvals cause
+    at most 32 events at once, and then one a minute; the rest follow if they are still pending. A
+    request whose change is made does not count.
+    """
+
+    change: MemberChange | Name | ListMarket
+    approved_by: tuple[PeerId, ...]
+    missing: int
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        change, action = self.change, str(self.change)
+        if isinstance(change, ListMarket) and change.market.closes == HALTED:
+            action += " as halted"
+        return (
+            f"a proposal to {action} awaits this witness: approved by "
+            f"{', '.join(map(name_of, self.approved_by))}; {self.missing} more needed"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ListingOverruled(_DescribedEvent):
+    """A listing that this witness approved conflicts with another one, which took effect first.
+
+    ``market`` is what the witness approved, and ``reason`` names the conflict. The witness no
+    longer renews its approval. If the change is still wanted, approve it again.
+
+    It also reports an outdated approval of this witness that has taken effect late, and has undone
+    another change. ``market`` is then the revision that was undone.
+    """
+
+    market: Market
+    reason: str
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return (
+            f"the change of {self.market.symbol} that this witness approved was overruled: "
+            f"{self.reason}. If you still want it, approve it again"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class SyncProgress:
+    """The progress of a state sync: the download of a checkpoint that the witnesses certified.
+
+    - ``checkpoint``: the number of the checkpoint's seal.
+    - ``received_bytes``: how much of ``total_bytes`` has been received and verified.
+    """
+
+    checkpoint: int
+    received_bytes: int
+    total_bytes: int
+
+    def __str__(self) -> str:
+        percent = 100 * self.received_bytes // max(1, self.total_bytes)
+        sizes = f"{self.received_bytes // 1_000:,} of {self.total_bytes // 1_000:,} kB"
+        return f"fetching checkpoint {self.checkpoint}: {sizes} ({percent}%)"
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeStatus:
+    """The state of a network's activation, as one peer sees it.
+
+    - ``is_active``: whether the seal that activates the upgrade is final, so that the ledger is
+      kept and markets can change without a new network. A new network activates with its first
+      seal.
+    - ``outdated``: the linked peers whose release lacks protocol level 2. It is empty, since such
+      links are refused.
+    - ``ready``: the linked witnesses that would now vote for activation, or after it for level 2.
+    """
+
+    is_active: bool
+    outdated: tuple[PeerId, ...]
+    ready: tuple[PeerId, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Finality:
+    """The state of finality at a peer.
+
+    - ``seal``: the number of the latest seal.
+    - ``complete``: whether that seal leaves nothing tentative.
+    - ``stalled``: whether nothing has become final for several seconds, although a seal is needed.
+    - ``present``: the number of witnesses that are linked, or are this peer.
+    - ``needed``: the size of a quorum, out of ``witnesses``.
+    """
+
+    seal: int
+    complete: bool
+    stalled: bool
+    present: int
+    needed: int
+    witnesses: int
+
+
+PeerEvent = (
+    PeerUp
+    | PeerDown
+    | CaughtUp
+    | FellBehind
+    | ForkProven
+    | ClockSkew
+    | Divergence
+    | DialRefused
+    | FinalityStalled
+    | FinalityResumed
+    | MembersChanged
+    | NetworkContinued
+    | ApprovalRequested
+    | ListingOverruled
+)
+"""A peer event that does not concern orders or trades."""
+
+Event = Update | PeerEvent

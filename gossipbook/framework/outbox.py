@@ -1,0 +1,185 @@
+"""The outbox: collects the outputs of one protocol step, and multiplexes the timers.
+
+All components share one ``Outbox``, which keeps their outputs in order. Each component registers
+named timers, and the driver receives a single ``SetTimer`` for the earliest deadline.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
+
+from gossipbook.framework.events import Divergence, Event
+from gossipbook.framework.interface import Emit, LinkId, Output, Send, SetTimer
+from gossipbook.log.clock import Instant, NetworkClock
+
+_NEVER_US = 1 << 62
+
+
+Message: TypeAlias = tuple[Any, ...]
+"""A message between peers, as a named tuple. ``protocol/messages.py`` lists every kind."""
+
+
+@dataclass(slots=True)
+class GossipStatistics:
+    """A peer's gossip traffic counters since it started.
+
+    A received entry is "novel" if the peer did not have it yet, and otherwise a "duplicate".
+    """
+
+    sent_count: dict[str, int] = field(default_factory=dict)  # by kind of message
+    sent_bytes: dict[str, int] = field(default_factory=dict)
+    received_count: dict[str, int] = field(default_factory=dict)
+    received_bytes: dict[str, int] = field(default_factory=dict)
+    novel_entries: int = 0
+    novel_bytes: int = 0
+    duplicate_entries: int = 0
+    duplicate_bytes: int = 0
+    refused_messages: int = 0  # protocol violations, each of which closed a link
+    throttled_requests: int = 0  # ignored because they exceeded a link's rate limit
+    fetch_timeouts: int = 0
+    bisections: int = 0
+    audits: int = 0
+    divergences: dict[str, int] = field(default_factory=dict)  # by status
+    links_lost: int = 0
+
+    def count_sent(self, kind: str, size_bytes: int) -> None:
+        self.sent_count[kind] = self.sent_count.get(kind, 0) + 1
+        self.sent_bytes[kind] = self.sent_bytes.get(kind, 0) + size_bytes
+
+    def count_received(self, kind: str, size_bytes: int) -> None:
+        self.received_count[kind] = self.received_count.get(kind, 0) + 1
+        self.received_bytes[kind] = self.received_bytes.get(kind, 0) + size_bytes
+
+    @property
+    def total_sent_bytes(self) -> int:
+        return sum(self.sent_bytes.values())
+
+
+class Outbox:
+    """The outputs of the current step, the timers, and the current time."""
+
+    def __init__(self, encode: Callable[[Message], bytes]) -> None:
+        self.statistics = GossipStatistics()
+        self.clock = NetworkClock()
+        self._now = Instant(0, 0)
+        self.now_us = 0
+        """The monotonic time of ``now``. It is a plain attribute because it is read very often."""
+        self.late_us = 0
+        """How late the timers last fired: a measure of CPU load."""
+        self._encode = encode
+        self._sent: Message | None = None  # kept because it often goes to several links in a row
+        self._frame = b""
+        self._outputs: list[Output] = []
+        self.on_clock_change: Callable[[int], None] = lambda change_us: None
+        self._actions: dict[str, Callable[[], None]] = {}
+        self._due_us: dict[str, int] = {}
+        self._announced_us = _NEVER_US
+        self._is_sooner = False  # a timer may be due before `_announced_us`
+        self._due_at_once: list[str] = []
+        self._last_token = 0
+
+    @property
+    def now(self) -> Instant:
+        """The time of the latest input."""
+        return self._now
+
+    @now.setter
+    def now(self, now: Instant) -> None:
+        self._now = now
+        self.now_us = now.monotonic_us
+        if change_us := self.clock.detect_jump(now):
+            self.on_clock_change(change_us)
+
+    @property
+    def local_ms(self) -> int:
+        """The network-corrected time, in milliseconds since 1970."""
+        return self.clock.local_ms(self._now.wall_us)
+
+    # ---------------------------------------------------------------- outputs
+
+    def send(self, link: LinkId, message: Message, *, droppable: bool = False) -> None:
+        if message != self._sent or type(message) is not type(self._sent):
+            self._sent, self._frame = message, self._encode(message)
+        data = self._frame
+        self.statistics.count_sent(type(message).__name__, len(data))
+        self._outputs.append(Send(link, data, droppable))
+
+    def emit(self, event: Event) -> None:
+        if isinstance(event, Divergence):
+            counts = self.statistics.divergences
+            counts[event.status] = counts.get(event.status, 0) + 1
+        self._outputs.append(Emit(event))
+
+    def put(self, output: Output) -> None:
+        self._outputs.append(output)
+
+    def next_token(self) -> int:
+        self._last_token += 1
+        return self._last_token
+
+    def take(self) -> list[Output]:
+        """Return and clear the outputs of this protocol step. If a timer is now due before the
+        driver's current deadline, the last output is a ``SetTimer``.
+        """
+        if self._is_sooner:
+            self._is_sooner = False
+            earliest_us = min(self._due_us.values(), default=_NEVER_US)
+            if earliest_us < self._announced_us:
+                self._announced_us = earliest_us
+                self._outputs.append(SetTimer(earliest_us))
+        outputs, self._outputs = self._outputs, []
+        return outputs
+
+    # ---------------------------------------------------------------- timers
+
+    def add_timer(self, name: str, action: Callable[[], None]) -> None:
+        """Register ``action`` to run whenever the timer ``name`` is due."""
+        assert name not in self._actions, f"timer {name!r} is already registered"
+        self._actions[name] = action
+
+    def at(self, name: str, at_us: int) -> None:
+        """Set the timer to ``at_us``, unless it is already set to an earlier time."""
+        if at_us < self._due_us.get(name, _NEVER_US):
+            self.reset(name, at_us)
+
+    def after(self, name: str, delay_us: int) -> None:
+        self.at(name, self.now_us + delay_us)
+
+    def reset(self, name: str, at_us: int | None) -> None:
+        """Set the timer to ``at_us``, replacing its deadline. None cancels it."""
+        if at_us is None:
+            self._due_us.pop(name, None)
+        else:
+            self._due_us[name] = at_us
+            self._is_sooner |= at_us < self._announced_us
+            if at_us <= self.now_us:
+                self._due_at_once.append(name)
+
+    def due_us(self, name: str) -> int | None:
+        return self._due_us.get(name)
+
+    def run_timers(self) -> None:
+        """Run all timers that are due. Call this when the driver's timer fires."""
+        self._announced_us, self._is_sooner = _NEVER_US, True
+        self.late_us = self.now_us - min(self._due_us.values(), default=self.now_us)
+        self._run([name for name, at_us in self._due_us.items() if at_us <= self.now_us])
+
+    def run_at_once(self) -> bool:
+        """Run the timers that this step has scheduled with no delay, without waiting for the
+        driver. Return whether there were any.
+        """
+        if not self._due_at_once:
+            return False
+        due, self._due_at_once = self._due_at_once, []
+        self._run(due)
+        return True
+
+    def _run(self, due: Iterable[str]) -> None:
+        for name in due:
+            # An earlier action may have reset it.
+            if self._due_us.get(name, _NEVER_US) <= self.now_us:
+                del self._due_us[name]
+                self._actions[name]()
+
+    def stop_timers(self) -> None:
+        self._due_us.clear()
