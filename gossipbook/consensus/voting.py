@@ -179,8 +179,8 @@ class VotingState:
 
     def lacks_referenced_seal(self) -> bool:
         """Return whether a vote for the current seal number refers to a seal that we lack."""
-        named = self.votes.get(self.number, ())
-        return any(kind != SKIP and value not in self.seals for _, kind, value in named)
+        votes = self.votes.get(self.number, ())
+        return any(kind != SKIP and value not in self.seals for _, kind, value in votes)
 
     def pending_proposals(self) -> list[Seal]:
         """Return the seals proposed in this view, if we are a witness and have accepted none."""

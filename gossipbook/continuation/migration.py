@@ -6,7 +6,6 @@ other peers carry over their local metadata, and recompute or fetch that state (
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from typing import NamedTuple
 
 from gossipbook.continuation.last_word import LastWord, last_word
@@ -135,7 +134,7 @@ def follow(
         )
     reissued = entries_to_reissue(replica, following)
     metadata = replica.checkpointer.metadata_for_continuation(following, reissued)
-    write = _first_write(replica, replace(Checkpoint.of(following), beside=metadata), stored.peers)
+    write = _first_write(replica, Checkpoint.of(following).with_metadata(metadata), stored.peers)
     return NextNetwork(following, write, (*replica.unwritten,))
 
 

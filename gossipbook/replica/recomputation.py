@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import replace
 
 from gossipbook.log.seal import FinalSeal
-from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
 from gossipbook.replica.divergence.cuts import Cuts
 from gossipbook.replica.replica import Replica
 
@@ -61,7 +61,9 @@ class Recomputation:
     def is_equal(self) -> bool:
         """Whether the complete replay has led to the same checkpoint as the live replica's."""
         recomputed = self._second.checkpoints[-1]
-        return recomputed == self.checkpoint and recomputed.vouched == self.checkpoint.vouched
+        return recomputed == self.checkpoint and unsigned_certificate(
+            recomputed
+        ) == unsigned_certificate(self.checkpoint)
 
     def adopt(self) -> Checkpoint:
         """Pass the replay's ledger blocks to the live replica; return the checkpoint to install."""

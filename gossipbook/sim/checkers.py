@@ -32,6 +32,7 @@ from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, Entry, EntryId
 from gossipbook.log.fork import ForkProof
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.checkpoint import root_of
 from gossipbook.replica.levels import level_after
 from gossipbook.replica.membership import approvals_in
 from gossipbook.replica.revisions.market_table import MarketTable
@@ -455,7 +456,7 @@ class SealsAgree:
                 known = self._ids.setdefault(seal.number, seal.id)
                 assert known == seal.id, f"peer {peer.index} has another seal {seal.number}"
             for checkpoint in peer.replica.checkpoints:
-                root = checkpoint.vouched.root(cluster.genesis.network_id)
+                root = root_of(checkpoint, cluster.genesis.network_id)
                 known = self._states.setdefault(checkpoint.number, root)
                 assert known == root, (
                     f"peer {peer.index} has a conflicting state at checkpoint {checkpoint.number}"

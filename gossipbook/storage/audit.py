@@ -6,7 +6,7 @@ from typing import NamedTuple, TypeAlias
 from gossipbook.errors import BadSignature
 from gossipbook.identity import short
 from gossipbook.log.entry import Entry, signature_is_valid
-from gossipbook.replica.checkpoint import Vouched, proven
+from gossipbook.replica.checkpoint import CheckpointCertificate, proven, unsigned_certificate
 from gossipbook.storage.offline_peer import StoredPeer
 
 Progress: TypeAlias = Callable[[Sequence[Entry]], Iterable[Entry]]
@@ -67,7 +67,7 @@ def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
     store proves who its witnesses are.
     """
     genesis, known = peer.genesis, sorted(peer.loaded.vouched)
-    chain = proven([Vouched.first(genesis), *known], genesis)
+    chain = proven([CheckpointCertificate.first(genesis), *known], genesis)
     problems = [
         f"checkpoint {signed.number}: a witness's signature is invalid"
         for signed in known
@@ -76,7 +76,10 @@ def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
             for vote in signed.votes
         )
     ]
-    computed = {checkpoint.number: checkpoint.vouched for checkpoint in peer.replica.checkpoints}
+    computed = {
+        checkpoint.number: unsigned_certificate(checkpoint)
+        for checkpoint in peer.replica.checkpoints
+    }
     retained = [signed for signed in known if signed.number in computed]
     problems += [
         f"checkpoint {signed.number}: the witnesses signed a different state"

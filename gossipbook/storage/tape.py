@@ -19,7 +19,6 @@ so its length is unlimited::
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 from itertools import groupby, islice
 from typing import BinaryIO, NamedTuple
 
@@ -87,7 +86,7 @@ def write_tape(
     level = level_after(checkpoint.level if checkpoint else 0, *(seal for seal, _ in finals))
     file.write(MAGICS[max(level, first_level(genesis))])
     _write_frame(file, genesis.encode())
-    _write_frame(file, b"" if checkpoint is None else replace(checkpoint, beside=b"").encode())
+    _write_frame(file, b"" if checkpoint is None else checkpoint.with_metadata(b"").encode())
     rest, count = iter(entries), 0
     begins = {} if checkpoint is None else checkpoint.begins
     lengths = {author: begin.length for author, begin in begins.items()}

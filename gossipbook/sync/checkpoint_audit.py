@@ -11,7 +11,7 @@ after another::
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import CORRUPT_COPY, WRONG_FINAL_TRADES, Divergence
-from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpoint import Checkpoint, root_of
 from gossipbook.replica.recomputation import Recomputation
 from gossipbook.replica.stored import NEVER
 
@@ -96,5 +96,5 @@ class CheckpointAudit(Component):
         if ours.is_intact() and not ours.has_same_trades(self.repaired):
             detail += f"; {WRONG_FINAL_TRADES}"
         network_id = self._replica.genesis.network_id
-        roots = ours.vouched.root(network_id), self.repaired.vouched.root(network_id)
+        roots = root_of(ours, network_id), root_of(self.repaired, network_id)
         self._outbox.emit(Divergence("healed", None, ours.number, None, None, None, *roots, detail))

@@ -14,7 +14,13 @@ from gossipbook.framework.events import SyncProgress
 from gossipbook.gossip.flow_control import TRANSFER_TIMEOUT_US, Mark, Window, is_lost, timeout_us
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.identity import PeerId
-from gossipbook.replica.checkpoint import CHUNK_BYTES, Checkpoint, Contents, Vouched, chunk_hash
+from gossipbook.replica.checkpoint import (
+    CHUNK_BYTES,
+    Checkpoint,
+    CheckpointCertificate,
+    Contents,
+    chunk_hash,
+)
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 MAX_FAILED_PEERS = 1_024
@@ -45,7 +51,7 @@ class ChunkDownload:
 
     def __init__(
         self,
-        certificate: Vouched,
+        certificate: CheckpointCertificate,
         contents: Contents,
         now_us: int,
         *,

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from gossipbook.book.payload import Instruction, Placement, encode_payload
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
-from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, EntryId, Name, sign_entry
+from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Dependency, Entry, EntryId, sign_entry
 
 START_MS = 1_767_225_600_000
 GENESIS = Genesis("test", [Market("AAA"), Market("BBB")], start=START_MS)
@@ -44,7 +44,7 @@ class TestAuthor:
         *instructions: Instruction,
         hlc: int = at(0),
         payload: bytes | None = None,
-        names: tuple[Name, ...] = (),
+        dependencies: tuple[Dependency, ...] = (),
         kind: int = KIND_COMMANDS,
     ) -> Entry:
         entry = sign_entry(
@@ -54,7 +54,7 @@ class TestAuthor:
             prev=self.entries[-1].id if self.entries else NO_ENTRY,
             hlc=hlc,
             payload=encode_payload(instructions or [buy(1)]) if payload is None else payload,
-            names=names,
+            dependencies=dependencies,
             kind=kind,
         )
         self.entries.append(entry)

@@ -151,7 +151,7 @@ def test_more_authors_than_fit_a_seal_are_sealed_whatever_they_depend_on(monkeyp
         (TestAuthor(number, cluster.genesis) for number in range(1, 21)), key=lambda a: a.author
     )
     hlc = hlc_in(cluster, 0)
-    entries = [author.write(BID, hlc=hlc, names=((last.author, 1),)) for author in others]
+    entries = [author.write(BID, hlc=hlc, dependencies=((last.author, 1),)) for author in others]
     entries.append(last.write(BID, hlc=hlc + 1))
     news = encode_message(News(tuple(encode_run([entry]) for entry in entries)))
     for link, _ in cluster.links_of(CHEAT):
@@ -172,9 +172,14 @@ def test_peers_hold_back_a_bounded_amount_of_one_author(reason):
         club.peers[0].replica.add_proof(proof, local_ms=0)
         club.partition({0, CHEAT})
         cheat = cheat.branch(0)
-    names = ((club.peers[1].peer_id, 10**9),) if reason == "missing dependency" else ()
-    hlc = hlc_in(club, 0 if names else 10**6)
-    publish(club, [cheat.write(hlc=hlc, payload=JUNK, names=names) for _ in range(80)], {0}, 1)
+    dependencies = ((club.peers[1].peer_id, 10**9),) if reason == "missing dependency" else ()
+    hlc = hlc_in(club, 0 if dependencies else 10**6)
+    publish(
+        club,
+        [cheat.write(hlc=hlc, payload=JUNK, dependencies=dependencies) for _ in range(80)],
+        {0},
+        1,
+    )
     stored = sum(entry.size_bytes for entry in club.peers[0].store.entries)
     assert MAX_HELD_BYTES <= stored < MAX_HELD_BYTES + 2 * len(JUNK)
     assert club.peers[0].running.caught_up
@@ -223,7 +228,7 @@ def test_entries_that_depend_on_each_other_block_only_their_own_logs():
     club, cheat = running_club(peers=6)
     club.peers[CHEAT + 1].correct = False
     accomplice, hlc = TestAuthor(6, club.genesis), hlc_in(club, 0)
-    publish(club, [cheat.write(BID, hlc=hlc, names=((accomplice.author, 1),))], to={0})
-    publish(club, [accomplice.write(BID, hlc=hlc, names=((cheat.author, 1),))], to={0})
+    publish(club, [cheat.write(BID, hlc=hlc, dependencies=((accomplice.author, 1),))], to={0})
+    publish(club, [accomplice.write(BID, hlc=hlc, dependencies=((cheat.author, 1),))], to={0})
     club.peers[0].place(ORDER, deadline=1)
     assert club.peers[0].replica.delivery.held_count == 2

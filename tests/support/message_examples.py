@@ -60,7 +60,7 @@ from gossipbook.sync.legacy_totals import GetSums, SumsPart
 ALICE, BOB = TestAuthor(1), TestAuthor(2)
 BOB.write(sell(6_400_001, 200), hlc=at(1_000))
 FIRST = ALICE.write(buy(6_400_001, 5_000), hlc=at(1_000))
-SECOND = ALICE.write(sell(6_400_002, 300), hlc=at(1_000, 1), names=((BOB.author, 1),))
+SECOND = ALICE.write(sell(6_400_002, 300), hlc=at(1_000, 1), dependencies=((BOB.author, 1),))
 OTHER = ALICE.branch(1)
 OTHER.write(buy(1, 1), hlc=at(1_500))
 

@@ -22,7 +22,12 @@ from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import Entry, encode_run, signed_header
 from gossipbook.log.fork import ForkProof, prove_fork
 from gossipbook.log.seal import FINAL, NO_SEAL, STATE, Seal, SealedLog, SealId, Vote, pack_votes
-from gossipbook.replica.checkpoint import Checkpoint, LogSnapshot, NetworkSnapshot, Vouched
+from gossipbook.replica.checkpoint import (
+    Checkpoint,
+    CheckpointCertificate,
+    LogSnapshot,
+    NetworkSnapshot,
+)
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.sqlite.database import LogFile
@@ -175,25 +180,25 @@ def proof_against(number: int) -> ForkProof:
 def consensus_write_of(number: int) -> Write:
     """Return a write with this seal, two votes for it, and a side-branch entry that it covers."""
     author, other = TestAuthor(1), TestAuthor(2)
-    aside = author.write(hlc=at(number))
+    branch_entry = author.write(hlc=at(number))
     seal = Seal.make(
-        GENESIS.network_id, number, NO_SEAL, number, [SealedLog(author.author, 1, aside.id)]
+        GENESIS.network_id, number, NO_SEAL, number, [SealedLog(author.author, 1, branch_entry.id)]
     )
     votes = [
         Vote(number, 0, FINAL, seal.id, voter.author).signed_by(voter.keypair, GENESIS.network_id)
         for voter in (author, other)
     ]
-    return Write(asides=[aside], seals=[seal], votes=votes)
+    return Write(asides=[branch_entry], seals=[seal], votes=votes)
 
 
 CONSENSUS_WRITE = consensus_write_of(1)
 
 
-def certificate_by(number: int, *voters: TestAuthor) -> Vouched:
+def certificate_by(number: int, *voters: TestAuthor) -> CheckpointCertificate:
     """Return a checkpoint certificate with unsigned votes, which a store does not verify."""
     root = SealId(bytes([number]) * 32)
     votes = tuple(Vote(number, 0, STATE, root, voter.author, bytes(64)) for voter in voters)
-    return Vouched(number, (OWNER,), bytes([number]) * 32, votes)
+    return CheckpointCertificate(number, (OWNER,), bytes([number]) * 32, votes)
 
 
 CERTIFICATES = [certificate_by(1), certificate_by(2, TestAuthor(1), TestAuthor(2))]

@@ -7,7 +7,7 @@ import click
 import gossipbook as gb
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.terms import describe_changes, describe_markets
-from gossipbook.replica.checkpoint import Vouched
+from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.storage.continuation import continue_network, last_word
 from gossipbook.storage.offline_peer import open_ledger
 
@@ -76,7 +76,7 @@ def continue_with(
     click.echo(
         f"Start the peer of {store} first, with --network {path}. Then give {path} to everybody: "
         "each peer restarts with that file and its existing --store.\n"
-        f"Its first checkpoint is {Vouched.first(network).name(network.network_id)}",
+        f"Its first checkpoint is {CheckpointCertificate.first(network).name(network.network_id)}",
         err=True,
     )
 

@@ -10,7 +10,7 @@ import gossipbook as gb
 from gossipbook.book.snapshot import decode_market
 from gossipbook.cli.common.output import print_lines, table
 from gossipbook.peer import inspection
-from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
 from gossipbook.services.json_fields import pick
 from gossipbook.storage.audit import is_complete
 from gossipbook.storage.offline_peer import StoredPeer
@@ -70,7 +70,7 @@ def beginning_fields(
         return None
     markets = [decode_market(part) for part in checkpoint.market_parts if part]
     pruned = sum(market.totals.commands for market in markets)
-    name = checkpoint.vouched.name(genesis.network_id)
+    name = unsigned_certificate(checkpoint).name(genesis.network_id)
     return {"checkpoint": name, "forgotten_commands": pruned, "on_trust": on_trust}
 
 

@@ -2,7 +2,7 @@
 and the roster.
 
 Each retained checkpoint has a summary, which is stored as the checkpoint's local metadata
-(``Checkpoint.beside``). Each summary is derived from the previous one and the commands in between.
+(``metadata_of``). Each summary is derived from the previous one and the commands in between.
 Checkpoints from before activation lack the trade totals. After state sync to one, the totals
 are unknown until the peer adopts certified ones (``sync/legacy_totals.py``).
 """
@@ -31,7 +31,7 @@ from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, pack_references, unpack_references
 from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.approval_payload import CONSENT
-from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpoint import Checkpoint, metadata_of
 from gossipbook.replica.history.missed_orders import MissedOrders
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.trade_sums import NOTHING, TotalsByAuthor, TradeTotals, digest_of
@@ -408,7 +408,7 @@ class PrunedHistory:
 
     def _read(self, checkpoint: Checkpoint) -> _Summary | None:
         """Decode a checkpoint's local metadata; None if it is absent or invalid."""
-        data = checkpoint.beside
+        data = metadata_of(checkpoint)
         try:
             fields: Any = decode(data, max_size=len(data)) if data else None
             match fields:

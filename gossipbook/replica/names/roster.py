@@ -4,7 +4,7 @@ Witnesses state both in their own logs (``replica/statements.py``). A sealed one
 witnesses have made it than may lie. A peer that sees a seal retire a key needs no statement.
 
 No replicated decision may read the roster, because checkpoints do not contain it. Instead, each
-peer stores it beside its checkpoint, and witnesses repeat it for the peers that have skipped
+peer stores it in checkpoint metadata, and witnesses repeat it for the peers that have skipped
 history (``signing/roster_repeater.py``).
 """
 

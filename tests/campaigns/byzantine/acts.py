@@ -139,8 +139,8 @@ class Equivocate(Brief):
         head = liar.replica.head(liar.peer_id)
         ahead = ((trader.peer_id, trader.replica.head(trader.peer_id).length + 1),)
         for link, index in cluster.links_of(liar.index):
-            names = ahead if index in self.side else ()
-            body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, names, _order(price=1))
+            dependencies = ahead if index in self.side else ()
+            body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, dependencies, _order(price=1))
             entries = cluster.liar.signer.sign_chain(head.length, head.head_id, [body])
             news = News((encode_run(entries),), complete=True)  # so that nobody forwards it at once
             cluster.send_raw(liar.index, link, encode_message(news))
@@ -167,10 +167,10 @@ class Burst(Brief):
         liar, signer = cluster.peers[cluster.liar_index], cluster.liar.signer
         if not liar.alive:
             return 0
-        names = ((cluster.peers[TRADER].peer_id, 1 << 40),) if self.is_blocked else ()
+        dependencies = ((cluster.peers[TRADER].peer_id, 1 << 40),) if self.is_blocked else ()
         hlc = _hlc_in(cluster, self.due_s)
         bodies = [
-            Entry(hlc + offset, KIND_COMMANDS, names, payload)
+            Entry(hlc + offset, KIND_COMMANDS, dependencies, payload)
             for offset, payload in enumerate(self._payloads())
         ]
         head = liar.replica.head(liar.peer_id)
@@ -207,7 +207,9 @@ class Crowd(Brief):
         signers.sort(key=lambda signer: signer.peer_id, reverse=self.depends_on == "lowest")
         body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, (), _order(price=1))
         entries = [
-            signer.sign_chain(0, NO_ENTRY, [body._replace(names=self._names(signers, place))])[0]
+            signer.sign_chain(
+                0, NO_ENTRY, [body._replace(dependencies=self._dependencies(signers, place))]
+            )[0]
             for place, signer in enumerate(signers)
         ]
         sent_s = _publish(cluster, entries, lambda batch: [encode_run([entry]) for entry in batch])
@@ -215,7 +217,7 @@ class Crowd(Brief):
             cluster.call_at(sent_s, partial(cluster.broadcast, _fork_frame(signer, entry)))
         return sent_s
 
-    def _names(self, signers, place):
+    def _dependencies(self, signers, place):
         other = signers[place - 1 if self.depends_on == "previous" else -1]
         is_free = self.depends_on == "nothing" or other is signers[place]
         return () if is_free else ((other.peer_id, 1),)

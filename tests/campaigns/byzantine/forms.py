@@ -63,7 +63,7 @@ class Entry(NamedTuple):
 
     hlc: int
     kind: int
-    names: tuple[tuple[PeerId, int], ...]
+    dependencies: tuple[tuple[PeerId, int], ...]
     payload: bytes
 
 

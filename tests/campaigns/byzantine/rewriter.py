@@ -57,7 +57,7 @@ class Rewriter:
                 changed = self._change(body, root, rule, extent)
             else:
                 changed = body._replace(payload=self._change(body.payload, root, rule, extent))
-            if self._signer.peer_id in dict(changed.names):
+            if self._signer.peer_id in dict(changed.dependencies):
                 return body  # no peer decodes this, and the liar's own replica would hang
             self._as_frame(changed)  # raises if it cannot be encoded
             return changed

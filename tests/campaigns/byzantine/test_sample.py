@@ -14,7 +14,7 @@ from support.repetition import repeated
 SAMPLE = {
     "votes": staged([Rule("Votes.seals.*.time_ms", "-1"), Rule("Compare.view", "max")], "witness"),
     "payloads": staged([Rule("Commands.placements.*.price", "max")], "member"),
-    "dependencies": staged([Rule("Entry.names.*.1", "+1")], "witness"),
+    "dependencies": staged([Rule("Entry.dependencies.*.1", "+1")], "witness"),
     "state sync": staged([Rule("Chunk.data", "random"), Rule("Seals", "replay")], "member"),
     "tunnels": staged([Rule("Seeking.time_ms", "+1000")], "witness"),
     "twin": Case(1, World(changes=("promote",)), acts=(Twin(side=(0, 1)),)),

@@ -34,7 +34,7 @@ from gossipbook.log.seal import (
 )
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message
-from gossipbook.replica.checkpoint import Vouched
+from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.seal_builder import SealBuilder
 from gossipbook.sync.block_exchange import Block, GetBlock
@@ -231,7 +231,7 @@ class Grammar:
         vote = vote.signed_by(self.keypair, self.side.replica.genesis.network_id)
         return vote if random.below(4) else vote._replace(witness=self._author())
 
-    def state_vote(self, certificate: Vouched | None = None) -> Vote:
+    def state_vote(self, certificate: CheckpointCertificate | None = None) -> Vote:
         """Draw a checkpoint vote signed by the attacker, sometimes under another peer's id."""
         certificate, network_id = (
             certificate or self._certificate(),
@@ -244,7 +244,7 @@ class Grammar:
         vote = vote.signed_by(self.keypair, network_id)
         return vote if self.random.below(4) else vote._replace(witness=self._author())
 
-    def _certificate(self) -> Vouched:
+    def _certificate(self) -> CheckpointCertificate:
         """Draw a checkpoint certificate: a true one, or one with the attacker's votes and possibly
         a wrong number or wrong witnesses.
         """

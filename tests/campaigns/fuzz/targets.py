@@ -255,18 +255,24 @@ def row(data: bytes) -> None:
     draws = Draws(data)
     seq = draws.below(3) if draws.below(4) else draws.bits(64)
     prev = EntryId(draws.bits(256).to_bytes(32, "big")) if draws.below(2) else NO_ENTRY
-    named = pack_dependencies([(PeerId(draws.take(32)), draws.below(3))] if draws.below(2) else [])
-    hlc, kind, names, payload_, signature = (
+    packed = pack_dependencies([(PeerId(draws.take(32)), draws.below(3))] if draws.below(2) else [])
+    hlc, kind, dependencies, payload_, signature = (
         _invalid_field(draws) if draws.below(8) == 1 else right
-        for right in (draws.bits(63), 0, named, draws.take(draws.below(100)), bytes(64))
+        for right in (draws.bits(63), 0, packed, draws.take(draws.below(100)), bytes(64))
     )
     try:
-        entry = restore_entry(NETWORK, AUTHOR, seq, prev, hlc, kind, names, payload_, signature)
+        entry = restore_entry(
+            NETWORK, AUTHOR, seq, prev, hlc, kind, dependencies, payload_, signature
+        )
     except InvalidEntry:
         return
     (again,) = decode_run(encode_run([entry]), NETWORK)
     assert (again.id, again.signature) == (entry.id, entry.signature)
-    assert (again.hlc, pack_dependencies(again.names), again.payload) == (hlc, names, payload_)
+    assert (again.hlc, pack_dependencies(again.names), again.payload) == (
+        hlc,
+        dependencies,
+        payload_,
+    )
 
 
 def _invalid_field(draws: Draws) -> object:

@@ -61,7 +61,7 @@ def test_nonexistent_dependency_of_an_entry_is_not_fetched_repeatedly() -> None:
         prev=head.head_id,
         hlc=adversary.replica.clock.next(adversary.running.local_ms),
         payload=b"",
-        names=((cluster.peers[0].peer_id, 1 << 40),),
+        dependencies=((cluster.peers[0].peer_id, 1 << 40),),
     )
     for link, _ in cluster.links_of(4):
         cluster.send_raw(4, link, encode_message(News((encode_run([entry]),))))

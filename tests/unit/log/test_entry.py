@@ -54,7 +54,7 @@ def test_id_is_the_hash_of_tag_network_and_header() -> None:
 
 def test_entry_id_commits_to_causal_dependencies() -> None:
     other = b"n" * 32
-    entry = TestAuthor(1).write(buy(5), names=((other, 7),))
+    entry = TestAuthor(1).write(buy(5), dependencies=((other, 7),))
     packed = other + (7).to_bytes(8)
     payload_hash = blake3(b"\x14gossipbook/1 payload" + packed + entry.payload).digest()
     fields = [2, entry.author, 0, bytes(32), entry.hlc, 0, len(entry.payload), payload_hash]
@@ -136,7 +136,7 @@ def test_encoding_of_consecutive_entries_stores_the_author_once() -> None:
         (2, b""),
         (3, b""),  # hlc
         (4, 2),  # kind
-        (5, 3),  # names
+        (5, 3),  # dependencies
         (5, b"n" * 39),
         (5, dependency(b"n", 0)),  # an empty log
         (5, dependency(b"n", 1) * 2),

@@ -24,10 +24,10 @@ from gossipbook.replica.checkpoint import (
     CHUNK_BYTES,
     MAX_CHUNKS,
     Checkpoint,
+    CheckpointCertificate,
     Contents,
     LogSnapshot,
     NetworkSnapshot,
-    Vouched,
     chunk_hash,
     parse_checkpoint,
     proven,
@@ -131,7 +131,7 @@ READERS: dict[str, tuple[Callable[[bytes], Any], bytes]] = {
     "state": (lambda data: NetworkSnapshot.decode(data, GENESIS), STATE_PART),
     "checkpoint": (lambda data: Checkpoint.decode(data).check(GENESIS), CHECKPOINT.encode()),
     "contents": (Contents.decode, CHECKPOINT.contents.encode()),
-    "vouched": (Vouched.decode, CHECKPOINT.vouched.encode()),
+    "certificate": (CheckpointCertificate.decode, CHECKPOINT.vouched.encode()),
 }
 
 
@@ -191,9 +191,11 @@ def test_checkpoint_with_the_wrong_number_of_markets_is_refused() -> None:
 # ------------------------------------------------------------------ certificates
 
 
-def signed(number: int, *witnesses: TestAuthor, by: Sequence[TestAuthor] = ()) -> Vouched:
+def signed(
+    number: int, *witnesses: TestAuthor, by: Sequence[TestAuthor] = ()
+) -> CheckpointCertificate:
     """Return a certificate, signed by ``by``, for a checkpoint that lists these witnesses."""
-    certificate = Vouched(
+    certificate = CheckpointCertificate(
         number, tuple(author.author for author in witnesses), bytes([number]) * 32
     )
     root = SealId(certificate.root(GENESIS.network_id))
@@ -211,7 +213,7 @@ def test_quorum_of_the_previous_witnesses_certifies_a_checkpoint() -> None:
     keys = [author.author for author in FIRST]
     step = signed(5, DAVE, by=FIRST)
     assert step.is_certified(GENESIS, keys)
-    assert Vouched.decode(step.encode()) == step
+    assert CheckpointCertificate.decode(step.encode()) == step
     assert not signed(5, DAVE, by=FIRST[1:]).is_certified(GENESIS, keys), "a vote is missing"
     assert not signed(5, DAVE, by=[*FIRST[1:], DAVE]).is_certified(GENESIS, keys), "not a witness"
     assert not step._replace(contents_hash=bytes(32)).is_certified(GENESIS, keys)

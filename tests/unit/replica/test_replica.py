@@ -584,7 +584,7 @@ def test_entry_waits_for_dependencies_only_if_there_are_witnesses(
     genesis = Genesis("n", GENESIS.markets, keys, START_MS, witnesses=witnesses)
     maker, taker = TestAuthor(1, genesis), TestAuthor(2, genesis)
     dependency = maker.write(sell(10), hlc=at(5))
-    dependent = taker.write(buy(10), hlc=at(6), names=((maker.author, 1),))
+    dependent = taker.write(buy(10), hlc=at(6), dependencies=((maker.author, 1),))
     replica = Replica(genesis)
     replica.add([dependent], local_ms=LATER_MS)
     settled(replica)
@@ -601,7 +601,7 @@ def test_only_a_delivered_entry_waits_for_a_seal() -> None:
     genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
     ready, held, absent = (TestAuthor(number, genesis) for number in (1, 2, 3))
     replica = Replica(genesis)
-    replica.add([ready.write(), held.write(names=((absent.author, 1),))], local_ms=LATER_MS)
+    replica.add([ready.write(), held.write(dependencies=((absent.author, 1),))], local_ms=LATER_MS)
     assert replica.first_unsealed(ready.author).id == ready.entries[0].id
     assert replica.first_unsealed(held.author) is None
     assert replica.first_unsealed(absent.author) is None

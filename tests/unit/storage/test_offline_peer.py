@@ -32,17 +32,19 @@ def sealed_branch(votes: int = 3) -> tuple[StoredState, list[bytes]]:
     for step in range(4):
         trunk.write(buy(10 + step), hlc=at(step))
     branch = trunk.branch(2)
-    aside = branch.write(sell(11), hlc=at(9))
-    proof = prove_fork(NETWORK, signed_header(aside), signed_header(trunk.entries[2]))
+    branch_entry = branch.write(sell(11), hlc=at(9))
+    proof = prove_fork(NETWORK, signed_header(branch_entry), signed_header(trunk.entries[2]))
     assert proof is not None
-    seal = Seal.make(NETWORK, 1, NO_SEAL, START_MS + 99, [SealedLog(trunk.author, 3, aside.id)])
+    seal = Seal.make(
+        NETWORK, 1, NO_SEAL, START_MS + 99, [SealedLog(trunk.author, 3, branch_entry.id)]
+    )
     return StoredState(
         entries=list(trunk.entries),
         proofs=[proof],
         clock_high_water=at(9),
         own_length=0,
         votes_from=1,
-        asides=[aside],
+        asides=[branch_entry],
         seals=[seal],
         votes=[
             Vote(1, 0, FINAL, seal.id, witness.author).signed_by(witness.keypair, NETWORK)

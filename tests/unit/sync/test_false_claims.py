@@ -104,12 +104,12 @@ def test_claim_is_awaited_for_five_seconds_from_its_arrival():
 @pytest.mark.long
 def test_false_dependency_is_no_claim_of_the_peers_that_forward_it():
     club = club_without_newcomer()
-    hlc, names = hlc_at(club.peers[0].running.local_ms), ((club.peers[1].peer_id, 1_000),)
+    hlc, dependencies = hlc_at(club.peers[0].running.local_ms), ((club.peers[1].peer_id, 1_000),)
     liar = TestAuthor(LIAR + 1, club.genesis)
     club.partition({LIAR, 0}, {0, 1, 2, 3}, {0, NEWCOMER})
     club._start(club.peers[NEWCOMER], [0])
     for _ in range(150):
-        club.send(LIAR, News((encode_run([liar.write(hlc=hlc, names=names)]),)))
+        club.send(LIAR, News((encode_run([liar.write(hlc=hlc, dependencies=dependencies)]),)))
         club.run_for(0.03)
     assert has_caught_up(club)
     assert not any(isinstance(event, gb.FellBehind) for event in club.peers[NEWCOMER].events)

@@ -215,7 +215,7 @@ def test_audit_reports_first_checkpoint_of_pruned_store(pruned: tuple[Path, gb.P
 def test_audit_detects_forged_checkpoint_certificate(
     pruned: tuple[Path, gb.Peer], tmp_path: Path, field: str, message: str
 ) -> None:
-    from gossipbook.replica.checkpoint import Vouched
+    from gossipbook.replica.checkpoint import CheckpointCertificate
     from gossipbook.storage.sqlite.schema import checksum_of
 
     store = Path(shutil.copyfile(pruned[0], tmp_path / "peer.db"))
@@ -223,11 +223,11 @@ def test_audit_detects_forged_checkpoint_certificate(
         query = "SELECT number, data FROM vouched ORDER BY number DESC LIMIT 2"
         (latest, data), (first, older) = connection.execute(query).fetchall()
         if field == "votes":  # only the latest certificate retains its votes
-            vouched = Vouched.decode(data)
-            votes = [vote._replace(signature=bytes(64)) for vote in vouched.votes]
-            forged, number = vouched._replace(votes=tuple(votes)).encode(), latest
+            certificate = CheckpointCertificate.decode(data)
+            votes = [vote._replace(signature=bytes(64)) for vote in certificate.votes]
+            forged, number = certificate._replace(votes=tuple(votes)).encode(), latest
         else:
-            forged = Vouched.decode(older)._replace(contents_hash=bytes(32)).encode()
+            forged = CheckpointCertificate.decode(older)._replace(contents_hash=bytes(32)).encode()
             number = first
         connection.execute(
             "UPDATE vouched SET data = ?, checksum = ? WHERE number = ?",

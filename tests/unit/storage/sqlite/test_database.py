@@ -117,7 +117,7 @@ def with_checksum(*values: object) -> tuple[object, ...]:
 
 
 def test_rows_match_documented_format(path: Path, full: Contents) -> None:
-    entry, proof, vouched = written_by(2, 4)[3], proof_against(8), CERTIFICATES[1].encode()
+    entry, proof, certificate = written_by(2, 4)[3], proof_against(8), CERTIFICATES[1].encode()
     (seal,) = CONSENSUS_WRITE.seals
     (*_, entry_sum) = with_checksum(entry.id, entry.signature)
     rows = {
@@ -128,7 +128,7 @@ def test_rows_match_documented_format(path: Path, full: Contents) -> None:
         "proofs WHERE rowid = 1": (proof.author, *with_checksum(proof.encode())),
         "peers WHERE rowid = 1": with_checksum(*peer_at(6, "six:7000")),
         "sealing WHERE kind = 1": with_checksum(seal.id, 1, 1, seal.encode()),
-        "vouched WHERE number = 2": (2, *with_checksum(vouched)),
+        "vouched WHERE number = 2": (2, *with_checksum(certificate)),
         "genesis": (GENESIS.encode(),),
         "meta": (1, *with_checksum(GENESIS.network_id, OWNER, at(9), 5, 0, 1 << 62)),
     }
