@@ -214,6 +214,13 @@ _COMMAND_ID = re.compile(  # the symbol may itself contain a slash
 )
 
 
+def number_of(order_id: OrderId) -> str:
+    """Return an order's short number, unique per author: "3" for the author's third entry, "3.2"
+    for the second command in that entry. The number is stable across restarts and pruning.
+    """
+    return f"{order_id.seq + 1}" + (f".{order_id.index + 1}" if order_id.index else "")
+
+
 def _checked_market(market: object) -> str:
     market = plain(market)
     if not isinstance(market, str) or not market:

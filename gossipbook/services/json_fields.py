@@ -8,7 +8,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any, Literal, TypeAlias
 
-from gossipbook.book.commands import OrderId
+from gossipbook.book.commands import OrderId, number_of
 from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.errors import NoFinality
 from gossipbook.genesis import HALTED, Funds, Market, Side
@@ -39,13 +39,6 @@ def exact(value: object) -> object:
 
 def pick(value: object, *names: str) -> Fields:
     return {name: exact(getattr(value, name)) for name in names}
-
-
-def number_of(order_id: OrderId) -> str:
-    """Return an order's short number, unique per author: "3" for the author's third entry, "3.2"
-    for the second command in that entry. The number is stable across restarts and pruning.
-    """
-    return f"{order_id.seq + 1}" + (f".{order_id.index + 1}" if order_id.index else "")
 
 
 def order_fields(peer: PeerView, order_id: OrderId, order: OrderStatus | None) -> Fields:

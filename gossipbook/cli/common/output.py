@@ -6,21 +6,21 @@ import sys
 from collections.abc import Iterable, Sequence
 from itertools import repeat
 from typing import Any, Literal, NamedTuple, TypeAlias
-from unicodedata import category, east_asian_width
 
 import click
 
 import gossipbook as gb
+from gossipbook.book.commands import number_of
 from gossipbook.peer import inspection
 from gossipbook.peer_view import PeerView
 from gossipbook.services.json_fields import (
     Fields,
     exact,
-    number_of,
     order_fields,
     own_order_in,
     trade_fields,
 )
+from gossipbook.util.tables import aligned
 from gossipbook.util.terminal import unescaped
 
 Tone: TypeAlias = Literal["plain", "good", "bad", "loud", "dim"]
@@ -126,35 +126,9 @@ class Names:
 def table(
     heads: Sequence[str], rows: Iterable[Iterable[object]], tones: Iterable[Tone] = repeat("plain")
 ) -> list[Line]:
-    """Format rows as aligned columns, with "-" for None.
-
-    Integer columns, and columns whose heading begins with ">", are right-aligned.
-    """
-    rows, cells = [list(row) for row in rows], [[head.lstrip(">") for head in heads]]
-    for row in rows:
-        values = ["-" if value is None else exact(value) for value in row]
-        cells.append([f"{value:,}" if type(value) is int else str(value) for value in values])
-    widths = [max(map(display_width, column)) for column in zip(*cells, strict=True)]
-    sides = [
-        ">" if head.startswith(">") or all(isinstance(value, int) for value in column) else "<"
-        for head, *column in zip(heads, *rows, strict=True)
-    ]
-    texts = ["  ".join(map(padded, row, sides, widths)).rstrip() for row in cells]
-    return [Line(texts[0], "dim"), *map(Line, texts[1:], tones)]
-
-
-def padded(text: str, side: str, width: int) -> str:
-    """Align a text left ("<") or right (">") in ``width`` columns of a terminal."""
-    spaces = " " * (width - display_width(text))
-    return text + spaces if side == "<" else spaces + text
-
-
-def display_width(text: str) -> int:
-    """Return the columns that a text takes: two per wide character, none per nonspacing mark."""
-    if text.isascii():
-        return len(text)
-    spacing = [char for char in text if category(char) not in ("Mn", "Me", "Cf")]
-    return sum(2 if east_asian_width(char) in ("W", "F") else 1 for char in spacing)
+    """Format rows as ``aligned`` does, with exact amounts and a tone for each row."""
+    heading, *texts = aligned(heads, [map(exact, row) for row in rows])
+    return [Line(heading, "dim"), *map(Line, texts, tones)]
 
 
 def printable(text: str) -> str:
