@@ -50,7 +50,7 @@ class Exchange(ClusterMachine):
                 for market in self.genesis.markets:
                     book = peer.book(market.symbol)
                     if book.best_bid and book.best_ask:
-                        assert book.best_bid.price < book.best_ask.price, f"crossed: {book}"
+                        assert book.best_bid.price < book.best_ask.price, f"crossed:\n{book}"
 
     def teardown(self) -> None:
         super().teardown()  # ends all faults, waits for convergence, and checks again

@@ -8,7 +8,7 @@ from gossipbook.framework.interface import Address, shown
 from gossipbook.framework.outbox import GossipStatistics
 from gossipbook.gossip.link import Link
 from gossipbook.histogram import Distribution
-from gossipbook.identity import PeerId
+from gossipbook.identity import PeerId, short
 from gossipbook.replica.replica import Replica
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
@@ -130,6 +130,16 @@ class LinkStatus:
     """
     via: PeerId | None = None
     """The id of the relaying peer, if this link is a tunnel between two witnesses."""
+
+    def __str__(self) -> str:
+        text = f"link to {short(self.peer_id)}"
+        if self.address is not None:
+            text += f" at {self.address}"
+        if self.via is not None:
+            text += f" via {short(self.via)}"
+        if self.round_trip_s is not None:
+            text += f", round trip {1000 * self.round_trip_s:.0f} ms"
+        return text
 
 
 def link_status(

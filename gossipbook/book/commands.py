@@ -19,7 +19,7 @@ from gossipbook.book.order_types import NUMBERS, ORDER_TYPES, TimeInForce
 from gossipbook.errors import InvalidCommand
 from gossipbook.genesis import EPOCH, DecimalLike, Side
 from gossipbook.genesis.notation import digits, plain_repr
-from gossipbook.identity import PeerId
+from gossipbook.identity import PeerId, short
 from gossipbook.util.plain import plain
 
 Expiry: TypeAlias = datetime | timedelta
@@ -219,6 +219,17 @@ def number_of(order_id: OrderId) -> str:
     for the second command in that entry. The number is stable across restarts and pruning.
     """
     return f"{order_id.seq + 1}" + (f".{order_id.index + 1}" if order_id.index else "")
+
+
+def label_of(order_id: OrderId) -> str:
+    """Return an order's short name for display, such as "5f2a9c01/3"."""
+    return f"{short(order_id.author)}/{number_of(order_id)}"
+
+
+def describe_order(side: Side, quantity: Decimal, price: Decimal | None, market: str) -> str:
+    """Return an order as in "buy 2 at 9.50 in TEA". A market order has no price."""
+    limit = "market" if price is None else f"{price:f}"
+    return f"{side} {quantity:f} at {limit} in {market}"
 
 
 def _checked_market(market: object) -> str:

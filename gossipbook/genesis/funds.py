@@ -39,6 +39,9 @@ class Funds(_Amounts):
     def _make(cls, iterable: Iterable[DecimalLike]) -> Self:  # type: ignore[override]
         return cls(*iterable)  # so that a changed copy is converted and checked, too
 
+    def __str__(self) -> str:
+        return f"quantity {digits(self.quantity)}, cash {digits(self.cash)}"
+
     def __repr__(self) -> str:
         return f"Funds(quantity='{digits(self.quantity)}', cash='{digits(self.cash)}')"
 

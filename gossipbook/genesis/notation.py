@@ -17,6 +17,12 @@ def digits(number: Decimal | float) -> str:
     )
 
 
+def counted(count: int, singular: str, plural: str = "") -> str:
+    """Return a number with its noun, as in "1 order" and "1,200 orders"."""
+    noun = singular if count == 1 else plural or f"{singular}s"
+    return f"{count:,} {noun}"
+
+
 def plain_repr(value: object) -> str:
     """Return `repr(value)`, but print numbers without an exponent. This also applies to the numbers
     in a dict.

@@ -27,6 +27,10 @@ class Position(NamedTuple):
     spent: Decimal = ZERO
     received: Decimal = ZERO
 
+    def __str__(self) -> str:
+        traded = f"bought {self.bought:f}, sold {self.sold:f}"
+        return f"quantity {self.quantity:f}, cash {self.cash:f} ({traded})"
+
     def __repr__(self) -> str:
         return record_repr(self)
 

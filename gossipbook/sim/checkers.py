@@ -272,7 +272,7 @@ def check_funds(cluster: Cluster) -> None:
         for symbol, final, author in product(funded, finals, peer.replica.logs):
             available = peer.available(symbol, author, final=final)
             assert available is not None and min(available) >= 0, (
-                f"peer {peer.index}, {symbol}: {short(author)} is overdrawn, and has {available}"
+                f"peer {peer.index}, {symbol}: {short(author)} is overdrawn, and has {available!r}"
             )
 
 

@@ -11,6 +11,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.book.commands import number_of
+from gossipbook.book.events import TRADE_VERBS
 from gossipbook.peer import inspection
 from gossipbook.peer_view import PeerView
 from gossipbook.services.json_fields import (
@@ -114,7 +115,7 @@ class Names:
         """Describe a trade from our side, if we took part: "#3 bought 40 at 49.90 from alice"."""
         own, side = own_order_in(trade, self._peer.peer_id) or (trade.taker, None)
         other = trade.maker if own == trade.taker else trade.taker
-        verb, preposition = ("sold", "to") if side == "sell" else ("bought", "from")
+        verb, preposition = TRADE_VERBS[side or "buy"]
         counterparty = f"{preposition} {self.peer(other.author)}"
         if other.author == own.author:
             counterparty = f"with your own {self.order(other)}"

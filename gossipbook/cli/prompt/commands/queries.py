@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 import gossipbook as gb
+from gossipbook.book.order_book import LADDER_HEADS, ladder_row
 from gossipbook.cli.common.output import Answer, Line, Tone, table
 from gossipbook.cli.common.terms import (
     answer_funds,
@@ -114,14 +115,15 @@ async def book(session: SessionState, depth: int, market: str | None) -> Answer:
     own = session.open_orders(symbol)
     bids, asks = session.peer.depth(symbol, depth)
     rows: list[tuple[object, ...]] = []
+    tones: list[Tone] = []
     for level in (*asks[::-1], *bids):
         at_level = [order.order_id for order in own if order.price == level.price]
         yours = " ".join(map(session.names.order, at_level[:5]))
         more = f" and {len(at_level) - 5} more" if len(at_level) > 5 else ""
-        bid, ask = (level.quantity, "") if level in bids else ("", level.quantity)
-        rows.append((bid, level.price, ask, level.orders, yours + more))
-    tones: list[Tone] = ["bad" if row[2] else "good" for row in rows]
-    lines = [Line(symbol), *table((">bid", ">price", ">ask", ">orders", "yours"), rows, tones)]
+        is_bid = level in bids
+        rows.append((*ladder_row(level, "buy" if is_bid else "sell"), yours + more))
+        tones.append("good" if is_bid else "bad")
+    lines = [Line(symbol), *table((*LADDER_HEADS, "yours"), rows, tones)]
     keys = ("price", "quantity", "orders")
     sides = {"bids": [pick(bid, *keys) for bid in bids], "asks": [pick(ask, *keys) for ask in asks]}
     fields = {"market": symbol, **sides, "root": session.peer.book(symbol).root.hex()}
