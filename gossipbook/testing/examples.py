@@ -1,4 +1,8 @@
-"""Adapts a run to being one of the many examples of a Hypothesis test."""
+"""Adapts a run to being one of the many examples of a Hypothesis test.
+
+Hypothesis has no hook for its explain phase, which is recognized here by a function's name and by
+its tracer. If either changes, a failure takes longer to report, but the verdict is the same.
+"""
 
 import logging
 import sys
@@ -13,6 +17,9 @@ from typing import Any
 from gossipbook.testing.activity import Activity, package_of
 from gossipbook.testing.timeline import Timeline
 
+SKIPS_EXPLAIN_FROM = (6, 175)
+"""Older versions of Hypothesis may repeat an example there, and report its rejection as flaky."""
+
 
 @contextmanager
 def as_example(timeline: Timeline) -> Iterator[bool]:
@@ -22,14 +29,15 @@ def as_example(timeline: Timeline) -> Iterator[bool]:
     if sys.modules.get("hypothesis") is None:  # it may not even be installed
         yield False
         return
-    from hypothesis import assume, currently_in_test_context, event, settings
+    from hypothesis import __version_info__, assume, currently_in_test_context, event, settings
 
     if not currently_in_test_context():
         yield False
         return
     calls = [frame for frame, _ in walk_stack(sys._getframe()) if package_of(frame) == "hypothesis"]
-    # The explain phase would repeat a failure 100 times for each part of its schedule.
-    assume(all(call.f_code.co_name != "explain" for call in calls))
+    if __version_info__ >= SKIPS_EXPLAIN_FROM:
+        # The explain phase would repeat a failure 100 times for each part of its schedule.
+        assume(all(call.f_code.co_name != "explain" for call in calls))
     timeline.activity = _activity_of(calls[-1], settings().max_examples)
     with _suspend_tracer(), _own_log():
         yield True
@@ -51,14 +59,25 @@ def _suspend_tracer() -> ExitStack:
     """
     resume = ExitStack()
     if sys.version_info >= (3, 12):
-        for tool in range(sys.monitoring.OPTIMIZER_ID):
-            if sys.monitoring.get_tool(tool) == "scrutineer":
-                resume.callback(sys.monitoring.set_events, tool, sys.monitoring.get_events(tool))
-                sys.monitoring.set_events(tool, 0)
-    elif str(getattr(sys.gettrace(), "__module__", "")).startswith("hypothesis."):
+        monitoring, line = sys.monitoring, sys.monitoring.events.LINE
+        for tool in range(monitoring.PROFILER_ID + 1, monitoring.OPTIMIZER_ID):  # the unassigned
+            if monitoring.get_tool(tool) is None:
+                continue
+            callback = monitoring.register_callback(tool, line, None)  # the only way to read it
+            if _is_of_hypothesis(callback):
+                resume.callback(monitoring.register_callback, tool, line, callback)
+                resume.callback(monitoring.set_events, tool, monitoring.get_events(tool))
+                monitoring.set_events(tool, 0)
+            else:
+                monitoring.register_callback(tool, line, callback)
+    elif _is_of_hypothesis(sys.gettrace()):
         resume.callback(sys.settrace, sys.gettrace())
         sys.settrace(None)
     return resume
+
+
+def _is_of_hypothesis(function: object) -> bool:
+    return str(getattr(function, "__module__", "")).startswith("hypothesis.")
 
 
 @contextmanager

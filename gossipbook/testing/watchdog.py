@@ -30,7 +30,8 @@ LIMIT_S = 120.0
 """The real time for which a program may stall the clock, for example to load a model."""
 
 SAMPLE_S = 0.001
-DEBUGGERS = frozenset({"bdb", "_pydevd_bundle"})
+DEBUGGERS = frozenset({"bdb", "pydevd"})
+"""Public modules of debuggers, which also wait outside a trace function, as in a post-mortem."""
 
 
 class ProgramSpins(BaseException):
@@ -80,7 +81,7 @@ class _Watchdog:
         if not self._is_sampling or self._seen_s != self._clock.current_time():
             return
         index, frames = current_program.get(), [frame for frame, _ in walk_stack(innermost)]
-        if not DEBUGGERS.isdisjoint(map(package_of, frames)):
+        if not DEBUGGERS.isdisjoint(map(package_of, frames)) or _is_in_trace_function():
             self._stop_sampling()
             self._seen_s = None  # the stall begins anew
         elif index is not None and not currently_ki_protected():
@@ -102,6 +103,18 @@ class _Watchdog:
             raise ProgramSpins(f"{stall}; {remedy}, and do long computations before the test")
         if looks == 1:
             _warn(f"{stall}, and the test fails after {LIMIT_S:g}; {remedy}", frames)
+
+
+def _is_in_trace_function() -> bool:
+    """Return whether this thread is in a callback of ``sys.settrace`` or ``sys.monitoring``, where
+    any debugger waits at a breakpoint. Python calls no profiler there.
+    """
+    if sys.getprofile() is not None:  # one that is written in C could not be put back
+        return False
+    events = []
+    sys.setprofile(lambda _frame, event, _argument: events.append(event))
+    sys.setprofile(None)  # this call is an event
+    return not events
 
 
 def _sample_every(interval_s: float) -> None:

@@ -1,14 +1,17 @@
 """A failing Hypothesis test reports one example's log, and shrinks without a line tracer."""
 
 import logging
+import re
 import sys
 
 import pytest
-from hypothesis import given
+from hypothesis import __version_info__, given, seed, settings
 from hypothesis import strategies as st
 from support.scenario import GENESIS
 
 from gossipbook import testing
+from gossipbook.testing import examples
+from gossipbook.testing.timeline import Timeline
 
 
 def test_failure_has_only_its_own_log(caplog):
@@ -33,6 +36,7 @@ def test_failure_has_only_its_own_log(caplog):
 
 
 @pytest.mark.long
+@pytest.mark.skipif(__version_info__ < (6, 175), reason="it would be reported as flaky")
 def test_failure_is_not_repeated_to_explain_it():
     runs = []
 
@@ -46,27 +50,42 @@ def test_failure_is_not_repeated_to_explain_it():
     assert len(runs) < 20
 
 
-def is_traced():
-    if sys.version_info < (3, 12):
-        return "hypothesis" in repr(sys.gettrace())
-    return sys.monitoring.get_tool(3) and sys.monitoring.get_events(3)
-
-
 @pytest.mark.long
-def test_tracer_of_hypothesis_is_suspended_during_a_run():
-    before, during, after = [], [], []
+@pytest.mark.parametrize("number", range(4))
+def test_skipped_explanation_makes_no_failure_flaky(number):
+    """With so few different examples, the explain phase draws some that have already run."""
 
-    @given(st.integers(0, 100))
-    def holds(number):
-        before.append(is_traced())
-        testing.run_programs(
-            testing.Schedule(1), GENESIS, {}, check=lambda _: during.append(is_traced())
-        )
-        after.append(is_traced())
-        assert number < 5
+    @seed(number)
+    @settings(database=None, max_examples=20)
+    @given(st.integers(0, 3), st.tuples(st.booleans(), st.integers(0, 2)))
+    def holds(count, _):
+        with examples.as_example(Timeline()):
+            assert count == 0
 
     with pytest.raises(AssertionError):
         holds()
-    if not any(before):
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("in_run", [True, False])
+def test_explanation_names_the_lines_of_the_test_but_none_of_a_run(in_run):
+    def judge(number):
+        if number >= 5:
+            number = -1  # only failures reach this line
+        return number >= 0
+
+    @settings(database=None, derandomize=True)
+    @given(st.integers(0, 9))
+    def holds(number):
+        check = (lambda _: judge(number)) if in_run else None
+        testing.run_programs(testing.Schedule(1), GENESIS, {}, check=check)
+        assert in_run or judge(number)
+
+    if sys.gettrace() is not None:
         pytest.skip("another tracer is active")
-    assert not any(during) and after == before
+    with pytest.raises(AssertionError) as failure:
+        holds()
+    explanation = "\n".join(failure.value.__notes__).partition("Explanation:")[2]
+    line = f"{__file__}:{judge.__code__.co_firstlineno + 2}"
+    assert (line in explanation) != in_run
+    assert all(__file__ in named for named in re.findall(r"\S+\.py:\d+", explanation))

@@ -138,10 +138,22 @@ def test_stalls_do_not_add_up_while_time_passes_between_them(monkeypatch):
         assert "the program returns" in testing.run_programs(SCHEDULE, GENESIS, {0: program})
 
 
-def test_program_is_not_interrupted_in_a_debugger_nor_right_after_it():
+def pause_in_bdb():
+    bdb.Bdb().runcall(time.sleep, 1)
+
+
+def pause_in_unknown_debugger():
+    previous = sys.gettrace()
+    sys.settrace(lambda *_: time.sleep(1))
+    (lambda: None)()
+    sys.settrace(previous)
+
+
+@pytest.mark.parametrize("pause", [pause_in_bdb, pause_in_unknown_debugger])
+def test_program_is_not_interrupted_in_a_debugger_nor_right_after_it(pause):
     async def program(peer):
         await peer.submit(limit())
-        bdb.Bdb().runcall(time.sleep, 1)
+        pause()
         sleep_until_warned(shown)
 
     with warnings.catch_warnings(record=True, action="always") as shown:
