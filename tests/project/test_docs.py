@@ -26,6 +26,7 @@ PAGES_WITH_CODE = [
     "guides/asyncio.md",
     "guides/ledger.md",
     "guides/markets.md",
+    "guides/testing.md",
     "guides/trading_program.md",
     "tutorial.md",
 ]
