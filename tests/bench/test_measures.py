@@ -4,7 +4,7 @@ import inspect
 
 from gossipbook.experiments.measures import MEASURES
 from gossipbook.experiments.scenario import ROOT, known_settings
-from gossipbook.experiments.show import View
+from gossipbook.experiments.show import SHOW_TYPES
 from gossipbook.experiments.worlds._events import EVENTS
 from gossipbook.experiments.worlds._watching import WATCHERS
 
@@ -16,7 +16,7 @@ def test_reference_names_every_setting_event_and_watcher() -> None:
     arguments = [
         key for event in EVENTS.values() for key in inspect.getfullargspec(event).kwonlyargs
     ]
-    names = [*settings, *EVENTS, *arguments, *WATCHERS, *View.__slots__]
+    names = [*settings, *EVENTS, *arguments, *WATCHERS, *SHOW_TYPES]
     assert [name for name in names if f"`{name}`" not in REFERENCE] == []
 
 
