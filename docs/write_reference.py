@@ -26,6 +26,7 @@ import griffe
 PAGES = Path(__file__).parent / "reference"
 BLOCK = re.compile(r"<!-- (eval-rst|toctree)\n(.*?)-->\n.*?<!-- end -->", re.DOTALL)
 DIRECTIVE = re.compile(r"^\.\. ([\w:]+):: (\S+)\n((?:(?:   .*)?\n)*)", re.MULTILINE)
+MEMBER_DIRECTIVES = {"automethod", "autoproperty", "autoattribute"}
 FIRST_SENTENCE = re.compile(r".+?(?:\.(?=\s)|(?=::?\n\n)|$)", re.DOTALL)
 
 PRIVATE_CONSTRUCTORS = {
@@ -93,6 +94,8 @@ class ListGenerator:
             if directive == "automodule":
                 for member in filter(text_of, public(obj.members)):
                     yield from items_of(member, path)
+            elif directive in MEMBER_DIRECTIVES:  # listed apart from its class, so it names it
+                yield item(code_of(obj).replace(obj.name, name, 1), text_of(obj))
             else:  # `market_data.columns` is a function in a module of that name
                 obj = obj[obj.name] if obj.is_module else obj
                 yield from items_of(obj, path, options=rest)
@@ -104,6 +107,9 @@ def items_of(obj: griffe.Object, path: str, *, options: str = "") -> Iterator[st
     """
     if not obj.is_class:
         yield item(code_of(obj), text_of(obj))
+        return
+    if ":no-members:" in options:  # the page lists them by topic
+        yield item(obj.name, text_of(obj))
         return
     inherited = ":inherited-members:" in options
     excluded = (

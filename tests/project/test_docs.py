@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 from support.programs import run_python
 
+import gossipbook as gb
+
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PAGES = sorted(
@@ -116,6 +118,12 @@ def test_reference_lists_every_public_name(module: str) -> None:
         if f"{module}.{name}" not in listed and not is_listed_elsewhere(public, name, listed)
     ]
     assert not missing, f"docs/reference/ does not list {', '.join(missing)} of {module}"
+
+
+def test_reference_lists_every_member_of_a_peer() -> None:
+    listed = names_in_the_reference()
+    members = [name for name in dir(gb.Peer) if not name.startswith("_")]
+    assert [name for name in members if f"gossipbook.Peer.{name}" not in listed] == []
 
 
 @pytest.mark.long
