@@ -1,4 +1,4 @@
-"""Regenerates docs/story.html and its README screenshot, story.png: python docs/images/story.py
+"""Regenerates docs/story.html and its screenshot, story.png: python docs/images/story.py
 
 The screenshot needs playwright, Chromium and Pillow; without them only the page is written.
 """

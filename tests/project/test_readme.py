@@ -9,30 +9,35 @@ import pytest
 import trio
 from hypothesis import Phase
 from support.programs import run_python
-from support.trio_peers import until
 
 import gossipbook as gb
 
 ROOT = Path(__file__).parents[2]
-APP, PROPERTY_TEST = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+README = (ROOT / "README.md").read_text()
+FIRST_PROGRAM, APP, PROPERTY_TEST = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+(FIRST_OUTPUT,) = re.findall(r"```text\n(.*?)```", README, re.DOTALL)
+
+
+@pytest.mark.long
+def test_first_program_prints_the_output_shown(tmp_path: Path) -> None:
+    done = run_python("-c", FIRST_PROGRAM, cwd=tmp_path)
+    assert (done.stdout, done.stderr) == (FIRST_OUTPUT, "")
 
 
 @pytest.mark.long
 @pytest.mark.trio
-async def test_app_buys_once_and_prints_its_bill(tmp_path: Path) -> None:
+async def test_app_buys_once_although_it_runs_twice(tmp_path: Path) -> None:
     async def run_bot() -> None:
         bot = partial(run_python, "-c", APP, invitation, cwd=tmp_path)
         done = await trio.to_thread.run_sync(bot)
-        assert (done.stdout, done.stderr) == ("-120\n", "")
+        assert (done.stdout, done.stderr) == ("buy 3 at 50 in KWH: filled; 40 on average\n", "")
 
     async with gb.start_market(tmp_path / "ann", gb.Market("KWH"), listen="127.0.0.1:0") as ann:
         await ann.place(gb.LimitOrder("KWH", "sell", price=40, quantity=10))
         invitation = ann.invite()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_bot)
-            await until(lambda: ann.trades("KWH", final=True), "the bot buys")
-            await ann.approve(gb.ListMarket(gb.Market("KWH", closes=gb.HALTED)))
         await run_bot()
+        await run_bot()
+        assert ann.position("KWH").sold == 3
 
 
 @pytest.mark.long
@@ -67,5 +72,5 @@ def run_property_test(code: str, *, examples: int) -> None:
     """Run the README's test on fixed examples, without shrinking."""
     faster = f"phases=[Phase.generate], derandomize=True, max_examples={examples}"
     names: dict[str, Any] = {"__name__": "readme", "Phase": Phase}
-    exec(code.replace("@settings(", f"@settings({faster}, "), names)
+    exec(re.sub(r"max_examples=\d+", faster, code), names)
     names["test_buys_once"]()
