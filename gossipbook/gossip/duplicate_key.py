@@ -22,13 +22,13 @@ from gossipbook.gossip.flow_control import round_trip_us
 from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 
-RETURN_US = 3_000_000
+RECONNECT_GRACE_US = 3_000_000
 """How long a disconnected process keeps the right to sign with its key, while a second process with
 the same key is linked. A live process redials within a second.
 """
 
-RETURN_TRIPS = 4
-"""The round trips added to ``RETURN_US``: one to detect the loss, and three for a handshake."""
+RECONNECT_TRIPS = 4
+"""The round trips added to that grace period: one to detect the loss, and three for a handshake."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -39,7 +39,7 @@ class _Holder:
 
     process: bytes
     is_alive: bool = False  # it has answered a ping since a second process linked
-    lost_us: int | None = None  # the start of ``RETURN_US``, if its link is lost
+    lost_us: int | None = None  # the start of ``RECONNECT_GRACE_US``, if its link is lost
 
 
 class DuplicateKeys:
@@ -61,7 +61,7 @@ class DuplicateKeys:
         also be using. Only then may we confirm its log.
         """
         holder = self._holders[link.peer_id]
-        if holder.lost_us is not None and now_us >= holder.lost_us + RETURN_US:
+        if holder.lost_us is not None and now_us >= holder.lost_us + RECONNECT_GRACE_US:
             holder = self._holders[link.peer_id] = _Holder(link.process)
         return holder.process == link.process
 
@@ -86,6 +86,6 @@ class DuplicateKeys:
             del self._holders[link.peer_id]
         elif holder.process == link.process:
             if holder.is_alive and not is_permanent:
-                holder.lost_us = link.detector.last_us + RETURN_TRIPS * round_trip_us(link)
+                holder.lost_us = link.detector.last_us + RECONNECT_TRIPS * round_trip_us(link)
             else:
                 self._holders[link.peer_id] = _Holder(other.process)

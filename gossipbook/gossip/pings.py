@@ -136,7 +136,7 @@ class Pings(Component):
         return mesh_digest([self._own_id, *responsive])
 
     def send(self, link: Link) -> None:
-        flags = self._capabilities | Capability.CROWDED if link.is_guest else self._capabilities
+        flags = self._capabilities | Capability.CROWDED if link.is_excess else self._capabilities
         if link.via is None and self._clock_sync.seeks_leader:
             flags |= Capability.ONE_LINK
         link.is_idle_sent = self._idling.may_rest(link)

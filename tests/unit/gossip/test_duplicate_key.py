@@ -6,7 +6,7 @@ import pytest
 from support.trio_peers import keypair
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.gossip.duplicate_key import RETURN_US, DuplicateKeys
+from gossipbook.gossip.duplicate_key import RECONNECT_GRACE_US, DuplicateKeys
 from gossipbook.gossip.link import Link
 
 CONFIG, PEER = GossipConfig(), keypair(1).peer_id
@@ -26,7 +26,7 @@ def test_first_process_owns_key_on_all_of_its_links() -> None:
 
 @pytest.mark.parametrize(
     ("is_alive", "sent_goodbye", "after_us"),
-    [(False, False, 0), (False, True, 0), (True, True, 0), (True, False, RETURN_US)],
+    [(False, False, 0), (False, True, 0), (True, True, 0), (True, False, RECONNECT_GRACE_US)],
 )
 def test_second_process_owns_key_once_first_is_gone(
     is_alive: bool, sent_goodbye: bool, after_us: int
@@ -48,10 +48,12 @@ def test_live_process_retains_key_across_brief_disconnect() -> None:
     use.on_link_up(second)
     use.on_pong(first)
     use.on_link_lost(first, second, is_permanent=False)
-    assert not use.has_key(second, RETURN_US - 1)
-    again = link(b"1", opened_us=RETURN_US - 1)
+    assert not use.has_key(second, RECONNECT_GRACE_US - 1)
+    again = link(b"1", opened_us=RECONNECT_GRACE_US - 1)
     use.on_link_up(again)
-    assert use.has_key(again, 2 * RETURN_US) and not use.has_key(second, 2 * RETURN_US)
+    assert use.has_key(again, 2 * RECONNECT_GRACE_US) and not use.has_key(
+        second, 2 * RECONNECT_GRACE_US
+    )
 
 
 def test_links_without_process_id_count_as_one_process() -> None:

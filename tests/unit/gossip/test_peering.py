@@ -52,7 +52,7 @@ def test_first_ping_asks_only_inbound_links_beyond_the_limit_to_link_elsewhere()
     peer = Peer(config=GossipConfig(link_limit=1))
     assert not announces(peer.link(1, 2, b"two", dialled=False), Capability.CROWDED)
     assert announces(peer.link(2, 3, b"three", dialled=False), Capability.CROWDED)
-    assert [link.id for link in peer.protocol.links if link.is_guest] == [2]
+    assert [link.id for link in peer.protocol.links if link.is_excess] == [2]
     assert not announces(peer.link(3, 4, b"four", dialled=True), Capability.CROWDED)
 
 
