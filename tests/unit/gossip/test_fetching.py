@@ -4,7 +4,7 @@ import pytest
 from reference.authors import TestAuthor
 from support.protocol_driver import Peer, outputs_of, sent_messages
 
-from gossipbook.framework.interface import LinkDown, Verified, Verify
+from gossipbook.framework.interface import LinkDown, TimerFired, Verified, Verify
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News, ranges_backwards
 from gossipbook.identity import PeerId
@@ -53,3 +53,30 @@ def test_link_that_responds_faster_is_asked_for_more_entries():
         return sum(count for request in requests for _, _, count in request.ranges)
 
     assert requested_after(1_000) > requested_after(100_000) > 0
+
+
+def with_report_and_greater_presumption():
+    """Return a link that has reported 3 entries of a log, and is presumed to hold 5. We hold 1."""
+    peer, author = Peer(), TestAuthor(9)
+    peer.protocol.replica.add([author.write()], local_ms=peer.protocol.local_ms)
+    announce(peer, 1, author.author, 3)
+    (link,), fetching = peer.protocol.links, peer.protocol._fetching
+    fetching.presume(link, author.author, 5)
+    assert fetching.announced_length(link, author.author) == 3
+    return peer, link, author.author
+
+
+def test_equal_frontier_replaces_a_report_that_a_presumption_has_exceeded():
+    peer, link, author = with_report_and_greater_presumption()
+    peer.receive(1, peer.protocol._anti_entropy.comparison())
+    assert not peer.protocol._fetching.claims_more(link, author)
+
+
+def test_timeouts_discard_a_report_that_a_presumption_has_exceeded():
+    peer, link, author = with_report_and_greater_presumption()
+    for _ in range(120):
+        peer.receive(1, News(()))  # keeps the link open
+        peer.now_us += 100_000
+        peer.protocol.handle(TimerFired(), peer.now())
+    assert peer.protocol._fetching.announced_length(link, author) == 1
+    assert peer.protocol._fetching.claims_more(link, author)
