@@ -177,7 +177,8 @@ def _entries_ahead_and_behind(link: Link, replica: Replica) -> tuple[int, int]:
     Entries beyond a proven fork do not count on either side.
     """
     ahead = common = 0
-    for author, length in link.known.items():
+    for author, theirs in link.logs.items():
+        length = theirs.presumed
         ours = replica.logs.get(author)
         if ours is None:
             ahead += length

@@ -7,7 +7,8 @@ Modules, in reading order::
     push                  push.py, mesh.py
     pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py, departure.py
     detecting faults      forks.py, divergence.py, duplicate_key.py, exclusion.py
-    the overlay           peering.py, access.py, dialling.py, search.py, link.py
+    the overlay           peering.py, access.py, dialling.py, search.py
+    the state of a link   link.py, remote_log.py
     liveness              pings.py, capabilities.py, idling.py
     time                  clock_sync.py
     addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py

@@ -84,7 +84,9 @@ class Departure(Component):
     def _lacking_authors(self, link: Link) -> list[PeerId]:
         """Return the authors whose entries the link may lack. Ours count until it reports them."""
         authors = [
-            author for author, length in self._lengths.items() if link.known_length(author) < length
+            author
+            for author, length in self._lengths.items()
+            if link.presumed_length(author) < length
         ]
         if self._fetching.reported_own_length[link] < self._replica.head(self._own_id).length:
             authors.append(self._own_id)

@@ -19,6 +19,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.link import Link
+from gossipbook.gossip.remote_log import remote_log
 from gossipbook.log.entry import encode_run
 from gossipbook.peer_view import (
     LinkStatus,
@@ -264,11 +265,11 @@ def test_entries_ahead_and_behind_are_summed_per_author() -> None:
     both, longer, shorter, unknown_there = (author(number, 4) for number in range(1, 5))
     link = open_link()
     link.has_sent_frontier = True
-    link.known = {
-        both.author: 4,
-        longer.author: 9,  # they have 5 more
-        shorter.author: 1,  # they lack 3
-        keypair(77).peer_id: 2,  # an author unknown to this peer
+    link.logs = {
+        both.author: remote_log(4, 4),
+        longer.author: remote_log(9, 9),  # they have 5 more
+        shorter.author: remote_log(0, 1),  # they lack 3
+        keypair(77).peer_id: remote_log(2, 2),  # an author unknown to this peer
     }
     status = status_of(link, replica_with(both, longer, shorter, unknown_there))
     assert (status.entries_ahead, status.entries_behind) == (5 + 2, 3 + 4)
@@ -285,7 +286,7 @@ def test_entries_beyond_a_fork_count_as_neither_ahead_nor_behind() -> None:
     link = open_link()
     link.has_sent_frontier = True
     for claimed, expected in ((4, (0, 0)), (2, (0, 0)), (1, (0, 1)), (0, (0, 2))):
-        link.known = {equivocator.author: claimed}
+        link.logs = {equivocator.author: remote_log(claimed, claimed)}
         status = status_of(link, replica)
         assert (status.entries_ahead, status.entries_behind) == expected
 

@@ -70,11 +70,9 @@ def check_links(protocol: GossipProtocol) -> None:
             protocol._fetching.reliability[link].unknown_authors,
             unknown_limit,
         )
-        at_most("authors known of a link", len(link.known), unknown_limit + authors)
-        presumed = protocol._fetching._announced[link]
-        assert presumed.keys() <= link.known.keys(), "a presumed length outlives its author"
-        discarded = protocol._fetching.reliability[link].discarded
-        assert discarded <= link.known.keys(), "a discarded claim outlives its author"
+        at_most("authors known of a link", len(link.logs), unknown_limit + authors)
+        for theirs in link.logs.values():
+            assert 0 <= theirs.reported <= theirs.presumed, "a report exceeds the presumed length"
         backoffs = protocol._fetching.reliability[link].backoffs
         at_most("back-offs from a link", len(backoffs), authors)
         for backoff in backoffs.values():

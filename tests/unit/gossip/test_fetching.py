@@ -62,7 +62,7 @@ def with_report_and_greater_presumption():
     announce(peer, 1, author.author, 3)
     (link,), fetching = peer.protocol.links, peer.protocol._fetching
     fetching.presume(link, author.author, 5)
-    assert fetching.announced_length(link, author.author) == 3
+    assert link.reported_length(author.author) == 3
     return peer, link, author.author
 
 
@@ -78,5 +78,14 @@ def test_timeouts_discard_a_report_that_a_presumption_has_exceeded():
         peer.receive(1, News(()))  # keeps the link open
         peer.now_us += 100_000
         peer.protocol.handle(TimerFired(), peer.now())
-    assert peer.protocol._fetching.announced_length(link, author) == 1
+    assert link.reported_length(author) == 1
     assert peer.protocol._fetching.claims_more(link, author)
+
+
+def test_served_entries_are_presumed_to_arrive_but_not_reported():
+    peer, author = Peer(), TestAuthor(9)
+    peer.protocol.replica.add([author.write(), author.write()], local_ms=peer.protocol.local_ms)
+    peer.link(1, 2, b"two", dialled=True)
+    peer.receive(1, GetEntries(((author.author, 0, 2),)))
+    (link,) = peer.protocol.links
+    assert (link.reported_length(author.author), link.presumed_length(author.author)) == (0, 2)

@@ -2,6 +2,7 @@
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link, RoundTrips
+from gossipbook.gossip.remote_log import remote_log
 from gossipbook.identity import PeerId
 
 
@@ -39,9 +40,9 @@ def test_offset_samples_are_adjusted_when_local_clock_jumps() -> None:
 def test_new_link_has_no_known_log_lengths_or_clock_offset() -> None:
     author = PeerId(b"a" * 32)
     link = Link(1, author, None, dialled=True, config=GossipConfig(), opened_us=5)
-    assert link.known_length(author) == 0 and link.clock.offset_us is None
-    link.known[author] = 7
-    assert link.known_length(author) == 7
+    assert link.presumed_length(author) == 0 and link.clock.offset_us is None
+    link.logs[author] = remote_log(5, 7)
+    assert (link.reported_length(author), link.presumed_length(author)) == (5, 7)
 
 
 def test_silence_timeout_is_extended_while_bulk_transfer_is_pending() -> None:
