@@ -64,7 +64,8 @@ def set_setting_axis(panel: Any, view: View, places: dict[Any, float], width_in:
         label_categories(panel, [[label] for label in labels], width_in)
         return
     panel.set_xmargin(0.07)  # room for shifted error bars
-    is_log = "x" in view.log or 0 < LOG_RATIO * numbers[0] <= numbers[-1]
+    is_wide = 0 < LOG_RATIO * numbers[0] <= numbers[-1]
+    is_log = "x" in view.log or (is_wide and view.log != "")
     set_scale(panel, "x", numbers, log=is_log, unit=setting.unit)
     if len(numbers) <= MOST_TICKS and _labels_fit(panel, numbers, labels, width_in):
         panel.set_xticks(numbers, labels)

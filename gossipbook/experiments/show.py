@@ -47,8 +47,8 @@ class View:
     table: list[str]
     lines: Sequence[str] = ()
     stack: bool = False
-    log: str = ""
-    """The logarithmic axes: "x", "y" or "xy"."""
+    log: str = "auto"
+    """The logarithmic axes: "x", "y" or "xy". Unless it is empty, a wide sweep adds x."""
     labels: dict[str, str] = field(default_factory=dict)
     """Custom labels for settings and measures."""
     title: str = ""

@@ -152,6 +152,11 @@ def test_range_of_latencies_lies_at_its_middle() -> None:
     assert latencies([10, 10], [20, 20], log="x").get_xscale() == "log"
 
 
+def test_wide_sweep_has_a_logarithmic_axis_unless_log_is_empty() -> None:
+    assert latencies([1, 1], [500, 500]).get_xscale() == "log"
+    assert latencies([1, 1], [500, 500], log="").get_xscale() == "linear"
+
+
 def test_logarithmic_axis_keeps_a_zero_and_a_linear_one_does_not_crowd_its_ticks() -> None:
     ranges = [0, 0], [1, 1], [300, 300]
     panel = latencies(*ranges, log="x")
