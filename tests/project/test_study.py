@@ -1,10 +1,12 @@
-"""The example study runs from a wheel outside the checkout, and prints the guide's result."""
+"""The examples of the experiments guide run from a wheel, outside the checkout."""
 
 import json
 import shutil
 import subprocess
+import tomllib
 
 import pytest
+import trio
 from support.installed import OUTSIDE, install_wheel
 from support.programs import ROOT
 
@@ -21,9 +23,13 @@ with LocalCluster(n_workers=1, threads_per_worker=2, processes=False, protocol="
 """
 
 
+@pytest.fixture(scope="module")
+def python(tmp_path_factory):
+    return install_wheel(tmp_path_factory.mktemp("wheel"), "[experiments,dask]")
+
+
 @pytest.mark.long
-def test_installed_study_has_the_same_results_when_resumed_and_on_dask(tmp_path):
-    python = install_wheel(tmp_path, "[experiments,dask]")
+def test_installed_study_has_the_same_results_when_resumed_and_on_dask(python, tmp_path):
     here, there = (shutil.copytree(ROOT / "examples/study", tmp_path / name) for name in "ab")
     how = {"env": OUTSIDE, "text": True, "stdout": subprocess.PIPE}
 
@@ -46,3 +52,55 @@ def test_installed_study_has_the_same_results_when_resumed_and_on_dask(tmp_path)
 
     guide = (ROOT / "docs/guides/experiments.md").read_text(encoding="utf-8")
     assert f"```text\n{printed}```" in guide
+
+
+@pytest.mark.long
+def test_installed_traders_are_measured_without_hypothesis(python, tmp_path):
+    shutil.copytree(ROOT / "examples/zero_intelligence", tmp_path, dirs_exist_ok=True)
+
+    def run(*arguments):
+        how = {"cwd": tmp_path, "env": OUTSIDE, "text": True, "capture_output": True}
+        return subprocess.run([python, *arguments], timeout=600, **how)
+
+    assert "No module named 'hypothesis'" in run("-c", "import hypothesis").stderr
+    done = run("-m", "gossipbook.experiments", "run", "study.toml", "--small")
+    assert done.returncode == 0 and "not be reused" not in done.stderr, done.stderr
+    assert (tmp_path / "study-small.png").read_bytes().startswith(b"\x89PNG")
+    stored = run("-m", "gossipbook.experiments", "rows", "study.toml").stdout
+    rows = [json.loads(line) for line in stored.splitlines()]
+    assert [row["case"] for row in rows] == ["connected", "split for 4 of 6 s"]
+    assert all(0 < row["efficiency"] <= 100 for row in rows)
+
+
+def test_guide_shows_the_settings_of_the_traders_study():
+    guide = (ROOT / "docs/guides/experiments.md").read_text(encoding="utf-8")
+    shown = tomllib.loads(guide.split("```toml\n")[1].split("```")[0])
+    study = tomllib.loads((ROOT / "examples/zero_intelligence/study.toml").read_text())
+    assert shown == {key: study[key] for key in study.keys() - {"about", "small", "show"}}
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_installed_traders_join_a_market_and_trade_until_it_closes(python, tmp_path):
+    program, printed = ROOT / "examples/zero_intelligence/traders.py", {}
+
+    async def trade(invitation, name, index):
+        command = [python, program, invitation, name, str(index)]
+        done = await trio.run_process(command, cwd=tmp_path, env=OUTSIDE, capture_stdout=True)
+        printed[name] = done.stdout.decode()
+
+    async with gb.start_market(tmp_path / "ann", gb.Market("UNIT"), listen="127.0.0.1:0") as host:
+        with trio.fail_after(120):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(trade, host.invite(), "bob", 0)
+                nursery.start_soon(trade, host.invite(), "eve", 1)
+                while len(host.trades("UNIT", final=True)) < 2:
+                    await trio.sleep(0.05)
+                await host.approve(gb.ListMarket(gb.Market("UNIT", closes=gb.HALTED)), wait=True)
+        prices = [trade.price for trade in await host.ledger("UNIT")]
+
+    values, costs = [170, 146, 122, 98][: len(prices)], [30, 54, 78, 102][: len(prices)]
+    assert printed == {
+        "bob": f"{len(prices)} units, profit {sum(values) - sum(prices)}\n",
+        "eve": f"{len(prices)} units, profit {sum(prices) - sum(costs)}\n",
+    }
