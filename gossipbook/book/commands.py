@@ -306,6 +306,11 @@ def _checked_order_id(order_id: object) -> CommandId:
     return order_id
 
 
+def key_of(command_id: CommandId) -> tuple[PeerId, int, int]:
+    """Return the key by which a market's engine knows a command: its id without the market."""
+    return command_id.author, command_id.seq, command_id.index
+
+
 def _is_in_range(command_id: CommandId) -> bool:
     _, author, seq, index = command_id
     return (

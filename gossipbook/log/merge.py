@@ -16,9 +16,16 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 
+from gossipbook.log.clock import hlc_second
 from gossipbook.log.entry import Entry, EntryId, MergeKey
 
 _LAST = 1 << 62
+
+
+def second_of(key: MergeKey) -> int:
+    """Return the second of Unix time in which a merge key lies."""
+    hlc, _, _ = key
+    return hlc_second(hlc)
 
 
 class MergeOrder:
@@ -171,7 +178,8 @@ class MergeOrder:
         """Prune the sealed entries. Returns the remaining entries, which must be replayed."""
         assert not self.has_changed, "merge the pending changes first"
         tail = self._entries[self._final_count :]
-        self._keys, self._entries, self._starts, self._final_count = [], [], [], 0
+        self._keys, self._entries, self._starts = [], [], []
+        self._final_count = 0
         self._not_before_ms = array("Q")
         return tail
 

@@ -17,6 +17,7 @@ from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 
 _CALL = Struct(">32sQQBB")
+"""The fields of a ``Call``. Its length is stored minus one, so that 256 fits into a byte."""
 
 
 class Call(NamedTuple):
@@ -56,13 +57,16 @@ class SealedCalls:
         A call is retained if one of its orders still rests, or if it has its author's highest
         ``client_id``. All calls of an author with a closed log are dropped.
         """
-        calls, self._calls = sorted(self._calls.items(), key=itemgetter(0)), {}
+        calls = sorted(self._calls.items(), key=itemgetter(0))
         latest = {call.author: call for _, call in calls}
         closed = {author for author in latest if is_closed(author)}
+        self._calls = {}
         for key, call in calls:
             author, _, seq, first, length = call
-            if author not in closed and (
-                (author, seq, first) in resting
+            if author in closed:
+                continue
+            if (
+                (author, seq, first) in resting  # a shortcut, since most calls have one command
                 or any((author, seq, first + at) in resting for at in range(1, length))
                 or latest[author] is call
             ):
@@ -81,7 +85,12 @@ def calls_in(entry: Entry) -> Iterator[Call]:
 
 def pack_calls(calls: Iterable[Call]) -> bytes:
     """Encode the records of ``submit`` calls for a checkpoint, in 50 bytes each."""
-    return b"".join([_CALL.pack(*call[:4], call.length - 1) for call in calls])
+    return b"".join(
+        [
+            _CALL.pack(author, client_id, seq, first, length - 1)
+            for author, client_id, seq, first, length in calls
+        ]
+    )
 
 
 def unpack_calls(packed: bytes) -> tuple[Call, ...]:

@@ -19,7 +19,9 @@ class Expiries:
         """Record that a market's orders may have changed."""
         if market.awaits_expiries:
             self._markets[market.index] = market
-        elif self._markets.pop(market.index, None) is None:
+        elif market.index in self._markets:
+            del self._markets[market.index]
+        else:
             return
         self._quiet_ms = range(0)
 
@@ -32,7 +34,8 @@ class Expiries:
             market.expire_orders(local_ms=local_ms, final_ms=final_ms, watched=watched)
             for market in markets
         ]
-        self._quiet_ms, self._final_ms = range(0), final_ms
+        self._final_ms = final_ms
+        self._quiet_ms = range(0)
         if not any(market.order.has_changed for market in markets):  # those were left out
             self._quiet_ms = range(local_ms, self.next_ms(local_ms) or NEVER)
         return [update for update in updates if update is not None]

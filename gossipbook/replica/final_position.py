@@ -23,7 +23,10 @@ def pack_position(commands: int, expiries: int) -> int:
 
 def unpack_position(position: int) -> tuple[int, int]:
     """Return a cursor's number of commands, and of expiries after the last command."""
-    return (position, 0) if position >= 0 else (-position & _COMMANDS, -position >> _EXPIRIES_SHIFT)
+    if position >= 0:
+        return position, 0
+    packed = -position
+    return packed & _COMMANDS, packed >> _EXPIRIES_SHIFT
 
 
 def is_position(value: object) -> TypeGuard[int]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from gossipbook.book.accounts import AuthorTotals
-from gossipbook.book.commands import OrderId
+from gossipbook.book.commands import OrderId, key_of
 from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.book.order_book import Book
 from gossipbook.book.reports import CommandRecord
@@ -114,29 +114,28 @@ class Queries:
     ) -> Forgotten:
         """Return the summary of the pruned trades of market ``index``. ``totals`` are the totals of
         all markets, in the units of checkpoint ``number``."""
-        market, latest_ms = (
-            self._pruned_history.markets_at(number)[index],
-            self.history_start.latest_entry_ms,
-        )
         return Forgotten(
-            market, time_at(latest_ms), totals[index], self._pruned_history.is_certified, trades
+            market=self._pruned_history.markets_at(number)[index],
+            latest=time_at(self.history_start.latest_entry_ms),
+            sums=totals[index],
+            is_whole=self._pruned_history.is_certified,
+            trades=trades,
         )
 
     # ---------------------------------------------------------------- orders
 
     def order(self, order_id: OrderId) -> OrderStatus | None:
         """Return an order's status; None if it has not been applied, or has been pruned."""
-        return self.market(order_id.market).status_of(order_id[1:]) or self.closed_order(order_id)
+        status = self.market(order_id.market).status_of(key_of(order_id))
+        return status or self.closed_order(order_id)
 
     def closed_order(self, order_id: OrderId) -> OrderStatus | None:
         """Return the status of one of this peer's orders that closed in pruned history. Returns
         None if the status was not retained.
         """
-        closed = (
-            self._closed_in_pruned_history()
-            if order_id.author == self._pruned_history.owner
-            else ()
-        )
+        if order_id.author != self._pruned_history.owner:
+            return None
+        closed = self._closed_in_pruned_history()
         return next((order for order in closed if order.order_id == order_id), None)
 
     def closed_orders(self, symbols: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:

@@ -61,9 +61,10 @@ class Recomputation:
     def is_equal(self) -> bool:
         """Whether the complete replay has led to the same checkpoint as the live replica's."""
         recomputed = self._second.checkpoints[-1]
-        return recomputed == self.checkpoint and unsigned_certificate(
-            recomputed
-        ) == unsigned_certificate(self.checkpoint)
+        if recomputed != self.checkpoint:
+            return False
+        # The live checkpoint's cached hashes may be corrupt even if its parts are intact.
+        return unsigned_certificate(recomputed) == unsigned_certificate(self.checkpoint)
 
     def adopt(self) -> Checkpoint:
         """Pass the replay's ledger blocks to the live replica; return the checkpoint to install."""

@@ -43,8 +43,10 @@ class RetainedHistory:
     @property
     def pruned_count(self) -> int:
         """The number of commands that have been pruned."""
-        _, oldest, offset = self._retired[0] if self._retired else (0, self._engine, self._offset)
-        return offset + oldest.first_position
+        if not self._retired:
+            return self._offset + self._engine.first_position
+        oldest = self._retired[0]
+        return oldest.offset + oldest.engine.first_position
 
     def require(self, count: int, remedy: str) -> None:
         """Raise HistoryForgotten if more than ``count`` commands have been pruned."""

@@ -28,14 +28,22 @@ class Kind(IntEnum):
     @property
     def held(self) -> "Kind":
         """The kind with which the statement is repeated once it holds."""
-        return _KINDS[self % 2]
+        return _HELD[self]
 
     @property
     def proposed(self) -> "Kind":
-        return _KINDS[self % 2 + 2]
+        """The kind with which the statement is proposed."""
+        return _PROPOSED[self.held]
 
 
 _KINDS: Final = tuple(Kind)
+_HELD: Final = {
+    Kind.NAME: Kind.NAME,
+    Kind.PROPOSED_NAME: Kind.NAME,
+    Kind.SUCCESSOR: Kind.SUCCESSOR,
+    Kind.PROPOSED_SUCCESSOR: Kind.SUCCESSOR,
+}
+_PROPOSED: Final = {Kind.NAME: Kind.PROPOSED_NAME, Kind.SUCCESSOR: Kind.PROPOSED_SUCCESSOR}
 
 
 class Claim(NamedTuple):

@@ -10,6 +10,7 @@ local metadata. A peer that lacks them fetches those that the upgrade seal commi
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import reduce
 from itertools import zip_longest
 from struct import Struct
 from typing import Any, Final, TypeAlias
@@ -88,8 +89,11 @@ class TradeTotals:
         """
         tables: list[TotalsByAuthor] = []
         for place in places:
-            table: TotalsByAuthor = {} if place is None else self.markets[place]
-            ticks, lots = (1, 1) if place is None else factors[place]
+            if place is None:
+                tables.append({})
+                continue
+            table = self.markets[place]
+            ticks, lots = factors[place]
             value = lots * ticks
             tables.append(
                 {
@@ -111,23 +115,23 @@ class TradeTotals:
     def plus(self, later: Sequence[TotalsByAuthor]) -> "TradeTotals":
         """Return the totals with later trades added."""
         markets = zip_longest(self.markets, later, fillvalue=NO_AUTHORS)
-        return replace(self, markets=tuple(_added(table, more, 1) for table, more in markets))
+        return replace(self, markets=tuple(_added(table, more, sign=1) for table, more in markets))
 
     def growth_since(self, earlier: "TradeTotals") -> tuple[TotalsByAuthor, ...]:
         """Return these totals minus ``earlier``. Amounts are negative if ``earlier`` is newer."""
         markets = zip_longest(self.markets, earlier.markets, fillvalue=NO_AUTHORS)
-        return tuple(_added(table, less, -1) for table, less in markets)
+        return tuple(_added(table, less, sign=-1) for table, less in markets)
 
     def adds_up_to(self, volumes: Iterable[tuple[int, int]]) -> bool:
         """Return whether the authors' trade totals match the volume of each market. Both the sum of
         all buys and the sum of all sells must equal that volume. ``volumes`` has each market's
         volume, as (lots, price x lots).
         """
-        return all(
-            [sum(column) for column in zip(NOTHING, *table.values(), strict=True)]
-            == [lots, lots, notional, notional]
-            for table, (lots, notional) in zip(self.markets, volumes, strict=True)
-        )
+        for table, (lots, notional) in zip(self.markets, volumes, strict=True):
+            bought, sold, spent, received = reduce(add_totals, table.values(), NOTHING)
+            if not (bought == sold == lots and spent == received == notional):
+                return False
+        return True
 
     @property
     def is_encodable(self) -> bool:
@@ -157,7 +161,8 @@ def first_digest(encoded: bytes) -> bytes:
 
 def digest_of(genesis: Genesis, number: int, encoded: bytes) -> bytes:
     """Return the digest of the trade totals that witnesses sign at a checkpoint."""
-    if (end := genesis.continues) is not None and number == end.number and end.sums_digest:
+    end = genesis.continues
+    if end is not None and number == end.number and end.sums_digest:
         return first_digest(encoded)
     return hash_bytes(_TAG, genesis.network_id, number.to_bytes(8, "big"), encoded)
 
@@ -169,8 +174,14 @@ def most_bytes(genesis: Genesis, author_count: int) -> int:
 
 def add_totals(totals: AuthorTotals, more: AuthorTotals, sign: int = 1) -> AuthorTotals:
     """Return ``totals`` plus ``more``, or minus ``more`` with ``sign=-1``."""
-    (bought, sold, spent, received), (b, s, p, r) = totals, more
-    return bought + sign * b, sold + sign * s, spent + sign * p, received + sign * r
+    bought, sold, spent, received = totals
+    more_bought, more_sold, more_spent, more_received = more
+    return (
+        bought + sign * more_bought,
+        sold + sign * more_sold,
+        spent + sign * more_spent,
+        received + sign * more_received,
+    )
 
 
 def _added(table: TotalsByAuthor, more: TotalsByAuthor, sign: int) -> dict[PeerId, AuthorTotals]:

@@ -23,13 +23,15 @@ class WaitingTail:
 
     def remove(self, entry: Entry) -> bool:
         """Remove an entry, and return whether it was waiting."""
-        waiting = self._entries.pop(entry.id, None)
-        if waiting is not None:
-            self.command_count -= waiting[1]
-        return waiting is not None
+        if entry.id not in self._entries:
+            return False
+        _, command_count = self._entries.pop(entry.id)
+        self.command_count -= command_count
+        return True
 
     def take_all(self) -> list[Entry]:
         """Remove and return all entries."""
         entries = [entry for entry, _ in self._entries.values()]
-        self._entries, self.command_count = {}, 0
+        self._entries = {}
+        self.command_count = 0
         return entries

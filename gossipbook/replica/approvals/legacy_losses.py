@@ -13,6 +13,7 @@ from gossipbook.replica.revisions.market_table import MAX_PENDING
 from gossipbook.util.limits import drop_oldest
 
 _NOT_SIGNED = -1
+"""The position of an approval in the format of release 0.3, which counts as already dropped."""
 
 
 class LegacyLosses:
@@ -31,8 +32,8 @@ class LegacyLosses:
                 del self.markets[market]
             return
         replica = self._replica
-        plain = [checkpoint for checkpoint in replica.checkpoints if checkpoint.extension is None]
-        is_dropped = bool(plain) and seq < plain[-1].length_of(self._witness)
+        legacy = [checkpoint for checkpoint in replica.checkpoints if checkpoint.extension is None]
+        is_dropped = bool(legacy) and seq < legacy[-1].length_of(self._witness)
         self.markets.pop(payload.market, None)
         if isinstance(payload, LegacyListing):
             self.markets[payload.market] = _NOT_SIGNED
@@ -49,11 +50,10 @@ class LegacyLosses:
         counted = {approval.market for approval in table.approvals_of(self._witness)}
         markets = []
         for market, seq in list(self.markets.items()):
-            if market in counted and not replica.is_upgraded:
-                continue
-            if market in counted or table.has_taken_effect(
-                SignedListing.of(market, replica.genesis.origin)
-            ):
+            if market in counted:
+                if replica.is_upgraded:
+                    del self.markets[market]
+            elif table.has_taken_effect(SignedListing.of(market, replica.genesis.origin)):
                 del self.markets[market]
             elif seq < dropped_length:
                 markets.append(market)

@@ -67,7 +67,8 @@ class OpenChange:
         still_to_come = [own.without(step) for own in self.superseded]
         self.superseded = [own for own in still_to_come if own]
         self.change = self.change.lacking_in(revision)
-        self.base, self.is_outdated = revision, True
+        self.base = revision
+        self.is_outdated = True
         return self.change.overruled_by(by_others, level)
 
 

@@ -239,19 +239,18 @@ class OwnApprovals:
         if isinstance(goal, ListingGoal):
             is_open = self._may_list(goal)
         elif isinstance(goal, Statement):
-            is_open = goal in (
-                *self._replica.roster.own_proposals(),
-                *statements_among(self.unsealed()),
-            )
+            counted = self._replica.roster.own_proposals()
+            is_open = goal in counted or goal in statements_among(self.unsealed())
         else:
             is_open = isinstance(goal, Upgrade) or goal in self.member_changes()
         return Outcome.OPEN if is_open else Outcome.LOST
 
     def _may_list(self, goal: ListingGoal) -> bool:
         """Return whether an approval of a listing may count, or will be signed again."""
-        table, lacking = self._replica.table, goal.remaining(self._replica.genesis)
-        for known in self.listings.open_changes(goal.signed.symbol):
-            lacking = lacking.without(known.change)
+        table = self._replica.table
+        lacking = goal.remaining(self._replica.genesis)
+        for pending in self.listings.open_changes(goal.signed.symbol):
+            lacking = lacking.without(pending.change)
         if not lacking or goal.signed in self.legacy.markets:
             return True
         # A listing that a later one has superseded, or its renewal, may still take effect first.

@@ -43,7 +43,7 @@ def succession_approval(change: MemberChange, replica: Replica) -> bytes | None:
     roster = replica.roster
     match change:
         case Remove(old):
-            new = PeerId(b"")
+            new = PeerId(NO_SUCCESSOR.value)
         case Replace(old, new) if replica.may_write(new) or replica.is_retired(new):
             pass
         case _:
@@ -89,7 +89,8 @@ def roster_warning(change: MemberChange, replica: Replica) -> str:
 
 def _leads_to(roster: Roster, start: PeerId, goal: PeerId) -> bool:
     """Return whether ``goal`` is a direct or indirect successor of ``start``."""
-    key, passed = start, set[PeerId]()
+    key = start
+    passed: set[PeerId] = set()
     while key and key != goal and key not in passed:
         passed.add(key)
         key = PeerId(roster.claim(Kind.SUCCESSOR, key).value)

@@ -17,7 +17,7 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at, hlc_second
 from gossipbook.log.entry import NO_ENTRY, Entry
 from gossipbook.log.frontier import Frontier, Head, set_leaf
-from gossipbook.log.merge import merge_key
+from gossipbook.log.merge import second_of
 from gossipbook.replica.divergence.audit import Audit
 from gossipbook.replica.market import NEVER, MarketReplica, ReplicaSettings
 from gossipbook.replica.sealed import SealedHistory
@@ -59,19 +59,19 @@ class Cuts:
 
     _markets: Sequence[MarketReplica]
     _settings: ReplicaSettings
-    _noted: dict[int, _Recorded] = field(default_factory=dict)  # by number, ascending
+    _recorded: dict[int, _Recorded] = field(default_factory=dict)  # by number, ascending
     _scrubbed_second: int | None = None
     _next_scrubbed: int = 0  # the index of the next market to scrub
 
     def recent(self, *, local_ms: int, count: int) -> list[Cut]:
         """Return up to ``count`` latest cuts that are old enough to compare, ascending."""
-        newest = local_ms // 1000 - self._settings.cut_delay_s
-        if newest != self._scrubbed_second:  # not ">": the clock may step back
-            if self._scrubbed_second == newest - 2:  # a jittered timer can skip a second
+        newest_second = local_ms // 1000 - self._settings.cut_delay_s
+        if newest_second != self._scrubbed_second:  # not ">": the clock may step back
+            if self._scrubbed_second == newest_second - 2:  # a jittered timer can skip a second
                 self._scrub()
-            self._scrubbed_second = newest
+            self._scrubbed_second = newest_second
             self._scrub()
-        self._record(newest, count)
+        self._record(newest_second, count)
         return self.kept(count)
 
     def _scrub(self) -> None:
@@ -93,16 +93,16 @@ class Cuts:
 
     def kept(self, count: int = 0) -> list[Cut]:
         """Return the latest ``count`` retained cuts (all if 0), ascending."""
-        return [cut for number in list(self._noted)[-count:] if (cut := self.at(number))]
+        return [recorded.cut for recorded in list(self._recorded.values())[-count:]]
 
     def at(self, number: int) -> Cut | None:
         """Return cut ``number`` with its Merkle roots; None if it is not retained."""
-        recorded = self._noted.get(number)
+        recorded = self._recorded.get(number)
         return None if recorded is None else recorded.cut
 
     def audits(self, number: int) -> list[Audit]:
         """Return an audit of each market that existed at a retained cut."""
-        _, digests, counts = self._noted[number]
+        _, digests, counts = self._recorded[number]
         return [
             Audit(market, market.order.applied_first(count), digest)
             for market, count, digest in zip(self._markets, counts, digests, strict=False)
@@ -110,8 +110,8 @@ class Cuts:
 
     def invalidate(self, *, above: int = -1) -> None:
         """Drop the cuts numbered higher than ``above``."""
-        while self._noted and (newest := next(reversed(self._noted))) > above:
-            del self._noted[newest]
+        while self._recorded and (newest := next(reversed(self._recorded))) > above:
+            del self._recorded[newest]
 
     @property
     def is_due(self) -> bool:
@@ -145,9 +145,11 @@ class Cuts:
         """Retain a cut. ``entries`` is a hash that identifies the cut's entries: the frontier root,
         or a seal id.
         """
-        self._noted.pop(number, None)
-        self._noted[number] = _Recorded(Cut(number, entries, book_root(digests)), digests, counts)
-        drop_oldest(self._noted, self._settings.cuts_kept)
+        self._recorded.pop(number, None)
+        self._recorded[number] = _Recorded(
+            Cut(number, entries, book_root(digests)), digests, counts
+        )
+        drop_oldest(self._recorded, self._settings.cuts_kept)
 
 
 @dataclass(eq=False, kw_only=True)
@@ -175,7 +177,7 @@ class SealCuts(Cuts):
         if (
             self._sealed.number
             and self._sealed.time_ms // 1000 != local_second  # or each pause would add a cut
-            and self._sealed.number not in self._noted
+            and self._sealed.number not in self._recorded
             and not self._sealed.checkpoint_is_due
             and not self._waiting_tail.command_count
             and all(market.is_all_final for market in self._markets)
@@ -186,7 +188,7 @@ class SealCuts(Cuts):
         """Update the latest cut with the market's rehashed digest, so that peers detect corruption
         even while there are no new seals.
         """
-        recorded = self._noted.get(self._sealed.number)
+        recorded = self._recorded.get(self._sealed.number)
         if recorded is None or self._sealed.checkpoint_is_due or not market.is_all_final:
             return
         if (digest := market.engine.digest()).root != recorded.digests[market.index].root:
@@ -209,23 +211,26 @@ class SecondCuts(Cuts):
     _writers: dict[int, dict[PeerId, None]] = field(default_factory=dict)  # by second
 
     def are_up_to_date(self, local_ms: int) -> bool:
-        newest = local_ms // 1000 - self._settings.cut_delay_s
+        newest_second = local_ms // 1000 - self._settings.cut_delay_s
         marks = [market.order.mark for market in self._markets]
-        return all(mark is None or hlc_second(mark[0]) >= newest for mark in marks)
+        return all(mark is None or second_of(mark) >= newest_second for mark in marks)
 
     def record_from(self, local_ms: int) -> int:
         return local_ms // 1000 - self._settings.cut_delay_s - self._settings.cuts_kept
 
     def on_log_change(self, log: AuthorLog, entries: Iterable[Entry], *, has_forked: bool) -> None:
-        seconds = [hlc_second(merge_key(entry)[0]) for entry in entries]
+        seconds = [hlc_second(entry.effective_hlc) for entry in entries]
         for second in seconds:
             self._writers.setdefault(second, {})[log.author] = None
-        self.invalidate(above=-1 if has_forked else min(seconds, default=NEVER))
+        if has_forked:
+            self.invalidate()
+        elif seconds:
+            self.invalidate(above=min(seconds))
 
     def _record(self, newest_second: int, count: int) -> None:
         self.invalidate(above=newest_second)  # the clock may have stepped back
-        known = next(reversed(self._noted), 0)
-        for second in range(max(known, newest_second - count) + 1, newest_second + 1):
+        last_recorded = next(reversed(self._recorded), 0)
+        for second in range(max(last_recorded, newest_second - count) + 1, newest_second + 1):
             digests = [digest for market in self._markets if (digest := market.digest_at(second))]
             if len(digests) == len(self._markets):
                 end = hlc_at(second * 1000)

@@ -3,5 +3,6 @@
 Modules, in reading order::
 
     trade totals and own orders  pruned.py, missed_orders.py
+    their stored form            anchor_rows.py
     the ledger                   ledger_state.py, unwritten_blocks.py
 """

@@ -23,7 +23,8 @@ class LedgerState:
             ledgers = tuple(
                 MarketLedger(total.trades, total.commands) for total in checkpoint.totals
             )
-        self._ledgers = [*ledgers, *[MarketLedger()] * (len(genesis.markets) - len(ledgers))]
+        new_market_count = len(genesis.markets) - len(ledgers)
+        self._ledgers = list(ledgers) + [MarketLedger()] * new_market_count
 
     def snapshot(self, market: MarketReplica, anchors: Sequence[Reference]) -> Snapshot:
         """Return one market's ledger, with its final trades since the checkpoint."""
@@ -35,9 +36,10 @@ class LedgerState:
         self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int
     ) -> tuple[tuple[MarketLedger, ...], list[LedgerBlock]]:
         """Append each market's encoded trades to its ledger; return the new ledgers and blocks."""
-        ledgers, blocks = list(self._ledgers), []
+        ledgers = list(self._ledgers)
+        blocks = []
         for index, later in enumerate(segments):
-            roots, made = append(ledgers[index].roots, later, sealed_ms=sealed_ms)
+            roots, new_blocks = append(ledgers[index].roots, later, sealed_ms=sealed_ms)
             ledgers[index] = ledgers[index]._replace(roots=roots)
-            blocks += made
+            blocks += new_blocks
         return tuple(ledgers), blocks

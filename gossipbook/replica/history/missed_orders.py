@@ -18,7 +18,7 @@ from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
-from gossipbook.book.payload import Placement, in_finer_units
+from gossipbook.book.payload import Cancellation, Placement, Replacement, in_finer_units
 from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.errors import EncodingError, UsageError
@@ -37,6 +37,9 @@ Outcome = tuple[OrderState, str | None]
 
 _UNEXPLAINED: Outcome = "cancelled", None
 _LAST: Position = MAX_INTEGER, 0
+"""The position of a maker's fill, which sorts after this peer's commands of the same time."""
+
+UNKNOWN_LOTS = -1
 
 
 class Gap(NamedTuple):
@@ -44,34 +47,33 @@ class Gap(NamedTuple):
 
     first: int
     end: int
-    """The ledger number of the first trade after the history that state sync skipped. The skipped
-    trades are numbered ``first`` to ``end - 1``.
-    """
+    """The skipped trades are numbered ``first`` to ``end - 1`` in the ledger."""
     own_lots: int
-    """The total lots that this peer bought and sold in the history that state sync skipped; -1 if
-    unknown.
-    """
+    """The total lots that this peer bought and sold in the gap, or ``UNKNOWN_LOTS``."""
     until_ms: int
-    """The time at which the history skipped by state sync ends. An order with a later expiry cannot
-    have expired in that history.
-    """
-    has_unknown_cancels: int
-    """1 if this peer's log was closed in the history that state sync skipped; else 0. Closing a log
-    cancels its author's orders.
-    """
-    has_funds: int = 0
-    """1 if the market enforced funds (pre-trade limits) in the history that state sync skipped;
-    else 0.
-    """
-    has_hours: int = 0
-    """1 if the market may have been outside its trading hours in the history that state sync
-    skipped; else 0.
-    """
-    has_cap: int = 0
-    """1 if the market capped open orders in the history that state sync skipped; else 0."""
+    """The time at which the gap ends. An order with a later expiry cannot have expired in it."""
+    has_unknown_cancels: bool
+    """Whether this peer's log was closed in the gap, which cancels its orders."""
+    has_funds: bool = False
+    """Whether the market enforced funds (pre-trade limits) in the gap."""
+    has_hours: bool = False
+    """Whether the market may have been outside its trading hours in the gap."""
+    has_cap: bool = False
+    """Whether the market capped open orders in the gap."""
+
+    def encode(self) -> bytes:
+        *older_fields, has_cap = self
+        return _digits(self if has_cap else older_fields)  # release 0.5 reads no cap
+
+    @staticmethod
+    def decode(data: bytes) -> "Gap":
+        first, end, own_lots, until_ms, *flags = map(int, data.split())
+        return Gap(first, end, own_lots, until_ms, *map(bool, flags))
 
 
 class _Order(NamedTuple):
+    """An order of this peer: command ``place`` of the entry ``seq``."""
+
     seq: int
     place: int
     side: int
@@ -81,11 +83,20 @@ class _Order(NamedTuple):
     expires_ms: int
     time_ms: int
     filled: int
-    is_placed_in_gap: int
+    is_placed_in_gap: bool
+
+    @property
+    def position(self) -> Position:
+        return self.seq, self.place
+
+    @property
+    def is_immediate(self) -> bool:
+        """Whether the order's type keeps it from resting."""
+        return self.order_type in (IOC, FOK)
 
 
 class _Change(NamedTuple):
-    """A command that replaces or cancels an order. In a cancel, the last four fields are 0."""
+    """A command that replaces or cancels an order."""
 
     time_ms: int
     seq: int
@@ -96,6 +107,10 @@ class _Change(NamedTuple):
     quantity: int = 0
     reduce_by: int = 0
     expires_ms: int = 0
+
+    @property
+    def is_cancel(self) -> bool:
+        return not (self.price or self.quantity or self.reduce_by or self.expires_ms)
 
 
 class _Fill(NamedTuple):
@@ -121,7 +136,7 @@ class MissedOrders:
     orders: list[_Order]
     changes: list[_Change]
     _fills: dict[Position, list[_Fill]] = field(default_factory=dict)
-    _read: dict[int, int] = field(default_factory=dict)  # trades of the gap, by block
+    _read: dict[int, int] = field(default_factory=dict)  # each block's count of trades in the gap
     _found_lots: int = 0
 
     @staticmethod
@@ -140,24 +155,24 @@ class MissedOrders:
         """
         market = after.revision.market
         units = Units.between(before.revision.market, market)
-        orders, changes = list(_resting(before, owner, units)), []
+        orders = list(_resting(before, owner, units))
+        changes = []
         for entry in entries:
-            for (_, seq, index), signed in before.commands_in(entry):
-                command = in_finer_units(signed, 0, *units)
+            for (_, _, index), signed in before.commands_in(entry):
+                command = in_finer_units(signed, signed.market, *units)
                 if isinstance(command, Placement):
-                    orders.append(_Order(seq, index, *command[1:], entry.time_ms, 0, 1))
+                    orders.append(_order_of(command, entry, index))
                 else:
-                    changes.append(_Change(entry.time_ms, seq, index, *command[1:]))
-        still_resting = {key[1:] for key in after.engine.resting(owner)}
-        closed = [order for order in orders if order[:2] not in still_resting]
+                    changes.append(_change_of(command, entry, index))
+        still_resting = {(seq, index) for _, seq, index in after.engine.resting(owner)}
+        closed = [order for order in orders if order.position not in still_resting]
         return MissedOrders(owner, market, gap, closed, changes)
 
     def includes(self, order_id: CommandId) -> bool:
-        """Return whether this is one of the peer's orders that closed in the history that state
-        sync skipped.
-        """
+        """Return whether this is one of the peer's orders that closed in the gap."""
         is_ours = (order_id.market, order_id.author) == (self.market.symbol, self.owner)
-        return is_ours and any(order[:2] == order_id[2:] for order in self.orders)
+        position = order_id.seq, order_id.index
+        return is_ours and any(order.position == position for order in self.orders)
 
     def note(self, rows: Rows) -> None:
         """Collect this peer's fills from a block of the ledger."""
@@ -187,8 +202,8 @@ class MissedOrders:
 
     @property
     def is_complete(self) -> bool:
-        """Whether the ledger has supplied all of this peer's fills for the history that state sync
-        skipped. This can be true even if some ledger blocks are missing.
+        """Whether the ledger has supplied all of this peer's fills in the gap. This can be true
+        even if some ledger blocks are missing.
         """
         is_read = sum(self._read.values()) == self.gap.end - self.gap.first
         return is_read or self._found_lots == self.gap.own_lots
@@ -203,7 +218,7 @@ class MissedOrders:
         has_commands = bool(self.changes) or any(order.is_placed_in_gap for order in self.orders)
         may_self_trade = self.market.self_trade != "allow" and has_commands
         statuses = [
-            self._status(order, changes.get(order[:2], ()), may_self_trade=may_self_trade)
+            self._status(order, changes.get(order.position, ()), may_self_trade=may_self_trade)
             for order in self.orders
         ]
         return [status for status in statuses if status is not None]
@@ -211,16 +226,61 @@ class MissedOrders:
     def _status(
         self, order: _Order, changes: Sequence[_Change], *, may_self_trade: bool
     ) -> OrderStatus | None:
+        """Return an order's final status; None if it is uncertain whether it was filled."""
+        original = order
+        order, possible, greatest_quantity = self._replayed(order, changes)
+        if order.is_immediate:
+            possible.clear()  # it never rested, so no later command has reached it
+        possible.update(self._other_outcomes(order, may_self_trade=may_self_trade))
+        if not order.is_immediate and any(map(self._may_be_rejected, changes)):
+            possible.update(
+                _outcomes_of_partial_changes(original, changes, until_ms=self.gap.until_ms)
+            )
+            if possible and _least_quantity(original, changes) <= order.filled < greatest_quantity:
+                return None
+        state: OrderState
+        # A replacement's place among the fills is inferred from times, and may be wrong.
+        if order.filled >= order.quantity or (changes and order.filled and not possible):
+            state, reason = "filled", None
+            order = order._replace(quantity=order.filled)
+        elif len(possible) == 1:
+            state, reason = possible.pop()
+        else:
+            state, reason = _UNEXPLAINED
+        to_quantity = self.market.lots_to_quantity
+        return OrderStatus(
+            order_id=CommandId(self.market.symbol, self.owner, order.seq, order.place),
+            state=state,
+            side=SIDES[order.side],
+            price=self.market.ticks_to_price(order.price) if order.price else None,
+            quantity=to_quantity(order.quantity),
+            remaining=to_quantity(0),
+            filled=to_quantity(order.filled),
+            reason=reason,
+            time=time_at(order.time_ms),
+            final=True,
+        )
+
+    def _replayed(
+        self, order: _Order, changes: Sequence[_Change]
+    ) -> tuple[_Order, set[Outcome], int]:
+        """Apply an order's fills and changes in order of time. Return the resulting order, the ways
+        in which the changes may have closed it, and the greatest quantity that it may have had.
+        """
         possible: set[Outcome] = set()
-        original, greatest = order, order.quantity
-        steps: list[_Change | _Fill] = [*changes, *self._fills.get(order[:2], ())]
-        for step in sorted(steps, key=lambda step: step[:3]):  # stable: a command, then its fills
+        greatest_quantity = order.quantity
+        steps: list[_Change | _Fill] = [*changes, *self._fills.get(order.position, ())]
+        # The sort is stable, so a command stays before its own fills.
+        steps.sort(key=lambda step: (step.time_ms, step.seq, step.place))
+        for step in steps:
             if isinstance(step, _Fill):
                 order = order._replace(filled=order.filled + step.lots)
-            elif not any(step[5:]):
+                continue
+            greatest_quantity = max(greatest_quantity, order.filled + step.quantity)
+            if step.is_cancel:
                 possible.add(("cancelled", "requested"))
-            elif order.filled < order.quantity and order.order_type not in (IOC, FOK):
-                remaining = step.quantity or order.quantity - order.filled - step.reduce_by
+            elif order.filled < order.quantity and not order.is_immediate:
+                remaining = step.quantity or (order.quantity - order.filled - step.reduce_by)
                 if remaining <= 0:
                     possible.add(("cancelled", "reduced-to-zero"))
                 elif not possible:
@@ -229,41 +289,15 @@ class MissedOrders:
                         quantity=order.filled + remaining,
                         expires_ms=step.expires_ms or order.expires_ms,
                     )
-            if isinstance(step, _Change):
-                greatest = max(greatest, order.filled + step.quantity)
-        if order.order_type in (IOC, FOK):
-            possible.clear()  # it never rested, so no later command has reached it
-        possible.update(self._other_outcomes(order, may_self_trade=may_self_trade))
-        if order.order_type not in (IOC, FOK) and any(map(self._may_be_rejected, changes)):
-            possible.update(
-                _outcomes_of_partial_changes(original, changes, until_ms=self.gap.until_ms)
-            )
-            if possible and _least_quantity(original, changes) <= order.filled < greatest:
-                return None
-        state, reason = next(iter(possible)) if len(possible) == 1 else _UNEXPLAINED
-        # A replacement's place among the fills is inferred from times, and may be wrong.
-        if order.filled >= order.quantity or (changes and order.filled and not possible):
-            state, reason, order = "filled", None, order._replace(quantity=order.filled)
-        size = self.market.lots_to_quantity
-        return OrderStatus(
-            CommandId(self.market.symbol, self.owner, order.seq, order.place),
-            state,
-            SIDES[order.side],
-            self.market.ticks_to_price(order.price) if order.price else None,
-            size(order.quantity),
-            size(0),
-            size(order.filled),
-            reason,
-            time_at(order.time_ms),
-            final=True,
-        )
+        return order, possible, greatest_quantity
 
     def _may_be_rejected(self, change: _Change) -> bool:
         """Return whether a replacement may have been rejected for lack of funds, or because the
         market was closed.
         """
-        may_need_funds = self.gap.has_funds and (change.price or change.quantity)
-        return bool(may_need_funds or (self.gap.has_hours and any(change[5:])))
+        if self.gap.has_funds and (change.price or change.quantity):
+            return True
+        return self.gap.has_hours and not change.is_cancel
 
     def _other_outcomes(self, order: _Order, *, may_self_trade: bool) -> Iterator[Outcome]:
         """Yield the ways in which an unfilled order may have closed, other than by this peer's
@@ -274,7 +308,7 @@ class MissedOrders:
             yield "rejected", "expired"
         if may_be_rejected and self.gap.has_funds:
             yield "rejected", "insufficient-funds"
-        if may_be_rejected and self.gap.has_cap and order.order_type not in (IOC, FOK):
+        if may_be_rejected and self.gap.has_cap and not order.is_immediate:
             yield "rejected", "too-many-orders"
         if may_be_rejected and self.gap.has_hours:
             yield "rejected", "market-closed"
@@ -298,8 +332,7 @@ class MissedOrders:
     def encode(self) -> bytes:
         """Encode the orders for the store. Fills are omitted, and re-read from the ledger later."""
         orders, changes = [*map(_digits, self.orders)], [*map(_digits, self.changes)]
-        gap = self.gap if self.gap.has_cap else self.gap[:-1]  # as release 0.5 reads it
-        return encode([self.market.fields(), _digits(gap), [*orders], [*changes]])
+        return encode([self.market.fields(), self.gap.encode(), [*orders], [*changes]])
 
     @staticmethod
     def decode(data: bytes, owner: PeerId) -> "MissedOrders":
@@ -310,7 +343,7 @@ class MissedOrders:
             missed = MissedOrders(
                 owner,
                 Market.read_strictly(market),
-                Gap(*map(int, gap.split())),
+                Gap.decode(gap),
                 [_Order._make(map(int, order.split())) for order in orders],
                 [_Change._make(map(int, change.split())) for change in changes],
             )
@@ -318,9 +351,11 @@ class MissedOrders:
             raise EncodingError(
                 "invalid missed orders: expected [market, gap, orders, changes]"
             ) from None
-        if any(min(row) < 0 for row in (*missed.orders, *missed.changes)) or any(
+        has_negative = any(min(row) < 0 for row in (*missed.orders, *missed.changes))
+        has_excessive = any(
             order.side >= len(SIDES) or order.time_ms > MAX_START_MS for order in missed.orders
-        ):
+        )
+        if has_negative or has_excessive:
             raise EncodingError("invalid missed order: side, time or amount out of range")
         return missed
 
@@ -345,20 +380,41 @@ def _least_quantity(order: _Order, changes: Sequence[_Change]) -> int:
     return max(order.filled + 1, reduced)
 
 
-def terms_in_gap(revisions: Sequence[Market], *, from_ms: int, until_ms: int) -> tuple[int, int]:
-    """Return whether a market enforced funds, and whether it may have been closed, between
-    ``from_ms`` and ``until_ms``. Each result is 0 or 1. ``revisions`` are the market's revisions in
-    that period.
-    """
-    has_hours = any(
-        from_ms < market.opens_ms or 0 < market.closes_ms <= until_ms for market in revisions
+def may_be_closed(market: Market, *, from_ms: int, until_ms: int) -> bool:
+    """Return whether part of this period is outside a market's trading hours."""
+    return from_ms < market.opens_ms or 0 < market.closes_ms <= until_ms
+
+
+def _order_of(placement: Placement, entry: Entry, index: int) -> _Order:
+    return _Order(
+        seq=entry.seq,
+        place=index,
+        side=placement.side,
+        price=placement.price,
+        quantity=placement.quantity,
+        order_type=placement.order_type,
+        expires_ms=placement.expires_ms,
+        time_ms=entry.time_ms,
+        filled=0,
+        is_placed_in_gap=True,
     )
-    return int(any(market.funds for market in revisions)), int(has_hours)
+
+
+def _change_of(command: Cancellation | Replacement, entry: Entry, index: int) -> _Change:
+    change = _Change(entry.time_ms, entry.seq, index, command.target_seq, command.target_index)
+    if isinstance(command, Cancellation):
+        return change
+    return change._replace(
+        price=command.price,
+        quantity=command.quantity,
+        reduce_by=command.reduce_by,
+        expires_ms=command.expires_ms,
+    )
 
 
 def _digits(numbers: Iterable[int]) -> bytes:
     """Encode numbers as text, since amounts converted to finer units may exceed 64 bits."""
-    return " ".join(map(str, numbers)).encode()
+    return " ".join([f"{number:d}" for number in numbers]).encode()
 
 
 def _resting(market: MarketReplica, owner: PeerId, units: Units) -> Iterator[_Order]:
@@ -367,5 +423,15 @@ def _resting(market: MarketReplica, owner: PeerId, units: Units) -> Iterator[_Or
         for order, time_ms in zip(orders, times, strict=True):
             (author, seq, index), price, quantity, remaining, _, order_type, expires_ms = order
             if author == owner:
-                terms = side, price * units.ticks, quantity * units.lots, order_type, expires_ms
-                yield _Order(seq, index, *terms, time_ms, (quantity - remaining) * units.lots, 0)
+                yield _Order(
+                    seq=seq,
+                    place=index,
+                    side=side,
+                    price=price * units.ticks,
+                    quantity=quantity * units.lots,
+                    order_type=order_type,
+                    expires_ms=expires_ms,
+                    time_ms=time_ms,
+                    filled=(quantity - remaining) * units.lots,
+                    is_placed_in_gap=False,
+                )

@@ -9,7 +9,6 @@ are unknown until the peer adopts certified ones (``sync/legacy_totals.py``).
 
 from __future__ import annotations
 
-from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from functools import cache
@@ -28,10 +27,11 @@ from gossipbook.errors import EncodingError, RemoteError
 from gossipbook.genesis import Genesis, Market, ms_at, time_at
 from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
-from gossipbook.ledger.tree import Reference, pack_references, unpack_references
+from gossipbook.ledger.tree import Reference
 from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.approval_payload import CONSENT
 from gossipbook.replica.checkpoint import Checkpoint, metadata_of
+from gossipbook.replica.history.anchor_rows import Anchors, decode_anchor_rows, encode_anchor_rows
 from gossipbook.replica.history.missed_orders import MissedOrders
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.trade_sums import NOTHING, TotalsByAuthor, TradeTotals, digest_of
@@ -55,6 +55,8 @@ MAX_ANCHORS: Final = 256
 """The maximum number of anchors (ledger Merkle roots saved before a state sync) per market."""
 
 _STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
+_TENTATIVE: Final = len(_STATES)
+"""What is added to the stored number of an order's state if that state is not final."""
 
 
 class _Summary(NamedTuple):
@@ -103,8 +105,9 @@ class PrunedHistory:
         """The roster as of the latest seal. To replay earlier seals into it changes nothing."""
         self.has_consented = False
         """Whether the owner has approved the highest protocol level, perhaps in a pruned entry."""
-        self._digest: tuple[TradeTotals, bytes] | None = None
-        self._first: TradeTotals | None = None
+        self._digested_totals: TradeTotals | None = None
+        self._digest = b""  # of those totals
+        self._stored_totals: TradeTotals | None = None
         """Trade totals from the store that start at a later checkpoint than the replica has
         reached; otherwise None. The totals are adopted when replay of the stored logs reaches that
         checkpoint.
@@ -116,34 +119,42 @@ class PrunedHistory:
         metadata. A checkpoint from state sync has no such metadata. In that case, keep this peer's
         closed orders as recorded so far.
         """
-        self._first = None
+        self._stored_totals = None
         self._genesis = genesis = checkpoint.network(self._genesis)
-        number, known, before = checkpoint.number, self._read(checkpoint), self._at
-        if known is not None and known.totals.since > number:
-            self._first, self.is_certified = known.totals, False
+        number = checkpoint.number
+        summary = self._read(checkpoint)
+        if summary is None:
+            summary = self._without_metadata(checkpoint, time_ms)
+        elif summary.totals.since > number:
+            self._stored_totals = summary.totals
+            self.is_certified = False
+            summary = summary._replace(totals=TradeTotals.beginning(genesis, number, time_ms))
+        replaced = self._at.get(number)
+        self._at = {number: summary}
+        if replaced is not None:
+            self._correction = summary.totals.growth_since(replaced.totals)
+
+    def _without_metadata(self, checkpoint: Checkpoint, time_ms: int) -> _Summary:
+        """Return the summary at a checkpoint without local metadata, and set ``is_certified``."""
+        genesis, number = self._genesis, checkpoint.number
+        counted = self._at.get(number)  # by this peer, before it installed the checkpoint
+        closed = self._latest.closed if self._at else ()
+        if checkpoint.extension is not None:
+            totals = TradeTotals.decode(checkpoint.extension.totals, genesis)
+            self.is_certified = True
+            if counted is not None:
+                closed = counted.closed
+        elif self.is_certified and counted and counted.totals.adds_up_to(checkpoint.traded):
+            return counted
+        else:
             totals = TradeTotals.beginning(genesis, number, time_ms)
-            known = known._replace(totals=totals)
-        if known is None and checkpoint.extension is not None:
-            closed = before.get(number, before[max(before)]).closed if before else ()
-            totals, self.is_certified = (
-                TradeTotals.decode(checkpoint.extension.totals, genesis),
-                True,
-            )
-            known = _Summary(totals, self._still_closed(closed, checkpoint), genesis.markets)
-        if known is None:
-            totals = TradeTotals.beginning(genesis, number, time_ms)
-            closed = before[max(before)].closed if before else ()
-            known = _Summary(totals, self._still_closed(closed, checkpoint), genesis.markets)
-            counted = before.get(number)  # earlier totals, which may still be valid
-            self.is_certified &= counted is not None and counted.totals.adds_up_to(
-                checkpoint.traded
-            )
-            if counted is not None and self.is_certified:
-                known = counted
-            self.is_certified |= number == 0 and genesis.continues is None
-        self._at = {number: known}
-        if number in before:
-            self._correction = known.totals.growth_since(before[number].totals)
+            self.is_certified = number == 0 and genesis.continues is None  # nothing has traded yet
+        return _Summary(totals, self._still_closed(closed, checkpoint), genesis.markets)
+
+    @property
+    def _latest(self) -> _Summary:
+        """The summary at the latest checkpoint."""
+        return self._at[max(self._at)]
 
     def _still_closed(
         self, closed: tuple[OrderStatus, ...], checkpoint: Checkpoint
@@ -155,17 +166,17 @@ class PrunedHistory:
             return closed
         length = checkpoint.begins.get(self.owner, LogBegin()).length
         resting = {
-            key[1:]
+            (seq, index)
             for part in filter(None, checkpoint.market_parts)
-            for side in decode_market(part).dump
-            for key, *_ in side
-            if key[0] == self.owner
+            for orders in decode_market(part).dump
+            for (author, seq, index), *_ in orders
+            if author == self.owner
         }
-        return tuple(
-            order
-            for order in closed
-            if order.final or (order.order_id.seq < length and order.order_id[2:] not in resting)
-        )
+
+        def is_closed(order_id: CommandId) -> bool:
+            return order_id.seq < length and (order_id.seq, order_id.index) not in resting
+
+        return tuple(order for order in closed if order.final or is_closed(order.order_id))
 
     def end(
         self,
@@ -191,8 +202,8 @@ class PrunedHistory:
         """
         self._genesis = genesis
         self._at[number] = self._next(engines, self._closed_in(engines), genesis.markets)
-        if self._first is not None and self._first.since == number:
-            self.adopt(number, self._first)
+        if self._stored_totals is not None and self._stored_totals.since == number:
+            self.adopt(number, self._stored_totals)
 
     def _next(
         self,
@@ -200,7 +211,7 @@ class PrunedHistory:
         closed: Iterable[OrderStatus],
         markets: Sequence[Market],
     ) -> _Summary:
-        latest = self._at[max(self._at)]
+        latest = self._latest
         totals = latest.totals.plus([engine.final_totals() for engine in engines])
         totals = totals.revised([engine.market for engine in engines], markets)
         return _Summary(totals, _retained(latest.closed, closed), markets)
@@ -232,18 +243,18 @@ class PrunedHistory:
 
     def prune_before(self, number: int) -> None:
         """Drop the summaries before checkpoint ``number``."""
-        self._at = {at: known for at, known in self._at.items() if at >= number}
+        self._at = {at: summary for at, summary in self._at.items() if at >= number}
 
     # ---------------------------------------------------------------- totals and closed orders
 
     def totals_at(self, number: int) -> TradeTotals | None:
         """Return the trade totals at a checkpoint; None if it is not retained."""
-        known = self._at.get(number)
-        return None if known is None else known.totals
+        summary = self._at.get(number)
+        return None if summary is None else summary.totals
 
     def traded(self, market: int, author: PeerId) -> AuthorTotals:
         """Return an author's trade totals in a market, up to the latest checkpoint."""
-        tables = self._at[max(self._at)].totals.markets
+        tables = self._latest.totals.markets
         return tables[market].get(author, NOTHING) if market < len(tables) else NOTHING
 
     def markets_at(self, number: int) -> Sequence[Market]:
@@ -255,19 +266,20 @@ class PrunedHistory:
         start is the number of the checkpoint from which the totals count trades.
         """
         totals = self._at[number].totals
-        if self._digest is None or self._digest[0] is not totals:
-            self._digest = totals, digest_of(self._genesis, number, totals.encode())
-        return totals.since, self._digest[1]
+        if totals is not self._digested_totals:
+            self._digest = digest_of(self._genesis, number, totals.encode())
+            self._digested_totals = totals
+        return totals.since, self._digest
 
     @property
     def since(self) -> int:
         """The checkpoint from which the trade totals are counted; 0 if they cover all trades."""
-        return self._at[max(self._at)].totals.since
+        return self._latest.totals.since
 
     @property
     def since_ms(self) -> int:
         """The time from which the trade totals are counted, in Unix milliseconds."""
-        return self._at[max(self._at)].totals.since_ms
+        return self._latest.totals.since_ms
 
     def closed(self, before: int) -> tuple[OrderStatus, ...]:
         """Return this peer's retained closed orders as of checkpoint ``before``."""
@@ -280,11 +292,11 @@ class PrunedHistory:
         ours = self._at[number].totals
         self._correction = certified.growth_since(ours)
         self._at = {
-            at: known._replace(totals=certified.plus(known.totals.growth_since(ours)))
-            for at, known in self._at.items()
+            at: summary._replace(totals=certified.plus(summary.totals.growth_since(ours)))
+            for at, summary in self._at.items()
         }
         self.is_certified = True
-        self._first = None
+        self._stored_totals = None
 
     def take_correction(self) -> Sequence[TotalsByAuthor] | None:
         """Return and clear the latest correction to the trade totals, or None. Corrections come
@@ -302,8 +314,9 @@ class PrunedHistory:
 
     def add_anchors(self, symbol: str, roots: Iterable[Reference]) -> None:
         """Save a market's ledger Merkle roots before state sync replaces them."""
-        if anchors := [*dict.fromkeys([*self.anchors.get(symbol, ()), *roots])]:
-            self.anchors[symbol] = anchors[-MAX_ANCHORS:]
+        distinct = dict.fromkeys([*self.anchors.get(symbol, ()), *roots])
+        if distinct:
+            self.anchors[symbol] = list(distinct)[-MAX_ANCHORS:]
 
     def note_trades(self, rows: Rows) -> bool:
         """Scan a ledger block for this peer's fills in history that state sync has skipped. Return
@@ -319,8 +332,8 @@ class PrunedHistory:
             orders = [order for gap in complete for order in gap.statuses()]
             self.missed = [gap for gap in self.missed if gap not in complete]
             self._at = {
-                at: known._replace(closed=_retained(known.closed, orders, is_recovered=True))
-                for at, known in self._at.items()
+                at: summary._replace(closed=_retained(summary.closed, orders, is_recovered=True))
+                for at, summary in self._at.items()
             }
         return bool(complete)
 
@@ -334,27 +347,25 @@ class PrunedHistory:
         orders from the current network.
         """
         history = PrunedHistory(genesis, self.owner)
-        history._at[at] = _Summary(totals, self._at[max(self._at)].closed, genesis.markets)
+        history._at[at] = _Summary(totals, self._latest.closed, genesis.markets)
         history.is_certified = is_certified
-        history.to_reissue, history.missed, history.anchors = (
-            self.to_reissue,
-            self.missed,
-            self.anchors,
-        )
-        history.roster, history.has_consented = self.roster, self.has_consented
+        history.to_reissue = self.to_reissue
+        history.missed = self.missed
+        history.anchors = self.anchors
+        history.roster = self.roster
+        history.has_consented = self.has_consented
         return history
 
     def next_to_reissue(self, own_length: int) -> ReissuedEntry | None:
         """Return this peer's next entry to sign again in a continuation of the network, or None.
         ``own_length`` is the current length of the peer's own log.
         """
-        if self.to_reissue:
-            self.to_reissue = [
-                reissued for reissued in self.to_reissue if reissued.seq >= own_length
-            ]
-        return (
-            self.to_reissue[0] if self.to_reissue and self.to_reissue[0].seq == own_length else None
-        )
+        if not self.to_reissue:
+            return None
+        self.to_reissue = [reissued for reissued in self.to_reissue if reissued.seq >= own_length]
+        if self.to_reissue and self.to_reissue[0].seq == own_length:
+            return self.to_reissue[0]
+        return None
 
     # ---------------------------------------------------------------- persistence
 
@@ -363,48 +374,45 @@ class PrunedHistory:
         totals, which the checkpoint itself contains.
         """
         totals, closed, _ = self._at[number]
-        is_certified = self.is_certified or self._first is not None
-        if self._first is not None or totals.since > number:
-            totals = (self._first or totals).not_begun()
+        is_certified = self.is_certified or self._stored_totals is not None
+        if self._stored_totals is not None or totals.since > number:
+            totals = (self._stored_totals or totals).not_begun()
         reissued: list[Encodable] = [list(entry) for entry in self.to_reissue]
         encoded = b"" if has_totals else totals.encode()
         return encode(
             [
-                int(is_certified),
+                1 if is_certified else 0,
                 encoded,
                 *map(self._packed, closed),
                 *reissued,
-                *self._packed_gaps(),
+                *self._packed_appendix(),
             ]
         )
 
-    def _packed_gaps(self) -> list[bytes]:
+    def _packed_appendix(self) -> list[bytes]:
+        """Return the metadata's optional last item: missed orders, anchors, roster and consent."""
         missed: list[Encodable] = [gap.encode() for gap in self.missed]
-        anchors: list[Encodable] = [
-            [symbol.encode(), pack_references([anchor])]
-            for symbol, references in self.anchors.items()
-            for anchor in references
-        ]
+        payloads = []
         if roster := self.roster.encode():
-            # It takes the form of a symbol without anchors, which release 0.4 skips.
-            anchors.append([b64encode(roster), b""])
-        if self.has_consented:  # release 0.5 takes it for an empty roster
-            anchors.append([b64encode(CONSENT), b""])
-        return [encode([missed, anchors])] if missed or anchors else []
+            payloads.append(roster)
+        if self.has_consented:
+            payloads.append(CONSENT)
+        rows = encode_anchor_rows(self.anchors, payloads)
+        return [encode([missed, rows])] if missed or rows else []
 
-    def _read_gaps(self, data: bytes) -> None:
+    def _read_appendix(self, data: bytes) -> None:
         fields: Any = decode(data, max_size=len(data))
-        missed, anchors = fields
+        missed, rows = fields
         if owner := self.owner:
             gaps = [MissedOrders.decode(gap, owner) for gap in missed]
             self.missed = [gap for gap in gaps if self._genesis.lists(gap.market.symbol)]
-        for symbol, packed in anchors:
-            if packed:
-                self.add_anchors(symbol.decode(), unpack_references(packed))
-            elif b64decode(symbol) == CONSENT:
+        for row in decode_anchor_rows(rows):
+            if isinstance(row, Anchors):
+                self.add_anchors(row.symbol, row.roots)
+            elif row == CONSENT:
                 self.has_consented = True
             else:
-                self.roster.restore(b64decode(symbol))
+                self.roster.restore(row)
 
     def _read(self, checkpoint: Checkpoint) -> _Summary | None:
         """Decode a checkpoint's local metadata; None if it is absent or invalid."""
@@ -413,17 +421,17 @@ class PrunedHistory:
             fields: Any = decode(data, max_size=len(data)) if data else None
             match fields:
                 case [int(is_certified), bytes(totals), *items]:
-                    own = [item for item in items if type(item) is not bytes]
                     if checkpoint.extension is not None:
-                        totals, is_certified = checkpoint.extension.totals, True
-                    known = TradeTotals.decode(totals, self._genesis)
-                    closed = [fields for fields in own if len(fields) > len(ReissuedEntry._fields)]
+                        totals = checkpoint.extension.totals
+                        is_certified = True
+                    trade_totals = TradeTotals.decode(totals, self._genesis)
+                    closed, reissued, appendixes = _split_items(items)
                     orders = tuple(map(self._unpacked, closed)) if self.owner else ()
-                    self.to_reissue = [ReissuedEntry(*fields) for fields in own[len(closed) :]]
+                    self.to_reissue = [ReissuedEntry(*row) for row in reissued]
                     self.is_certified = bool(is_certified)
-                    for gaps in items[len(own) :]:
-                        self._read_gaps(gaps)
-                    return _Summary(known, orders, self._genesis.markets)
+                    for appendix in appendixes:
+                        self._read_appendix(appendix)
+                    return _Summary(trade_totals, orders, self._genesis.markets)
         except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError, AttributeError):
             pass
         return None
@@ -434,7 +442,7 @@ class PrunedHistory:
             self._genesis.market_index(order_id.market),
             order_id.seq,
             order_id.index,
-            _STATES.index(order.state) + (0 if order.final else len(_STATES)),
+            _STATES.index(order.state) + (0 if order.final else _TENTATIVE),
             SIDES.index(order.side),
             b"" if order.price is None else str(order.price).encode(),
             str(order.quantity).encode(),
@@ -450,7 +458,7 @@ class PrunedHistory:
             raise EncodingError("cannot decode closed orders: the replica has no peer id")
         return OrderStatus(
             order_id=CommandId(self._genesis.markets[market].symbol, self.owner, seq, index),
-            state=_STATES[state % len(_STATES)],
+            state=_STATES[state % _TENTATIVE],
             side=SIDES[side],
             price=Decimal(price) if price else None,
             quantity=Decimal(quantity),
@@ -458,8 +466,17 @@ class PrunedHistory:
             filled=Decimal(filled),
             reason=reason or None,
             time=time_at(time_ms),
-            final=state < len(_STATES),
+            final=state < _TENTATIVE,
         )
+
+
+def _split_items(items: list[Any]) -> tuple[list[Any], list[Any], list[bytes]]:
+    """Split the items of local metadata into closed orders, entries to reissue and the appendix.
+    They are stored in this order, and only their shapes tell them apart.
+    """
+    rows = [item for item in items if type(item) is not bytes]
+    closed = [row for row in rows if len(row) > len(ReissuedEntry._fields)]
+    return closed, rows[len(closed) :], items[len(rows) :]
 
 
 def _retained(
@@ -498,4 +515,6 @@ def _recent(by_closing: Sequence[OrderStatus]) -> dict[CommandId, OrderStatus]:
 def newest(orders: Iterable[OrderStatus], last: int | None) -> tuple[OrderStatus, ...]:
     """Return the newest ``last`` of one author's orders (all if None), in order of placement."""
     placed = sorted(orders, key=lambda order: (order.order_id.seq, order.order_id.index))
-    return tuple(placed[0 if last is None else max(0, len(placed) - last) :])
+    if last is None:
+        return tuple(placed)
+    return tuple(placed[max(0, len(placed) - last) :])

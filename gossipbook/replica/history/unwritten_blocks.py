@@ -23,7 +23,10 @@ class UnwrittenBlocks:
 
     def get(self, block_id: bytes) -> LedgerBlock | None:
         """Return the buffered block with this id; None if it is already persisted, or unknown."""
-        return self._blocks[block_id][1] if block_id in self._blocks else None
+        if block_id not in self._blocks:
+            return None
+        _, block = self._blocks[block_id]
+        return block
 
     def until(self, number: int) -> list[LedgerBlock]:
         """Return the buffered blocks that were created at or before checkpoint ``number``."""

@@ -41,7 +41,10 @@ def find_member(
     if len(found) == 1:
         return found.pop()
     if found:
-        candidates = [f"{names[key]} ({short(key)})" for key in named] or [k.hex() for k in found]
+        if named:
+            candidates = [f"{names[key]} ({short(key)})" for key in named]
+        else:
+            candidates = [key.hex() for key in found]
         raise UsageError(f"ambiguous member {text[:64]!r}; write one of {_some(candidates)}")
     choice = f"a name ({_some(names.values())})" if names else "a name"
     raise UsageError(f"unknown member {text[:64]!r}; write {choice}, or the 64 hex digits of a key")
@@ -103,8 +106,8 @@ class Directory:
     def names(self, local: Mapping[PeerId, str]) -> Mapping[PeerId, str]:
         """Return the name of each key that has one. ``local`` names prevail over shared ones."""
         version = local.version if isinstance(local, LocalNames) else None
-        for known, names in self._named:
-            if known == (version or local):
+        for cache_key, names in self._named:
+            if cache_key == (version or local):
                 return names
         names = MappingProxyType(self._with_inherited(self._with_shared(local)))
         self._named.appendleft((version or dict(local), names))
@@ -119,7 +122,8 @@ class Directory:
                 continue
             member = self.keys_of(key)[0]
             for candidate in (name, with_suffix(name, key)):
-                if owners.setdefault(name_key(candidate), member) == member:
+                owner = owners.setdefault(name_key(candidate), member)
+                if owner == member:
                     names[key] = candidate
                     break
         return names
@@ -146,13 +150,15 @@ def _without_cycles(successors: Mapping[PeerId, PeerId]) -> dict[PeerId, PeerId]
     kept: dict[PeerId, PeerId] = {}
     shortcuts: dict[PeerId, PeerId] = {}  # from a key to some later key of the same member
     for old, new in successors.items():
-        latest, passed = new, []
+        latest = new
+        passed = []
         while latest in shortcuts:
             passed.append(latest)
             latest = shortcuts[latest]
         shortcuts.update(dict.fromkeys(passed, latest))
         if latest != old:
-            kept[old], shortcuts[old] = new, latest
+            kept[old] = new
+            shortcuts[old] = latest
     return kept
 
 

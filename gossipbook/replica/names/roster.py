@@ -125,7 +125,8 @@ class Roster:
         """Return the changes that await other witnesses: each witness's latest ``MAX_APPROVALS``
         names and successions.
         """
-        needed, proposals = statements_needed(membership), {}
+        needed = statements_needed(membership)
+        proposals = {}
         for witness in membership.witnesses:
             for kind in (Kind.PROPOSED_NAME, Kind.PROPOSED_SUCCESSOR):
                 for statement in self._proposed_by(witness, kind)[-MAX_APPROVALS:]:
@@ -137,8 +138,9 @@ class Roster:
     def proposed_name(self, key: PeerId, witnesses: Iterable[PeerId]) -> str | None:
         """Return the first name that one of these witnesses has proposed for a key, if any."""
         for witness in witnesses:
-            if claim := self._waiting.get(witness, {}).get(Kind.PROPOSED_NAME, {}).get(key):
-                return claim.value.decode()
+            proposed = self._waiting.get(witness, {}).get(Kind.PROPOSED_NAME, {})
+            if key in proposed:
+                return proposed[key].value.decode()
         return None
 
     def held_statements(self) -> list[Statement]:
@@ -225,12 +227,12 @@ class Roster:
     def _backers(self, statement: Statement, witnesses: Iterable[PeerId]) -> tuple[PeerId, ...]:
         """Return the witnesses that have proposed or repeated a claim that does not hold yet."""
         kind, key, claim = statement
-        return tuple(
-            witness
-            for witness in witnesses
-            if (by_kind := self._waiting.get(witness))
-            and claim in (by_kind[kind.held].get(key), by_kind[kind.proposed].get(key))
-        )
+        backers = []
+        for witness in witnesses:
+            by_kind = self._waiting.get(witness)
+            if by_kind and claim in (by_kind[kind.held].get(key), by_kind[kind.proposed].get(key)):
+                backers.append(witness)
+        return tuple(backers)
 
     def _hold(self, kind: Kind, key: PeerId, claim: Claim) -> None:
         held = self.claim(kind, key)

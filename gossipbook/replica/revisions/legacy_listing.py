@@ -42,7 +42,8 @@ class LegacyListings:
         """Count the approvals in the entries of a seal."""
         for entry, listing in decode_approvals(entries, [Tag.LEGACY_LISTING], authors=witnesses):
             assert isinstance(listing, LegacyListing)
-            author, authors = entry.author, self._approved_by.get(listing.market, [])
+            author = entry.author
+            authors = self._approved_by.get(listing.market, [])
             if author in authors:
                 continue
             if sum(author in others for others in self._approved_by.values()) < MAX_APPROVALS:
@@ -50,11 +51,12 @@ class LegacyListings:
 
     def pending(self, witnesses: Collection[PeerId], quorum: int) -> list[Listing]:
         """Return the listings that at least one witness has approved, ordered by first approval."""
-        return [
-            Listing(market, by, max(0, quorum - len(by)))
-            for market, authors in self._approved_by.items()
-            if (by := tuple([author for author in authors if author in witnesses]))
-        ]
+        listings = []
+        for market, authors in self._approved_by.items():
+            approved_by = tuple([author for author in authors if author in witnesses])
+            if approved_by:
+                listings.append(Listing(market, approved_by, max(0, quorum - len(approved_by))))
+        return listings
 
     def approved(self, witnesses: Collection[PeerId], quorum: int) -> tuple[Market, ...]:
         """Return the markets that a quorum has approved and that are valid for the network."""

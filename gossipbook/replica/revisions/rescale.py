@@ -31,8 +31,9 @@ class Units(NamedTuple):
         """
         counts = []
         for name in ("tick_size", "lot_size"):
-            (a, b), (c, d) = (getattr(market, name).as_integer_ratio() for market in (old, new))
-            count, rest = divmod(a * d, b * c)
+            old_numerator, old_denominator = getattr(old, name).as_integer_ratio()
+            new_numerator, new_denominator = getattr(new, name).as_integer_ratio()
+            count, rest = divmod(old_numerator * new_denominator, old_denominator * new_numerator)
             if rest:
                 raise UsageError(
                     f"invalid {name}={getattr(new, name):f} for {new.symbol}: the current size is "
@@ -40,6 +41,9 @@ class Units(NamedTuple):
                 )
             counts.append(count)
         return Units(*counts)
+
+
+SAME_UNITS = Units(ticks=1, lots=1)
 
 
 def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
@@ -57,9 +61,9 @@ def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
 
 def converted(state: MarketSnapshot, units: Units, market: Market) -> MarketSnapshot:
     """Return a market's state in finer units. Raises UsageError on overflow."""
-    ticks, lots = units
-    if ticks == lots == 1:
+    if units == SAME_UNITS:
         return state
+    ticks, lots = units
     totals = state.totals._replace(
         lots=state.totals.lots * lots,
         cancelled=state.totals.cancelled * lots,
@@ -69,7 +73,9 @@ def converted(state: MarketSnapshot, units: Units, market: Market) -> MarketSnap
         author: holding._replace(cash=holding.cash * ticks * lots, lots=holding.lots * lots)
         for author, holding in state.holdings.items()
     }
-    amounts = [abs(amount) for _, *gained in holdings.values() for amount in gained]
+    amounts = [
+        abs(amount) for holding in holdings.values() for amount in (holding.cash, holding.lots)
+    ]
     if (
         max(totals.lots, totals.cancelled) > MAX_TOTAL_LOTS
         or max([totals.notional, *amounts]) > MAX_NOTIONAL

@@ -35,7 +35,7 @@ def revised(
         state = state._replace(holdings={})
     elif new.funds != old.funds:
         _require_covered(state, new, ended_ms=sealed_ms - MAX_BACKDATING_MS)
-    resting = {order[0][0] for orders in state.dump for order in orders}
+    resting = {author for orders in state.dump for (author, _, _), *_ in orders}
     for change in replaced:
         holdings = inherited(state.holdings, new, old=change.old, new=change.new, resting=resting)
         state = state._replace(holdings=holdings)
@@ -57,8 +57,9 @@ def _cap_expiries(state: MarketSnapshot, end_ms: int) -> MarketSnapshot:
     """
 
     def shortened(order: DumpedOrder) -> DumpedOrder:
-        *terms, expires_ms = order
-        return (*terms, min(expires_ms or end_ms, end_ms))  # type: ignore[return-value]
+        key, price, quantity, remaining, ticket, order_type, expires_ms = order
+        capped_ms = min(expires_ms, end_ms) if expires_ms else end_ms
+        return key, price, quantity, remaining, ticket, order_type, capped_ms
 
     bids, asks = [tuple(map(shortened, orders)) for orders in state.dump]
     return state._replace(dump=(bids, asks))

@@ -48,9 +48,8 @@ from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import Seal, SealId, pack_votes
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.approval_payload import encode_listing
+from gossipbook.replica.approval_payload import CONSENT, encode_listing
 from gossipbook.replica.extension import MarketLedger
-from gossipbook.replica.history.pruned import CONSENT
 from gossipbook.replica.revisions.market_table import Approval
 from gossipbook.storage.tape import write_tape
 from gossipbook.transport import join_frames

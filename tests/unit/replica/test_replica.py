@@ -204,7 +204,7 @@ def test_digests_at_every_cut_match_the_reference_model(
             rows = merged(shuffled[: number + 1])
             for cut in replica.cuts.recent(local_ms=LATER_MS - 30_000, count=64):
                 expected = naive_roots(below(rows, cut.number))
-                digests = replica.cuts._noted[cut.number].digests
+                digests = replica.cuts._recorded[cut.number].digests
                 assert [digest.root for digest in digests] == expected
                 assert cut.book_root == book_root(digests)
 
@@ -547,7 +547,7 @@ def test_cuts_after_a_repair_match_the_reference_model() -> None:
     assert second(12) in [cut.number for cut in cuts]
     for cut in cuts:
         expected = naive_roots(below(merged(entries), cut.number))
-        assert [digest.root for digest in replica.cuts._noted[cut.number].digests] == expected
+        assert [digest.root for digest in replica.cuts._recorded[cut.number].digests] == expected
 
 
 def test_corruption_that_crashes_the_engine_rebuilds_the_market(

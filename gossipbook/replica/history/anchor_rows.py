@@ -1,0 +1,45 @@
+"""The codec of the anchor rows in a checkpoint's local metadata.
+
+Release 0.4 knows only the first form, and skips a row without a reference. So later releases store
+further payloads in the place of a symbol::
+
+    [symbol, reference]      an anchor of that market's ledger
+    [base64(payload), b""]   the roster, or the consent to a level
+
+Release 0.5 takes the consent for an empty roster.
+"""
+
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from gossipbook.encoding import Encodable
+from gossipbook.ledger.tree import Reference, Roots, pack_references, unpack_references
+
+
+class Anchors(NamedTuple):
+    """Merkle roots that a market's ledger had before a state sync."""
+
+    symbol: str
+    roots: Roots
+
+
+def encode_anchor_rows(
+    anchors: Mapping[str, Iterable[Reference]], payloads: Iterable[bytes]
+) -> list[Encodable]:
+    """Return a row for each anchor of each market, and then one for each payload."""
+    rows: list[Encodable] = [
+        [symbol.encode(), pack_references([root])]
+        for symbol, roots in anchors.items()
+        for root in roots
+    ]
+    return rows + [[b64encode(payload), b""] for payload in payloads]
+
+
+def decode_anchor_rows(rows: Iterable[Any]) -> Iterator[Anchors | bytes]:
+    """Yield the anchors or the payload in each row."""
+    for symbol, references in rows:
+        if references:
+            yield Anchors(symbol.decode(), unpack_references(references))
+        else:
+            yield b64decode(symbol)
