@@ -130,7 +130,9 @@ class Accounts:
         self._totals.roll_back(position)
         self._final_totals.roll_back(position)
         if position < self._history.final:  # only to check or repair an engine
-            self._final_records, self._final_records_covered, self._still_open = {}, {}, {}
+            self._final_records = {}
+            self._final_records_covered = {}
+            self._still_open = {}
         for author, covered in self._orders_covered.items():
             self._orders_covered[author] = min(covered, position)
             while self._orders[author] and self._orders[author][-1] >= position:
@@ -157,7 +159,8 @@ class _RunningTotals:
 
         The cost is proportional to the distance from the previous call's ``end``.
         """
-        history, sign = self._history, 1 if end > self._end else -1
+        history = self._history
+        sign = 1 if end > self._end else -1
         low, high = [max(at, history.initial_count) for at in sorted((self._end, end))]
         keys, codes, sizes, by_author = history.keys, history.codes, history.lots, self._by_author
         bounds = [*history.starts[low:high], history.first_record(high)]
@@ -171,6 +174,7 @@ class _RunningTotals:
                         taker = by_author[author]
                     maker, lots = by_author[keys[first][0]], sign * sizes[first]
                     value = price * lots
+                    # BUY is 0 and SELL is 1: the lots are at the side, and the cash two further on.
                     taker[side] += lots
                     taker[2 + side] += value
                     maker[1 - side] += lots

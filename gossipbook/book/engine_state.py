@@ -276,7 +276,8 @@ class EngineState(Reports):
             while expiries and self._order_expiring_at(*expiries[0]) is None:
                 heappop(expiries)  # a rollback that restores the order schedules its expiry again
             self._expired = version, ExpiredOrders(self._book, expiries, self._order_expiring_at)
-        return self._expired[1]
+        _, expired = self._expired
+        return expired
 
     def _order_expiring_at(self, expires_ms: int, key: Key) -> RestingOrder | None:
         """Return the order with this key if it is resting and expires exactly at `expires_ms`."""
@@ -329,7 +330,8 @@ class EngineState(Reports):
                 return digest_of_dump(self.market.symbol, dump, totals, results).root
 
             self._view = (version, Book(self.market, dump, root))
-        return self._view[1]
+        _, book = self._view
+        return book
 
     def digest(self) -> MarketDigest:
         """Return the market's Merkle digest. Only changes since the last call are hashed."""
@@ -339,7 +341,8 @@ class EngineState(Reports):
             totals = self._history.totals()
             results = outcomes_digest(self.outcome_codes())
             self._digest = version, market_digest(self.market.symbol, bids, asks, totals, results)
-        return self._digest[1]
+        _, digest = self._digest
+        return digest
 
     def scrub(self, count: int) -> None:
         """Have the next digest rehash `count` parts of the book, to expose memory corruption."""

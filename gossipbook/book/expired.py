@@ -27,6 +27,9 @@ Expiry: TypeAlias = tuple[int, Key]
 
 _expires_ms = attrgetter("expires_ms")
 
+_NOTHING_RESERVED = (-1, 0)
+"""The first running sum of reserves, which precedes every order."""
+
 
 @final
 class ExpiredOrders:
@@ -96,18 +99,22 @@ class ExpiredOrders:
         count = self.count(now_ms)
         for index in range(self._summed_count, count):
             order = self._sorted[index]
-            sums = self._reserves.setdefault((order.key[0], order.level.side), [(-1, 0)])
-            sums.append((index, sums[-1][1] + cost(order.level.side, order.price, order.remaining)))
+            owner, _, _ = order.key
+            sums = self._reserves.setdefault((owner, order.level.side), [_NOTHING_RESERVED])
+            _, total = sums[-1]
+            sums.append((index, total + cost(order.level.side, order.price, order.remaining)))
         self._summed_count = max(count, self._summed_count)
-        sums = self._reserves.get((author, side), [(-1, 0)])
-        return sums[bisect_left(sums, (count,)) - 1][1]
+        sums = self._reserves.get((author, side), [_NOTHING_RESERVED])
+        _, total = sums[bisect_left(sums, (count,)) - 1]
+        return total
 
     # -- the book without the expired orders --------------------------------------------------
 
     def depth(self, side: int, levels: int, now_ms: int) -> list[tuple[int, int, int]]:
         """Return (price, lots, orders) of a side's best levels at `now_ms`, best first."""
         self._hide(self.count(now_ms))
-        half, found = self._book.halves[side], []
+        half = self._book.halves[side]
+        found = []
         ranks = _descending_without(half.ranks, self._empty_ranks[side])
         for _, rank in zip(range(levels), ranks, strict=False):
             level = half.levels[rank]
@@ -132,8 +139,10 @@ class ExpiredOrders:
 
     def open_keys(self, author: PeerId, now_ms: int) -> list[Key]:
         """Return the keys of the author's orders that are open at `now_ms`, best prices first."""
-        count, known = self.count(now_ms), self._open.get(author)
-        orders = known[1] if known and known[0] <= count else self._book.orders_of(author)
+        count = self.count(now_ms)
+        cached_count, orders = self._open.get(author, (0, None))
+        if orders is None or cached_count > count:  # the clock may have stepped back
+            orders = self._book.orders_of(author)
         orders = [order for order in orders if not 0 < order.expires_ms <= now_ms]
         self._open[author] = count, orders
         return [order.key for order in orders]

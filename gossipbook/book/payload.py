@@ -43,6 +43,9 @@ SELL = 1
 MAX_PAYLOAD_BYTES = 65_536
 MAX_COMMANDS = 256
 
+_LIMIT_ORDER, _MARKET_ORDER, _CANCEL, _REPLACE = range(4)
+"""The kinds of commands on the wire."""
+
 _MS = timedelta(milliseconds=1)
 _LATEST_MS = ms_at(datetime.max.replace(tzinfo=UTC))
 
@@ -198,7 +201,8 @@ def decode_calls(data: bytes, market_count: int) -> tuple[tuple[Instruction, ...
         raise EncodingError(f"malformed payload: expected 1 to {MAX_COMMANDS} valid commands")
     # Decode as an indefinite-length array, and compare the declared length afterwards.
     items: list[Any] = cbor2.loads(b"\x9f" + data[form.end(1) :] + b"\xff")
-    count = int.from_bytes(form[1][1:], "big") or data[0] - 0x80
+    array_head = form[1]  # a count below 24 is part of its first byte
+    count = int.from_bytes(array_head[1:], "big") or array_head[0] - 0x80
     if count != len(items):
         raise EncodingError(f"payload declares {count} items, but has {len(items)}")
     client_ids: list[int] = []
@@ -305,13 +309,13 @@ def user_command(instruction: Instruction, market: Market, author: PeerId) -> Co
     order_id = CommandId(market.symbol, author, instruction.target_seq, instruction.target_index)
     if isinstance(instruction, Cancellation):
         return CancelOrder(order_id)
-    price, quantity_lots, reduce_by, expires_ms = instruction[3:]
+    price, quantity_lots, reduce_by = instruction.price, instruction.quantity, instruction.reduce_by
     return ReplaceOrder(
         order_id,
         price=market.ticks_to_price(price) if price else None,
         quantity=market.lots_to_quantity(quantity_lots) if quantity_lots else None,
         reduce_by=market.lots_to_quantity(reduce_by) if reduce_by else None,
-        expires=expiry(expires_ms),
+        expires=expiry(instruction.expires_ms),
     )
 
 
@@ -337,13 +341,17 @@ def _target_market(order_id: CommandId, genesis: Genesis, author: PeerId) -> int
 
 
 def _to_array(instruction: Instruction) -> list[Encodable]:
-    if isinstance(instruction, Placement):
-        if instruction.price == 0:
-            return [1, instruction.market, instruction.side, instruction.quantity]
-        return [0, *instruction] if instruction.expires_ms else [0, *instruction[:5]]
     if isinstance(instruction, Cancellation):
-        return [2, *instruction]
-    return [3, *instruction] if instruction.expires_ms else [3, *instruction[:6]]
+        return [_CANCEL, *instruction]
+    if isinstance(instruction, Replacement):
+        array: list[Encodable] = [_REPLACE, *instruction]
+    elif instruction.price == 0:
+        return [_MARKET_ORDER, instruction.market, instruction.side, instruction.quantity]
+    else:
+        array = [_LIMIT_ORDER, *instruction]
+    if not instruction.expires_ms:
+        array.pop()  # the expiry is optional
+    return array
 
 
 def _market_order(market: int, side: int, quantity: int) -> Placement:

@@ -102,11 +102,15 @@ class _Comparison:
             return "author-ended"
         step = self._new.steps[trade.command_id]
         for order_id in own:
-            if order_id in self._new.expiries and self._new.expiries[order_id][0] <= step:
-                return self._reason_of(self._new.expiries[order_id][1])
+            if order_id in self._new.expiries:
+                expiry_step, expiry = self._new.expiries[order_id]
+                if expiry_step <= step:
+                    return self._reason_of(expiry)
         for command in own:
-            if command in self._hits and self._hits[command][0] <= step:
-                return self._hits[command][1]
+            if command in self._hits:
+                hit_step, reason = self._hits[command]
+                if hit_step <= step:
+                    return reason
         old_step = self._old.steps[trade.command_id]
         causes = {reason for reason, first in self._first_steps.items() if first <= step}
         if self._gone_from < old_step:

@@ -5,7 +5,7 @@
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate
-from operator import itemgetter
+from operator import itemgetter, xor
 from typing import Any, NamedTuple
 
 from gossipbook.book.level import Key
@@ -75,8 +75,9 @@ def trade_columns(
         taker_expiries = expiries  # an order that trades when it is placed has not been replaced
     else:
         taker_keys, sides, limits = zip(*map(history.taker, positions), strict=True)
-        seq_xors = [key[1] ^ seq for key, seq in zip(taker_keys, command_seqs, strict=True)]
-        index_xors = [key[2] ^ at for key, at in zip(taker_keys, command_indexes, strict=True)]
+        _, taker_seqs, taker_indexes = zip(*taker_keys, strict=True)
+        seq_xors = [*map(xor, taker_seqs, command_seqs)]
+        index_xors = [*map(xor, taker_indexes, command_indexes)]
         if expires_ms is not None:
             taker_expiries = [*map(expires_ms, taker_keys, positions)]
     if expires_ms is not None:

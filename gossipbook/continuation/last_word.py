@@ -68,7 +68,7 @@ class LastWord(NamedTuple):
         return verify(self.witness, self._message(network_id), self.signature)
 
     def _message(self, network_id: bytes) -> bytes:
-        return _TAG + network_id + _WORD.pack(*self[:5], b"")
+        return _TAG + network_id + _WORD.pack(*self._replace(signature=b""))
 
     def __str__(self) -> str:
         """Return one base64 line of 232 characters, suitable for email."""

@@ -83,7 +83,8 @@ def continue_store(
     if another store must be used.
     """
     replica = replica_of(genesis, stored, owner)
-    damage, length = [*stored.damage], replica.head(owner).length
+    damage = list(stored.damage)
+    length = replica.head(owner).length
     if length < stored.own_length and not replica.is_closed(owner):  # truncated on last open
         damage.append(f"only {length} of {stored.own_length} own entries are left")
     if damage:
@@ -224,12 +225,14 @@ def listed_network(replica: Replica, peers: Mapping[PeerId, bytes]) -> NextNetwo
 
     ``peers`` are the peer addresses to carry over.
     """
-    terms, sealed = current_terms(replica), replica.sealed
+    current, sealed = current_terms(replica), replica.sealed
     end = End(sealed.number, sealed.id)
     try:
-        made = continued(replica, end, with_markets(terms, sealed.listed), commits_to_totals=False)
+        terms = with_markets(current, sealed.listed)
+        genesis, checkpoint = continued(replica, end, terms, commits_to_totals=False)
     except UsageError:  # a resting order overflows in the finer units
-        old = [market.symbol for market in terms.markets]
+        old = [market.symbol for market in current.markets]
         new = [market for market in sealed.listed if market.symbol not in old]
-        made = continued(replica, end, with_markets(terms, new), commits_to_totals=False)
-    return NextNetwork(made[0], _first_write(replica, made[1], peers))
+        terms = with_markets(current, new)
+        genesis, checkpoint = continued(replica, end, terms, commits_to_totals=False)
+    return NextNetwork(genesis, _first_write(replica, checkpoint, peers))

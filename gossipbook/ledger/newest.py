@@ -131,5 +131,6 @@ class Search:
         self._found.append((number, trade))
         self._first = number
         if self._unseen_volume is not None:
-            sides = (trade.taker.author in self._keys) + (trade.maker.author in self._keys)
-            self._unseen_volume -= sides * Fraction(trade.quantity)
+            for order_id in (trade.taker, trade.maker):
+                if order_id.author in self._keys:
+                    self._unseen_volume -= Fraction(trade.quantity)

@@ -37,7 +37,8 @@ def encode_rows(market: Market, first: int, trades: TradeColumns) -> bytes:
     keys = dict.fromkeys([*trades.takers, *trades.makers])
     place_of = {key: place for place, key in enumerate(keys)}.__getitem__
     authors = [[*map(place_of, column)] for column in (trades.takers, trades.makers)]
-    columns = map(_pack_column, [*authors, *trades[2:]])
+    _takers, _makers, *numbers = trades
+    columns = map(_pack_column, [*authors, *numbers])
     return encode([market.fields(), first, len(trades.takers), b"".join(keys), *columns])
 
 

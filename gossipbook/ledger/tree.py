@@ -91,7 +91,8 @@ def append(
     ``sealed_ms`` is the time of the checkpoint. No new block is dated earlier, so that retention
     does not drop a backdated trade early.
     """
-    trees, blocks = list(roots), []
+    trees = list(roots)
+    blocks = []
     for span, rows in segments:
         children: list[Reference] = []
         while trees and trees[-1].rank == len(children):
@@ -115,8 +116,10 @@ def anchors_within(anchors: Sequence[Reference], missing: Reference) -> list[Ref
     A missing block makes all its descendants unreachable, even those on the peer's own disk.
     Anchors give another path to those descendants.
     """
-    first, end = missing.span[:2]
-    most = end - first - (missing in anchors)  # only smaller anchors replace a missing one
+    first, end = missing.span.first, missing.span.end
+    most = end - first
+    if missing in anchors:
+        most -= 1  # only smaller anchors replace a missing one
     found: list[Reference] = []
     for anchor in sorted(anchors, key=lambda anchor: (anchor.span.first, -anchor.span.end)):
         span = anchor.span

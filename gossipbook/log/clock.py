@@ -116,15 +116,19 @@ class NetworkClock:
         ahead_us = now.wall_us - now.monotonic_us
         jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
         if -MAX_STEP_US <= jump_us <= MAX_STEP_US:
-            self._ahead_us, self.jump_us, self.is_jump_unconfirmed = ahead_us, 0, False
+            self._ahead_us = ahead_us
+            self.jump_us = 0
+            self.is_jump_unconfirmed = False
             return jump_us if abs(jump_us) >= MIN_STEP_US else 0
-        change_us, self.jump_us = jump_us - self.jump_us, jump_us
+        change_us = jump_us - self.jump_us
+        self.jump_us = jump_us
         return change_us if abs(change_us) > MAX_STEP_US else 0
 
     def accept_jump(self, now: Instant) -> None:
         """Accept the jump: this reading of the wall clock becomes the new reference."""
         self._ahead_us = now.wall_us - now.monotonic_us
-        self.jump_us, self.is_jump_unconfirmed = 0, False
+        self.jump_us = 0
+        self.is_jump_unconfirmed = False
 
     def update(self, link_offsets_us: Iterable[int]) -> None:
         offsets_us = tuple(link_offsets_us)
