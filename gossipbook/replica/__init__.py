@@ -5,7 +5,7 @@ Entries arrive in any order; books, trades and net changes are derived from them
 Modules, in reading order::
 
     merge and replay      replica.py, delivery.py, waiting_tail.py, market.py
-    detecting corruption  divergence/, engine_guard.py, recomputation.py
+    detecting corruption  divergence/, second_digests.py, engine_guard.py, recomputation.py
     reading               queries.py, retained.py, own_orders.py, final_position.py, closes.py
     seals                 sealed.py, seal_builder.py
     members and markets   membership.py, names/, revisions/, approvals/
