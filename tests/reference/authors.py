@@ -5,7 +5,8 @@ The naive functions are stateless and see all entries at once, so arrival order 
 
 from collections.abc import Iterable, Sequence
 
-from gossipbook.book.payload import Instruction, Placement, encode_payload
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, SELL, Instruction, Placement, encode_payload
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Dependency, Entry, EntryId, sign_entry
@@ -20,11 +21,11 @@ def at(milliseconds: int, counter: int = 0) -> int:
 
 
 def buy(price: int, lots: int = 1, market: int = 0) -> Placement:
-    return Placement(market, 0, price, lots, 0)
+    return Placement(market, BUY, price=price, quantity=lots, order_type=GTC)
 
 
 def sell(price: int, lots: int = 1, market: int = 0) -> Placement:
-    return Placement(market, 1, price, lots, 0)
+    return Placement(market, SELL, price=price, quantity=lots, order_type=GTC)
 
 
 class TestAuthor:

@@ -28,6 +28,7 @@ from gossipbook.book.events import (
     Replaced,
     Trade,
 )
+from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import EPOCH, Market
 from gossipbook.randomness import SeededRandom
@@ -602,10 +603,18 @@ def _random_placement(
     side, lots = random.below(2), random.between(1, largest)
     price = random.between(*prices)
     if resting and not random.chance(4_000):
-        return Placement(0, side, price if side == 0 else price + prices[1], lots, 0)
+        return Placement(
+            0, side, price=price if side == 0 else price + prices[1], quantity=lots, order_type=GTC
+        )
     if random.chance(6_000):
-        return Placement(0, side, 0, 2 * lots, 1)
-    return Placement(0, side, price, lots, random.choice((0, 0, 0, 0, 1, 2, 3)))
+        return Placement(0, side, price=0, quantity=2 * lots, order_type=IOC)
+    return Placement(
+        0,
+        side,
+        price=price,
+        quantity=lots,
+        order_type=random.choice((GTC, GTC, GTC, GTC, IOC, FOK, POST_ONLY)),
+    )
 
 
 def _random_replacement(

@@ -24,7 +24,7 @@ from gossipbook.replica import replica, seal_builder
 from gossipbook.replica.replica import MAX_HELD_BYTES
 
 CHEAT = 4
-BID = Placement(0, BUY, 1, 1, IOC)
+BID = Placement(0, BUY, price=1, quantity=1, order_type=IOC)
 JUNK = b"x" * 64_000
 
 

@@ -5,6 +5,7 @@ from datetime import timedelta
 from reference.authors import TestAuthor
 
 import gossipbook as gb
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.genesis import time_at
 from gossipbook.replica.replica import Replica
@@ -102,7 +103,9 @@ def test_fork_of_the_seller_is_the_reason() -> None:
     genesis = gb.Genesis("reasons", [gb.Market("TEA")], start=START_MS)
     seller, twin, buyer = (TestAuthor(number, genesis) for number in (1, 1, 2))
     entries = [
-        author.write(Placement(0, side, price, 1, 0), hlc=START_MS + at_ms << 16)
+        author.write(
+            Placement(0, side, price=price, quantity=1, order_type=GTC), hlc=START_MS + at_ms << 16
+        )
         for author, side, price, at_ms in [
             (seller, SELL, 8, 1),
             (buyer, BUY, 8, 2),

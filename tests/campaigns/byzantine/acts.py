@@ -395,4 +395,4 @@ def _hlc_in(cluster, delay_s):
 
 
 def _order(*, price):
-    return encode_payload([Placement(0, BUY, price, 1, IOC)])
+    return encode_payload([Placement(0, BUY, price=price, quantity=1, order_type=IOC)])

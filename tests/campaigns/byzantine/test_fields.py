@@ -12,6 +12,7 @@ from campaigns.byzantine.rewriter import Rewriter, decode_frame
 from campaigns.byzantine.sweep import field_shards
 
 from gossipbook import Keypair
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, decode_payload, encode_payload
 from gossipbook.gossip.forks import GetIds
 from gossipbook.log.seal import ACCEPT, NO_SEAL, Seal, Vote
@@ -66,9 +67,11 @@ def test_list_is_filled_to_its_limit_and_one_beyond(rewriter):
 
 
 def test_command_is_changed_inside_its_payload(rewriter):
-    body = Entry(1, 0, (), encode_payload([Placement(0, BUY, 7, 1, 0)]))
+    body = Entry(1, 0, (), encode_payload([Placement(0, BUY, price=7, quantity=1, order_type=GTC)]))
     changed = rewriter.rewrite_entry(body, Rule("Commands.placements.*.price", "max"))
-    assert decode_payload(changed.payload, 1) == (Placement(0, BUY, 2**63 - 1, 1, 0),)
+    assert decode_payload(changed.payload, 1) == (
+        Placement(0, BUY, price=2**63 - 1, quantity=1, order_type=GTC),
+    )
 
 
 def test_frame_is_named_without_decoding():

@@ -44,8 +44,10 @@ FUNDED = Market(
 
 def _traded() -> bytes:
     engine = MatchingEngine(FUNDED)
-    engine.apply((OWNER, 0, 0), Placement(0, SELL, 100, 5, GTC), 1_000)
-    engine.apply((WITNESSES[1].author, 0, 0), Placement(0, BUY, 100, 2, GTC), 1_000)
+    engine.apply((OWNER, 0, 0), Placement(0, SELL, price=100, quantity=5, order_type=GTC), 1_000)
+    engine.apply(
+        (WITNESSES[1].author, 0, 0), Placement(0, BUY, price=100, quantity=2, order_type=GTC), 1_000
+    )
     return engine.snapshot()
 
 

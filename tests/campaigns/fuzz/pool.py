@@ -16,7 +16,8 @@ from functools import cache
 
 from reference.authors import TestAuthor, at, buy, sell
 
-from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.book.order_types import FOK, IOC, POST_ONLY
+from gossipbook.book.payload import BUY, SELL, Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, signed_header
@@ -61,7 +62,7 @@ def _logs(genesis: Genesis, number: int) -> list[list[Entry]]:
         main.write(*instructions, hlc=hlc, payload=None if instructions else b"nothing")
     late = main.branch(3)
     late.write(sell(99, 4), hlc=at(0))
-    late.write(buy(100, 2), Cancellation(0, 3, 0), hlc=at(0, counter=1))
+    late.write(buy(100, 2), Cancellation(0, target_seq=3, target_index=0), hlc=at(0, counter=1))
     ahead = main.branch(1)
     ahead.write(buy(105, 50), hlc=LATEST)
     ahead.write(sell(95, 50), hlc=LATEST)
@@ -75,12 +76,27 @@ def _main_log(number: int) -> list[tuple[list[Instruction], int]]:
     return [
         ([buy(100 + number, 5)], NOW_MS - 4_000),
         ([sell(100, 3, market=1), buy(101, 2, market=1)], NOW_MS - 3_000),
-        ([Replacement(0, 0, 0, 99, 0, 0)], NOW_MS - 2_500 + number),
+        (
+            [Replacement(0, target_seq=0, target_index=0, price=99, quantity=0, reduce_by=0)],
+            NOW_MS - 2_500 + number,
+        ),
         ([sell(100, 9)], NOW_MS + 10_000),
-        ([Cancellation(0, 0, 0), Cancellation(1, 9, 9)], soon),
-        ([Placement(0, 0, 0, 7, 1), Placement(0, 1, 100, 3, 3)], soon),
+        (
+            [
+                Cancellation(0, target_seq=0, target_index=0),
+                Cancellation(1, target_seq=9, target_index=9),
+            ],
+            soon,
+        ),
+        (
+            [
+                Placement(0, BUY, price=0, quantity=7, order_type=IOC),
+                Placement(0, SELL, price=100, quantity=3, order_type=POST_ONLY),
+            ],
+            soon,
+        ),
         ([], soon),
-        ([Placement(1, 1, 98, 6, 2)] * 3, soon),
+        ([Placement(1, SELL, price=98, quantity=6, order_type=FOK)] * 3, soon),
     ]
 
 

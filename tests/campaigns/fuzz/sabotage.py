@@ -21,7 +21,8 @@ from reference.authors import GENESIS
 
 from gossipbook import encoding, genesis
 from gossipbook.book import payload
-from gossipbook.book.payload import Placement, encode_payload
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, Placement, encode_payload
 from gossipbook.errors import EncodingError, ProtocolViolation
 from gossipbook.framework.apply_scheduler import ApplyScheduler
 from gossipbook.framework.interface import Verified
@@ -334,7 +335,7 @@ DECODERS: dict[str, tuple[str, bytes, Mutation, str]] = {
     ),
     "orders in unknown markets": (
         "payload",
-        encode_payload([Placement(2, 0, 1, 1, 0)]),
+        encode_payload([Placement(2, BUY, price=1, quantity=1, order_type=GTC)]),
         replaced(targets, "decode_calls", lambda data, _: payload.decode_calls(data, 1 << 62)),
         "an order in an unknown market",
     ),

@@ -25,7 +25,8 @@ from reference.authors import GENESIS, START_MS
 from support.message_examples import EXAMPLES
 
 from gossipbook.book.events import Carried
-from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.book.order_types import GTC, IOC
+from gossipbook.book.payload import BUY, SELL, Cancellation, Instruction, Placement, Replacement
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Learn
 from gossipbook.genesis import Genesis
@@ -187,7 +188,12 @@ class Script:
         """Trade until the oldest trades are pruned from the logs and remain only in the ledger."""
         self.harness.connect(self.side, self.harness.other(self.side))
         for _ in range(3):
-            self.side.submit((Placement(0, 0, 100, 1, 0), Placement(0, 1, 100, 1, 0)))
+            self.side.submit(
+                (
+                    Placement(0, BUY, price=100, quantity=1, order_type=GTC),
+                    Placement(0, SELL, price=100, quantity=1, order_type=GTC),
+                )
+            )
             self._converge()
         for _ in range(MAX_ROUNDS):
             if self.side.replica.checkpoints[0].number > 0:
@@ -373,13 +379,23 @@ class Script:
         market, kind = draws.below(2), draws.below(8)
         if kind < 5:
             price = 96 + draws.below(8)
-            return Placement(market, kind % 2, price, 1 + draws.below(9), draws.below(4))
+            return Placement(
+                market,
+                kind % 2,
+                price=price,
+                quantity=1 + draws.below(9),
+                order_type=draws.below(4),
+            )
         target = (market, draws.below(4), draws.below(3))
         if kind == 5:
             return Cancellation(*target)
         if kind == 6:
-            return Replacement(*target, 96 + draws.below(8), 1 + draws.below(9), 0)
-        return Placement(market, draws.below(2), 0, 1 + draws.below(9), 1)
+            return Replacement(
+                *target, price=96 + draws.below(8), quantity=1 + draws.below(9), reduce_by=0
+            )
+        return Placement(
+            market, draws.below(2), price=0, quantity=1 + draws.below(9), order_type=IOC
+        )
 
     def complete_write(self) -> None:
         if self.side.ledger_calls and self.draws.below(2):

@@ -36,7 +36,8 @@ from support.scenario import trade
 
 import gossipbook as gb
 from gossipbook.book.holdings import inherited, pack_holdings
-from gossipbook.book.payload import Cancellation, Placement, Replacement, encode_payload
+from gossipbook.book.order_types import IOC, POST_ONLY
+from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement, encode_payload
 from gossipbook.book.snapshot import decode_market
 from gossipbook.book.trade_columns import TradeColumns
 from gossipbook.continuation.last_word import LastWord
@@ -57,11 +58,13 @@ from gossipbook.transport.framing import framed
 from gossipbook.transport.handshake import Hello, encode_proof, encode_refusal
 
 ORDERS = (
-    Placement(0, 0, 100, 3, 3, 1 << 40),
-    Placement(1, 1, 0, 3, 1),
-    Cancellation(0, 1_000, 255),
-    Replacement(1, 0, 1, 99, 0, 2),
-    Replacement(1, 0, 1, 0, 0, 0, 1 << 41),
+    Placement(0, BUY, price=100, quantity=3, order_type=POST_ONLY, expires_ms=1 << 40),
+    Placement(1, SELL, price=0, quantity=3, order_type=IOC),
+    Cancellation(0, target_seq=1_000, target_index=255),
+    Replacement(1, target_seq=0, target_index=1, price=99, quantity=0, reduce_by=2),
+    Replacement(
+        1, target_seq=0, target_index=1, price=0, quantity=0, reduce_by=0, expires_ms=1 << 41
+    ),
 )
 """One command of each form that does not occur in the presigned logs."""
 

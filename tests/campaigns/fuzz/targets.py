@@ -27,7 +27,8 @@ from support.approvals import decoded_meaning
 
 from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.payload import Placement, decode_calls, encode_payload
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, Placement, decode_calls, encode_payload
 from gossipbook.continuation.last_word import LastWord
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import (
@@ -213,7 +214,9 @@ def listing(data: bytes) -> None:
     except UsageError:
         begin = b""  # not a valid revision, so try it as a new symbol
     engine = MatchingEngine(market, begin=begin)
-    engine.apply((ledger_targets.OWNER, 1, 0), Placement(0, 0, 1, 1, 0), 9_000)
+    engine.apply(
+        (ledger_targets.OWNER, 1, 0), Placement(0, BUY, price=1, quantity=1, order_type=GTC), 9_000
+    )
     assert engine.events(engine.position - 1) and engine.snapshot()
     assert min(engine.available(ledger_targets.OWNER) or [0]) >= 0, "a listing overdraws a member"
 

@@ -70,7 +70,9 @@ def test_new_market_ignores_an_unsealed_order_from_a_removed_author() -> None:
     cluster.approve(0, gb.Remove(author.peer_id))
     cluster.run_for(0.01)
     guesser = Adversary(cluster, 1)
-    entry = guesser._write(guesser._now_hlc(), [Placement(1, BUY, 5, 1, GTC)])
+    entry = guesser._write(
+        guesser._now_hlc(), [Placement(1, BUY, price=5, quantity=1, order_type=GTC)]
+    )
     witness.replica.add([entry], local_ms=witness.running.local_ms)
     cluster.run_for(2)
     assert witness.replica.is_closed(author.peer_id)

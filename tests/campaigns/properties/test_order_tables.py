@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from reference.matching import NaiveMarket
 
 import gossipbook as gb
+from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.cli.replay.order_table import read_orders
 from gossipbook.cli.replay.runner import run_case
@@ -67,17 +68,19 @@ def draw_row(
         target = random.choice(placed[-5:])
         row |= {"Order ID": f"o{target}", "Action": kind}
         if kind == "cancel":
-            return row, Cancellation(0, target, 0)
+            return row, Cancellation(0, target_seq=target, target_index=0)
         given = random.choice([["Price"], ["Qty"], ["Price", "Qty"]])
         changes = ticks * ("Price" in given), lots * ("Qty" in given)
-        return row | {head: numbers[head] for head in given}, Replacement(0, target, 0, *changes, 0)
+        return row | {head: numbers[head] for head in given}, Replacement(
+            0, target, 0, *changes, reduce_by=0
+        )
     placed.append(seq)
     row |= {"Order ID": f"o{seq}", "Action": "new", "Side": ["Buy", "Sell"][side], "Type": kind}
     if kind == "market":
-        return row | numbers, Placement(0, side, 0, lots, 1)
+        return row | numbers, Placement(0, side, price=0, quantity=lots, order_type=IOC)
     order_type = random.choice([0, 0, 0, 1, 2, 3])
     row["TIF"] = TIMES_IN_FORCE[order_type]
-    return row | numbers, Placement(0, side, ticks, lots, order_type)
+    return row | numbers, Placement(0, side, price=ticks, quantity=lots, order_type=order_type)
 
 
 def write_table(random: Random, rows: list[dict[str, Any]], separator: str) -> str:

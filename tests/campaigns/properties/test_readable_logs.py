@@ -48,7 +48,7 @@ TIMES = st.sampled_from([40_000 << 16, at(0), at(500)])
 """Entry timestamps. A device without a clock battery boots in 1970, and is set later."""
 
 RESTING = [
-    Placement(market, side, price, 3, GTC)
+    Placement(market, side, price=price, quantity=3, order_type=GTC)
     for market in range(len(MARKETS))
     for side, price in ((BUY, 1), (SELL, 2))
 ]

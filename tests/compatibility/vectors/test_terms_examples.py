@@ -44,9 +44,9 @@ def test_holdings_match_vector_after_trade_and_key_replacement() -> None:
     ]
     assert BLOCKS["holdings"] == b"".join(sorted(rows))
     engine = MatchingEngine(MARKET)
-    engine.apply((ALICE, 0, 0), Placement(0, SELL, 100, 2, GTC), OPENS_MS)
+    engine.apply((ALICE, 0, 0), Placement(0, SELL, price=100, quantity=2, order_type=GTC), OPENS_MS)
     assert len(cbor2.loads(engine.snapshot())) == 4
-    engine.apply((BOB, 0, 0), Placement(0, BUY, 100, 2, GTC), OPENS_MS)
+    engine.apply((BOB, 0, 0), Placement(0, BUY, price=100, quantity=2, order_type=GTC), OPENS_MS)
     replaced = [Replace(ALICE, NEW_KEY)]
     part = revised(engine.snapshot(), MARKET, MARKET, sealed_ms=OPENS_MS, replaced=replaced)
     assert cbor2.loads(part)[1:] == [1, b"", b"", BLOCKS["holdings"]]
@@ -57,5 +57,7 @@ def test_holdings_match_vector_after_trade_and_key_replacement() -> None:
 def test_rejections_for_hours_and_funds_have_the_documented_codes() -> None:
     engine = MatchingEngine(MARKET)
     for seq, time_ms in enumerate((OPENS_MS - 1, OPENS_MS)):
-        engine.apply((ALICE, seq, 0), Placement(0, SELL, 100, 6, GTC), time_ms)
+        engine.apply(
+            (ALICE, seq, 0), Placement(0, SELL, price=100, quantity=6, order_type=GTC), time_ms
+        )
     assert engine.outcome_codes() == bytes([24, 25])

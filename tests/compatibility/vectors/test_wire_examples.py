@@ -20,8 +20,11 @@ from gossipbook.book.digest import (
     outcomes_digest,
     queue_digest,
 )
+from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.book.payload import (
+    BUY,
+    SELL,
     Cancellation,
     Placement,
     Replacement,
@@ -76,14 +79,14 @@ def test_genesis_and_network_id_match_vectors() -> None:
 
 def test_payloads_round_trip() -> None:
     commands = (
-        Placement(0, 0, 6_400_001, 5_000, 0),
-        Placement(1, 1, 0, 300, 1),
-        Cancellation(0, 3, 1),
-        Replacement(0, 4, 0, 0, 0, 20),
+        Placement(0, BUY, price=6_400_001, quantity=5_000, order_type=GTC),
+        Placement(1, SELL, price=0, quantity=300, order_type=IOC),
+        Cancellation(0, target_seq=3, target_index=1),
+        Replacement(0, target_seq=4, target_index=0, price=0, quantity=0, reduce_by=20),
     )
     assert decode_payload(BLOCKS["payload"], 2) == commands
     assert encode_payload(commands) == BLOCKS["payload"]
-    ends = Placement(0, 0, 100, 5, 0, START_MS + 60_000)
+    ends = Placement(0, BUY, price=100, quantity=5, order_type=GTC, expires_ms=START_MS + 60_000)
     assert decode_calls(BLOCKS["payload-of-a-call"], 2) == ((ends,), (7,))
     assert encode_payload([ends], [7]) == BLOCKS["payload-of-a-call"]
 
@@ -93,7 +96,7 @@ def test_entry_header_id_and_signature_match_vectors() -> None:
     assert header.encode() == BLOCKS["header"]
     assert (header.author, header.seq, header.kind) == (ALICE, 1, 0)
     assert header.hlc == (1_767_225_600_000 + 1_000) * 65_536 + 1
-    payload = encode_payload([Placement(0, 1, 6_400_002, 300, 0)])
+    payload = encode_payload([Placement(0, SELL, price=6_400_002, quantity=300, order_type=GTC)])
     assert BLOCKS["entry-payload"] == payload and header.payload_size == len(payload)
     assert BLOCKS["names"] == BOB + (1).to_bytes(8)
     hashed = b"\x14gossipbook/1 payload" + BLOCKS["names"] + payload

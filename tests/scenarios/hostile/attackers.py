@@ -293,7 +293,13 @@ class Author:
     def write(self) -> Entry:
         """Sign the next entry, with orders that match earlier ones about half of the time."""
         orders = [
-            Placement(0, (BUY, SELL)[(self._seq + at) % 2], 1_000 + (at * 7) % 19, 1 + at % 9, GTC)
+            Placement(
+                0,
+                (BUY, SELL)[(self._seq + at) % 2],
+                price=1_000 + (at * 7) % 19,
+                quantity=1 + at % 9,
+                order_type=GTC,
+            )
             for at in range(self._commands)
         ]
         self._hlc = max(self._hlc + 1, hlc_at(int(time.time() * 1000)))

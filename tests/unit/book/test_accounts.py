@@ -89,8 +89,8 @@ def test_totals_and_fills_match_reference_after_rollbacks(seed: int, self_trade:
 
 def test_self_trade_counts_on_both_sides() -> None:
     engine = MatchingEngine(TEA)
-    engine.apply((A, 0, 0), Placement(0, BUY, 10, 3, GTC))
-    engine.apply((A, 1, 0), Placement(0, SELL, 0, 2, IOC))
+    engine.apply((A, 0, 0), Placement(0, BUY, price=10, quantity=3, order_type=GTC))
+    engine.apply((A, 1, 0), Placement(0, SELL, price=0, quantity=2, order_type=IOC))
     assert engine.totals_of(A, final=False) == (2, 2, 20, 20)
     assert engine.totals_of(A, final=True) == (0, 0, 0, 0)
     assert engine.final_totals() == {}
@@ -101,8 +101,8 @@ def test_self_trade_counts_on_both_sides() -> None:
 @pytest.mark.parametrize("is_queried_before", [True, False])
 def test_rollback_removes_trades_from_author_totals(is_queried_before: bool) -> None:
     engine = MatchingEngine(TEA)
-    engine.apply((A, 0, 0), Placement(0, BUY, 10, 3, GTC))
-    engine.apply((B, 0, 0), Placement(0, SELL, 0, 2, IOC))
+    engine.apply((A, 0, 0), Placement(0, BUY, price=10, quantity=3, order_type=GTC))
+    engine.apply((B, 0, 0), Placement(0, SELL, price=0, quantity=2, order_type=IOC))
     engine.final_position = 2
     if is_queried_before:
         assert engine.final_totals() == {A: (2, 0, 20, 0), B: (0, 2, 0, 20)}

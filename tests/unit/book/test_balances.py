@@ -42,13 +42,30 @@ class Desk:
         return outcome.reason if isinstance(outcome, Rejected) else None
 
     def buy(self, author: PeerId, lots: int, at: int, kind: int = GTC, expires_ms: int = 0):
-        return self.apply(author, Placement(0, BUY, at, lots, kind, expires_ms))
+        return self.apply(
+            author,
+            Placement(0, BUY, price=at, quantity=lots, order_type=kind, expires_ms=expires_ms),
+        )
 
     def sell(self, author: PeerId, lots: int, at: int, kind: int = GTC, expires_ms: int = 0):
-        return self.apply(author, Placement(0, SELL, at, lots, kind, expires_ms))
+        return self.apply(
+            author,
+            Placement(0, SELL, price=at, quantity=lots, order_type=kind, expires_ms=expires_ms),
+        )
 
     def change(self, author: PeerId, seq: int, *, at=0, lots=0, reduce_by=0, expires_ms=0):
-        return self.apply(author, Replacement(0, seq, 0, at, lots, reduce_by, expires_ms))
+        return self.apply(
+            author,
+            Replacement(
+                0,
+                target_seq=seq,
+                target_index=0,
+                price=at,
+                quantity=lots,
+                reduce_by=reduce_by,
+                expires_ms=expires_ms,
+            ),
+        )
 
     def left(self, *authors: PeerId) -> list[Funds | None]:
         return [self.engine.available(author, self.time_ms) for author in authors]
@@ -86,7 +103,7 @@ def test_closed_and_expired_orders_reserve_nothing() -> None:
     desk.buy(A, 1, at=20, kind=IOC)
     desk.buy(A, 1, at=90, expires_ms=3_000)
     assert desk.left(A) == [Funds(5, 0)]
-    desk.apply(A, Cancellation(0, 0, 0))
+    desk.apply(A, Cancellation(0, target_seq=0, target_index=0))
     assert desk.left(A) == [Funds(5, 10)]
     desk.time_ms = 3_000
     assert desk.left(A) == [Funds(5, 100)]
@@ -175,7 +192,7 @@ def test_cancel_is_accepted_outside_trading_hours() -> None:
     desk = Desk(WITH_HOURS)
     desk.buy(A, 1, at=10)
     desk.time_ms = 999
-    assert desk.apply(A, Cancellation(0, 0, 0)) is None
+    assert desk.apply(A, Cancellation(0, target_seq=0, target_index=0)) is None
 
 
 def test_rejection_reasons_have_a_fixed_precedence() -> None:

@@ -8,6 +8,7 @@ from support.trio_peers import keypair
 import gossipbook as gb
 from gossipbook.book import outcomes
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import Cancellation, Placement, Replacement
 from gossipbook.cli.common.market_toml import make_market
 
@@ -45,11 +46,21 @@ def test_cap_follows_the_book_through_rollbacks_and_checkpoints(policy):
         author, price = chance.choice(AUTHORS), chance.randint(1, 9)
         resting = engine.open_keys(author, seq)
         expires_ms = chance.choice([0, seq + chance.randint(1, 30)])
-        command = Placement(0, chance.randrange(2), price, chance.randint(1, 3), 0, expires_ms)
+        command = Placement(
+            0,
+            chance.randrange(2),
+            price=price,
+            quantity=chance.randint(1, 3),
+            order_type=GTC,
+            expires_ms=expires_ms,
+        )
         if resting and chance.random() < 0.2:
             _, *target = chance.choice(resting)
             command = chance.choice(
-                [Cancellation(0, *target), Replacement(0, *target, price, 2, 0)]
+                [
+                    Cancellation(0, *target),
+                    Replacement(0, *target, price=price, quantity=2, reduce_by=0),
+                ]
             )
         engine.apply((author, seq, 0), command, seq)
         is_rejected = engine.outcome_codes()[-1] == outcomes.TOO_MANY_ORDERS

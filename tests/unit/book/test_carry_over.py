@@ -94,15 +94,19 @@ def with_asks(count: int = 6, *, levels: int = 2) -> MatchingEngine:
     engine = MatchingEngine(MARKET)
     for seq in range(count):
         engine.apply(
-            (A, seq, 0), Placement(0, SELL, 100 + seq % levels, 5, GTC, 9_000), 1_000 + seq
+            (A, seq, 0),
+            Placement(
+                0, SELL, price=100 + seq % levels, quantity=5, order_type=GTC, expires_ms=9_000
+            ),
+            1_000 + seq,
         )
     return engine
 
 
 def test_live_book_and_its_dump_have_the_same_encoding() -> None:
     engine = with_asks()
-    engine.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
-    engine.apply((B, 1, 0), Placement(0, BUY, 90, 1, GTC), 3_000)
+    engine.apply((B, 0, 0), Placement(0, BUY, price=100, quantity=7, order_type=GTC), 2_000)
+    engine.apply((B, 1, 0), Placement(0, BUY, price=90, quantity=1, order_type=GTC), 3_000)
     engine._states[A, 2, 0].quantity += 1 << 70  # type: ignore[union-attr]
     times = (3_000,), (1_002, 1_004, 1_001, 1_003, 1_005)
     expected = MarketSnapshot(engine.totals, 7, engine._book.dump(), times, {}).encode()
@@ -120,11 +124,11 @@ def test_digest_after_a_handover_hashes_only_what_changed(
     """One order is cancelled before the handover, and one placed after it."""
     engine = with_asks(1_000, levels=levels)
     engine.digest()
-    engine.apply((A, 1_000, 0), Cancellation(0, 7, 0), 3_000)
+    engine.apply((A, 1_000, 0), Cancellation(0, target_seq=7, target_index=0), 3_000)
     snapshot, successor = engine.hand_over()
     rebuilt = MatchingEngine(MARKET, begin=snapshot)
     for each in (successor, rebuilt):
-        each.apply((B, 0, 0), Placement(0, SELL, 100, 1, GTC), 3_000)
+        each.apply((B, 0, 0), Placement(0, SELL, price=100, quantity=1, order_type=GTC), 3_000)
     expected, tags, hash_bytes = rebuilt.digest().root, [], digest.hash_bytes
 
     def counting(tag: bytes, *parts: bytes) -> bytes:
@@ -144,7 +148,7 @@ def test_encode_ahead_encodes_each_large_price_level_once() -> None:
 def test_encode_ahead_skips_level_removed_meanwhile() -> None:
     engine = with_asks(32)
     assert engine.encode_ahead(0) == 0
-    engine.apply((B, 0, 0), Placement(0, BUY, 100, 80, GTC), 2_000)
+    engine.apply((B, 0, 0), Placement(0, BUY, price=100, quantity=80, order_type=GTC), 2_000)
     assert engine.encode_ahead(100) == 16
 
 
@@ -152,12 +156,12 @@ def test_encode_ahead_skips_level_removed_meanwhile() -> None:
 @pytest.mark.parametrize("change", ["none", "command", "undo", "undo, then another level"])
 def test_command_or_rollback_invalidates_cached_level_encoding(change: str, slices: int) -> None:
     engine = with_asks(60, levels=3)
-    engine.apply((A, 60, 0), Cancellation(0, 0, 0), 2_000)
+    engine.apply((A, 60, 0), Cancellation(0, target_seq=0, target_index=0), 2_000)
     assert engine.encode_ahead(100) == 59
     if change.startswith("undo"):
         engine.rewind(60)
     if change in ("command", "undo, then another level"):
-        engine.apply((A, 61, 0), Cancellation(0, 1, 0), 2_000)
+        engine.apply((A, 61, 0), Cancellation(0, target_seq=1, target_index=0), 2_000)
     if slices == 2:
         engine.encode_ahead(100)
     expected = engine.snapshot()
@@ -216,7 +220,7 @@ def test_book_snapshot_keeps_its_merkle_root_after_its_engine_is_replaced(
     book = engine.book()
     if is_handed_over:
         _, successor = engine.hand_over()
-        successor.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
+        successor.apply((B, 0, 0), Placement(0, BUY, price=100, quantity=7, order_type=GTC), 2_000)
         successor.digest()
     else:
         engine.retire()
@@ -225,23 +229,35 @@ def test_book_snapshot_keeps_its_merkle_root_after_its_engine_is_replaced(
 
 def test_closed_orders_are_listed_newest_first_across_a_checkpoint() -> None:
     _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
-    engine.apply((A, 6, 0), Placement(0, BUY, 100, 15, GTC), 2_000)  # fills 0, 2 and 4
-    engine.apply((A, 7, 0), Cancellation(0, 1, 0), 2_000)
-    engine.apply((A, 8, 0), Placement(0, BUY, 90, 1, GTC), 2_000)  # rests
-    engine.apply((A, 9, 0), Placement(0, BUY, 90, 1, GTC, 1), 2_000)  # rejected: too late
+    engine.apply(
+        (A, 6, 0), Placement(0, BUY, price=100, quantity=15, order_type=GTC), 2_000
+    )  # fills 0, 2 and 4
+    engine.apply((A, 7, 0), Cancellation(0, target_seq=1, target_index=0), 2_000)
+    engine.apply((A, 8, 0), Placement(0, BUY, price=90, quantity=1, order_type=GTC), 2_000)  # rests
+    engine.apply(
+        (A, 9, 0), Placement(0, BUY, price=90, quantity=1, order_type=GTC, expires_ms=1), 2_000
+    )  # rejected: too late
     assert [seq for _, seq, _ in engine.closed_keys(A)] == [9, 6, 4, 2, 1, 0]
     assert list(engine.closed_keys(B)) == []
 
 
 def test_closings_list_each_closed_order_once_from_the_last_to_close() -> None:
     _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
-    engine.apply((A, 6, 0), Placement(0, BUY, 90, 1, GTC, 2_003), 2_000)
-    engine.apply((B, 0, 0), Placement(0, BUY, 100, 1, GTC), 2_000)  # fills part of 0
-    engine.apply((A, 7, 0), Placement(0, BUY, 90, 1, GTC, 1), 2_001)  # rejected: too late
-    engine.apply((A, 8, 0), Cancellation(0, 1, 0), 2_002)
-    engine.apply((A, 9, 0), Cancellation(0, 1, 0), 2_003)  # rejected, and 6 expires
     engine.apply(
-        (B, 1, 0), Placement(0, BUY, 100, 5, GTC), 1_000
+        (A, 6, 0), Placement(0, BUY, price=90, quantity=1, order_type=GTC, expires_ms=2_003), 2_000
+    )
+    engine.apply(
+        (B, 0, 0), Placement(0, BUY, price=100, quantity=1, order_type=GTC), 2_000
+    )  # fills part of 0
+    engine.apply(
+        (A, 7, 0), Placement(0, BUY, price=90, quantity=1, order_type=GTC, expires_ms=1), 2_001
+    )  # rejected: too late
+    engine.apply((A, 8, 0), Cancellation(0, target_seq=1, target_index=0), 2_002)
+    engine.apply(
+        (A, 9, 0), Cancellation(0, target_seq=1, target_index=0), 2_003
+    )  # rejected, and 6 expires
+    engine.apply(
+        (B, 1, 0), Placement(0, BUY, price=100, quantity=5, order_type=GTC), 1_000
     )  # backdated; fills 0, and part of 2
     closings = [(time_ms, seq) for time_ms, (_, seq, _) in engine.closings(A)]
     assert closings == [(2_003, 0), (2_003, 6), (2_002, 1), (2_001, 7)]

@@ -26,10 +26,12 @@ def eight(number):
 
 def test_market_root_matches_hand_computed_hash():
     engine = MatchingEngine(Market("BTC-USD", "0.01", "0.0001"))
-    engine.apply((A, 0, 0), Placement(0, BUY, 0x11, 5, GTC))
-    engine.apply((B, 7, 2), Placement(0, BUY, 0x12, 6, GTC))
-    engine.apply((A, 1, 0), Placement(0, BUY, 0x11, 9, GTC))
-    engine.apply((B, 8, 0), Placement(0, SELL, 0x12, 4, GTC))  # trades 4 at 0x12
+    engine.apply((A, 0, 0), Placement(0, BUY, price=0x11, quantity=5, order_type=GTC))
+    engine.apply((B, 7, 2), Placement(0, BUY, price=0x12, quantity=6, order_type=GTC))
+    engine.apply((A, 1, 0), Placement(0, BUY, price=0x11, quantity=9, order_type=GTC))
+    engine.apply(
+        (B, 8, 0), Placement(0, SELL, price=0x12, quantity=4, order_type=GTC)
+    )  # trades 4 at 0x12
 
     level_11 = tagged(
         b"gossipbook/1 level",
@@ -65,10 +67,10 @@ def test_totals_always_encode_in_88_bytes():
 
 def test_digest_is_unaffected_by_later_commands():
     engine = MatchingEngine(Market("X"))
-    engine.apply((A, 0, 0), Placement(0, BUY, 5, 5, GTC))
+    engine.apply((A, 0, 0), Placement(0, BUY, price=5, quantity=5, order_type=GTC))
     earlier = engine.digest()
     root, bids_root = earlier.root, earlier.bids.root()
-    engine.apply((A, 1, 0), Placement(0, BUY, 5, 5, GTC))
+    engine.apply((A, 1, 0), Placement(0, BUY, price=5, quantity=5, order_type=GTC))
     assert engine.digest().root != root
     assert (earlier.root, earlier.bids.root()) == (root, bids_root)
     engine.rewind(1)

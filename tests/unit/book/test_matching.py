@@ -237,10 +237,10 @@ def resting(engine):
 def test_orders_match_in_price_time_priority_at_maker_price():
     engine = run(
         [
-            ((A, 0, 0), Placement(0, SELL, 10, 5, GTC)),
-            ((B, 0, 0), Placement(0, SELL, 9, 2, GTC)),
-            ((B, 1, 0), Placement(0, SELL, 10, 5, GTC)),
-            ((C, 0, 0), Placement(0, BUY, 10, 9, GTC)),
+            ((A, 0, 0), Placement(0, SELL, price=10, quantity=5, order_type=GTC)),
+            ((B, 0, 0), Placement(0, SELL, price=9, quantity=2, order_type=GTC)),
+            ((B, 1, 0), Placement(0, SELL, price=10, quantity=5, order_type=GTC)),
+            ((C, 0, 0), Placement(0, BUY, price=10, quantity=9, order_type=GTC)),
         ]
     )
     trades = [(t.maker.author, t.maker.seq, t.price * 2, t.quantity * 10) for t in engine.trades()]
@@ -265,10 +265,10 @@ def test_orders_match_in_price_time_priority_at_maker_price():
 def test_fok_order_ignores_liquidity_blocked_by_self_trade_policy(self_trade, lots, fills):
     engine = run(
         [
-            ((B, 0, 0), Placement(0, SELL, 10, 3, GTC)),
-            ((A, 0, 0), Placement(0, SELL, 10, 3, GTC)),
-            ((B, 1, 0), Placement(0, SELL, 11, 3, GTC)),
-            ((A, 1, 0), Placement(0, BUY, 11, lots, FOK)),
+            ((B, 0, 0), Placement(0, SELL, price=10, quantity=3, order_type=GTC)),
+            ((A, 0, 0), Placement(0, SELL, price=10, quantity=3, order_type=GTC)),
+            ((B, 1, 0), Placement(0, SELL, price=11, quantity=3, order_type=GTC)),
+            ((A, 1, 0), Placement(0, BUY, price=11, quantity=lots, order_type=FOK)),
         ],
         self_trade,
     )
@@ -290,9 +290,9 @@ def test_fok_order_ignores_liquidity_blocked_by_self_trade_policy(self_trade, lo
 def test_self_trade_policy_decides_which_order_is_cancelled(self_trade, left, events):
     engine = run(
         [
-            ((B, 0, 0), Placement(0, SELL, 9, 2, GTC)),
-            ((A, 0, 0), Placement(0, SELL, 10, 2, GTC)),
-            ((A, 1, 0), Placement(0, BUY, 10, 4, GTC)),
+            ((B, 0, 0), Placement(0, SELL, price=9, quantity=2, order_type=GTC)),
+            ((A, 0, 0), Placement(0, SELL, price=10, quantity=2, order_type=GTC)),
+            ((A, 1, 0), Placement(0, BUY, price=10, quantity=4, order_type=GTC)),
         ],
         self_trade,
     )
@@ -303,11 +303,17 @@ def test_self_trade_policy_decides_which_order_is_cancelled(self_trade, left, ev
 def test_post_only_never_takes_liquidity_even_when_replaced():
     engine = run(
         [
-            ((A, 0, 0), Placement(0, SELL, 10, 2, GTC)),
-            ((B, 0, 0), Placement(0, BUY, 10, 2, POST_ONLY)),
-            ((B, 1, 0), Placement(0, BUY, 9, 2, POST_ONLY)),
-            ((B, 2, 0), Replacement(0, 1, 0, 10, 0, 0)),
-            ((B, 3, 0), Replacement(0, 1, 0, 8, 0, 0)),
+            ((A, 0, 0), Placement(0, SELL, price=10, quantity=2, order_type=GTC)),
+            ((B, 0, 0), Placement(0, BUY, price=10, quantity=2, order_type=POST_ONLY)),
+            ((B, 1, 0), Placement(0, BUY, price=9, quantity=2, order_type=POST_ONLY)),
+            (
+                (B, 2, 0),
+                Replacement(0, target_seq=1, target_index=0, price=10, quantity=0, reduce_by=0),
+            ),
+            (
+                (B, 3, 0),
+                Replacement(0, target_seq=1, target_index=0, price=8, quantity=0, reduce_by=0),
+            ),
         ]
     )
     assert engine.events(1)[0] == Rejected(order_id(B, 0), "post-only-would-trade")
@@ -316,7 +322,9 @@ def test_post_only_never_takes_liquidity_even_when_replaced():
 
 
 def test_replacement_with_new_price_or_larger_size_loses_priority():
-    queue = [((A, seq, 0), Placement(0, BUY, 10, 5, GTC)) for seq in range(3)]
+    queue = [
+        ((A, seq, 0), Placement(0, BUY, price=10, quantity=5, order_type=GTC)) for seq in range(3)
+    ]
 
     def after(*replacement):
         return resting(run([*queue, ((A, 3, 0), Replacement(0, 0, 0, *replacement))]))
@@ -383,11 +391,14 @@ def test_prices_and_quantities_near_63_bits_do_not_overflow():
     most = 2**63 - 1
     engine, model = MatchingEngine(market()), NaiveMarket(market())
     commands = [
-        ((A, 0, 0), Placement(0, SELL, most, most, GTC)),
-        ((A, 1, 0), Placement(0, SELL, most, most, GTC)),
-        ((B, 0, 0), Placement(0, BUY, most, most, GTC)),
-        ((B, 1, 0), Placement(0, BUY, most, most - 1, GTC)),
-        ((A, 2, 0), Replacement(0, 1, 0, 0, most, 0)),
+        ((A, 0, 0), Placement(0, SELL, price=most, quantity=most, order_type=GTC)),
+        ((A, 1, 0), Placement(0, SELL, price=most, quantity=most, order_type=GTC)),
+        ((B, 0, 0), Placement(0, BUY, price=most, quantity=most, order_type=GTC)),
+        ((B, 1, 0), Placement(0, BUY, price=most, quantity=most - 1, order_type=GTC)),
+        (
+            (A, 2, 0),
+            Replacement(0, target_seq=1, target_index=0, price=0, quantity=most, reduce_by=0),
+        ),
     ]
     for key, command in commands:
         engine.apply(key, command)
@@ -399,9 +410,12 @@ def test_prices_and_quantities_near_63_bits_do_not_overflow():
 def test_commands_are_listed_in_merge_order_with_outcomes():
     engine = run(
         [
-            ((A, 0, 0), Placement(0, SELL, 10, 2, GTC)),
-            ((A, 1, 0), Cancellation(0, 0, 0)),
-            ((A, 2, 0), Replacement(0, 0, 0, 9, 0, 0)),
+            ((A, 0, 0), Placement(0, SELL, price=10, quantity=2, order_type=GTC)),
+            ((A, 1, 0), Cancellation(0, target_seq=0, target_index=0)),
+            (
+                (A, 2, 0),
+                Replacement(0, target_seq=0, target_index=0, price=9, quantity=0, reduce_by=0),
+            ),
         ]
     )
     records = engine.commands()

@@ -86,9 +86,9 @@ def test_check_describes_each_invariant_violation():
 
 def engine_with_orders():
     engine = MatchingEngine(Market("X", "0.01", "0.1"))
-    engine.apply((A, 0, 0), Placement(0, BUY, 100, 5, GTC))
-    engine.apply((A, 1, 0), Placement(0, SELL, 200, 7, GTC))
-    engine.apply((A, 2, 0), Placement(0, BUY, 100, 6, GTC))
+    engine.apply((A, 0, 0), Placement(0, BUY, price=100, quantity=5, order_type=GTC))
+    engine.apply((A, 1, 0), Placement(0, SELL, price=200, quantity=7, order_type=GTC))
+    engine.apply((A, 2, 0), Placement(0, BUY, price=100, quantity=6, order_type=GTC))
     return engine
 
 
@@ -111,8 +111,8 @@ def test_book_snapshot_is_unaffected_by_later_commands():
     untouched, read = engine.book(), engine.book()
     assert read.bids
     assert read is untouched  # nothing happened in between
-    engine.apply((A, 3, 0), Cancellation(0, 0, 0))
-    engine.apply((A, 4, 0), Placement(0, BUY, 150, 1, GTC))
+    engine.apply((A, 3, 0), Cancellation(0, target_seq=0, target_index=0))
+    engine.apply((A, 4, 0), Placement(0, BUY, price=150, quantity=1, order_type=GTC))
     assert untouched.root == root
     assert len(untouched.orders) == 3
     assert engine.book().root == engine.digest().root != root

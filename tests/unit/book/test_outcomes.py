@@ -1,5 +1,6 @@
 """A market history's cumulative totals, as commands are appended and truncated."""
 
+from gossipbook.book.order_types import GTC
 from gossipbook.book.outcomes import (
     ACCEPTED,
     FOK_UNFILLABLE,
@@ -14,7 +15,7 @@ from gossipbook.book.outcomes import (
     History,
     pack_code,
 )
-from gossipbook.book.payload import Placement
+from gossipbook.book.payload import BUY, Placement
 
 KEY = (b"a" * 32, 0, 0)
 
@@ -22,7 +23,7 @@ KEY = (b"a" * 32, 0, 0)
 def add(history, outcome, records):
     history.starts.append(len(history.codes))
     history.command_keys.append(KEY)
-    history.instructions.append(Placement(0, 0, 1, 1, 0))
+    history.instructions.append(Placement(0, BUY, price=1, quantity=1, order_type=GTC))
     history.times.append(0)
     for code, lots in records:
         history.keys.append(KEY)

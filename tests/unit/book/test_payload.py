@@ -36,12 +36,20 @@ YEAR_10000_MS = 253_402_300_800_000
 
 def test_payload_bytes_are_frozen():
     commands = (
-        Placement(0, BUY, 6_400_001, 5_000, GTC),
-        Placement(1, SELL, 0, 7, IOC),
-        Cancellation(0, 300, 2),
-        Replacement(1, 23, 24, 0, 65_536, 0),
-        Placement(0, BUY, 1, 1, GTC, 1_767_225_600_000),
-        Replacement(0, 0, 0, 0, 0, 0, 1_767_225_600_001),
+        Placement(0, BUY, price=6_400_001, quantity=5_000, order_type=GTC),
+        Placement(1, SELL, price=0, quantity=7, order_type=IOC),
+        Cancellation(0, target_seq=300, target_index=2),
+        Replacement(1, target_seq=23, target_index=24, price=0, quantity=65_536, reduce_by=0),
+        Placement(0, BUY, price=1, quantity=1, order_type=GTC, expires_ms=1_767_225_600_000),
+        Replacement(
+            0,
+            target_seq=0,
+            target_index=0,
+            price=0,
+            quantity=0,
+            reduce_by=0,
+            expires_ms=1_767_225_600_001,
+        ),
     )
     by_hand = bytes.fromhex(
         "86"  # six commands
@@ -57,7 +65,7 @@ def test_payload_bytes_are_frozen():
 
 
 def test_client_id_is_encoded_before_its_commands():
-    cancel = Cancellation(0, 1, 1)
+    cancel = Cancellation(0, target_seq=1, target_index=1)
     data = encode_payload([cancel] * 5, [0, 7, 7, 9, 0])
     assert data == encode([[2, 0, 1, 1], 7, *[[2, 0, 1, 1]] * 2, 9, [2, 0, 1, 1], 0, [2, 0, 1, 1]])
     assert decode_calls(data, 2) == ((cancel,) * 5, (0, 7, 7, 9, 0))
@@ -76,9 +84,9 @@ def test_payload_round_trips(submitted):
 def test_relative_expiry_becomes_absolute_at_signing():
     order = LimitOrder("A/B", "buy", price=5, quantity=2, expires=timedelta(seconds=2))
     placement = to_integers(order, GENESIS, ME)
-    assert dated([placement, Cancellation(0, 1, 1)], 10_000) == (
-        Placement(1, BUY, 1, 1, GTC, 12_000),
-        Cancellation(0, 1, 1),
+    assert dated([placement, Cancellation(0, target_seq=1, target_index=1)], 10_000) == (
+        Placement(1, BUY, price=1, quantity=1, order_type=GTC, expires_ms=12_000),
+        Cancellation(0, target_seq=1, target_index=1),
     )
     assert dated([placement._replace(expires_ms=7)], 10_000)[0].expires_ms == 7
 
@@ -167,7 +175,15 @@ def test_payload_with_boundary_values_is_accepted():
 
 
 def test_payload_is_accepted_only_up_to_the_size_limit():
-    worst = Replacement(1023, LIMIT, 255, LIMIT, LIMIT, 0, LIMIT)
+    worst = Replacement(
+        1023,
+        target_seq=LIMIT,
+        target_index=255,
+        price=LIMIT,
+        quantity=LIMIT,
+        reduce_by=0,
+        expires_ms=LIMIT,
+    )
     assert len(encode_payload([worst] * 256, [LIMIT - n for n in range(256)])) < MAX_PAYLOAD_BYTES
     with pytest.raises(EncodingError, match="at most 65536"):
         decode_payload(bytes(MAX_PAYLOAD_BYTES + 1), 2)
@@ -175,16 +191,22 @@ def test_payload_is_accepted_only_up_to_the_size_limit():
 
 def test_commands_become_ticks_and_lots():
     order = LimitOrder("BTC-USD", "sell", price="64000.01", quantity="0.5", time_in_force="fok")
-    assert to_integers(order, GENESIS, ME) == Placement(0, SELL, 6_400_001, 5_000, FOK)
+    assert to_integers(order, GENESIS, ME) == Placement(
+        0, SELL, price=6_400_001, quantity=5_000, order_type=FOK
+    )
     order = LimitOrder("A/B", "buy", price=10, quantity=Decimal("4"), post_only=True)
-    assert to_integers(order, GENESIS, ME) == Placement(1, BUY, 2, 2, POST_ONLY)
+    assert to_integers(order, GENESIS, ME) == Placement(
+        1, BUY, price=2, quantity=2, order_type=POST_ONLY
+    )
     assert to_integers(MarketOrder("A/B", "buy", quantity=6), GENESIS, ME) == Placement(
-        1, BUY, 0, 3, IOC
+        1, BUY, price=0, quantity=3, order_type=IOC
     )
     mine = CommandId("A/B", ME, 9, 1)
-    assert to_integers(CancelOrder(mine), GENESIS, ME) == Cancellation(1, 9, 1)
+    assert to_integers(CancelOrder(mine), GENESIS, ME) == Cancellation(
+        1, target_seq=9, target_index=1
+    )
     assert to_integers(ReplaceOrder(mine, price=5, reduce_by=2), GENESIS, ME) == Replacement(
-        1, 9, 1, 1, 0, 1
+        1, target_seq=9, target_index=1, price=1, quantity=0, reduce_by=1
     )
 
 

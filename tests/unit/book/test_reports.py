@@ -32,14 +32,16 @@ def summary(engine, key):
 
 def test_order_status_reflects_each_change_and_rollback():
     engine = engine_after(
-        ((A, 0, 0), Placement(0, BUY, 10, 10, GTC)),
-        ((B, 0, 0), Placement(0, SELL, 10, 3, GTC)),
+        ((A, 0, 0), Placement(0, BUY, price=10, quantity=10, order_type=GTC)),
+        ((B, 0, 0), Placement(0, SELL, price=10, quantity=3, order_type=GTC)),
     )
     assert summary(engine, (A, 0, 0)) == ("open", Decimal(5), 10, 7, 3, None)
     assert summary(engine, (B, 0, 0)) == ("filled", Decimal(5), 3, 0, 3, None)
-    engine.apply((A, 1, 0), Replacement(0, 0, 0, 8, 20, 0))
+    engine.apply(
+        (A, 1, 0), Replacement(0, target_seq=0, target_index=0, price=8, quantity=20, reduce_by=0)
+    )
     assert summary(engine, (A, 0, 0)) == ("open", Decimal(4), 23, 20, 3, None)
-    engine.apply((A, 2, 0), Cancellation(0, 0, 0))
+    engine.apply((A, 2, 0), Cancellation(0, target_seq=0, target_index=0))
     assert summary(engine, (A, 0, 0)) == ("cancelled", Decimal(4), 23, 0, 3, "requested")
     engine.rewind(2)
     assert summary(engine, (A, 0, 0)) == ("open", Decimal(5), 10, 7, 3, None)
@@ -50,9 +52,9 @@ def test_order_status_reflects_each_change_and_rollback():
 
 def test_orders_that_never_rested_have_a_status():
     engine = engine_after(
-        ((A, 0, 0), Placement(0, BUY, 10, 2, GTC)),
-        ((B, 0, 0), Placement(0, SELL, 0, 5, IOC)),
-        ((B, 1, 0), Placement(0, SELL, 10, 5, FOK)),
+        ((A, 0, 0), Placement(0, BUY, price=10, quantity=2, order_type=GTC)),
+        ((B, 0, 0), Placement(0, SELL, price=0, quantity=5, order_type=IOC)),
+        ((B, 1, 0), Placement(0, SELL, price=10, quantity=5, order_type=FOK)),
     )
     assert summary(engine, (B, 0, 0)) == ("cancelled", None, 5, 0, 2, "market-remainder")
     assert summary(engine, (B, 1, 0)) == ("rejected", Decimal(5), 5, 0, 0, "fok-unfillable")
@@ -61,8 +63,8 @@ def test_orders_that_never_rested_have_a_status():
 
 def test_trade_list_is_returned_as_an_independent_copy():
     engine = engine_after(
-        ((A, 0, 0), Placement(0, BUY, 10, 2, GTC)),
-        ((B, 0, 0), Placement(0, SELL, 0, 5, IOC)),
+        ((A, 0, 0), Placement(0, BUY, price=10, quantity=2, order_type=GTC)),
+        ((B, 0, 0), Placement(0, SELL, price=0, quantity=5, order_type=IOC)),
     )
     engine.trades().clear()
     assert len(engine.trades()) == 1
@@ -89,9 +91,12 @@ def test_final_status_and_fills_ignore_tentative_commands(seed, self_trade):
 
 def test_tentative_no_op_replacement_leaves_final_status_unchanged() -> None:
     engine, key = MatchingEngine(Market("TEA")), (PeerId(bytes(32)), 0, 0)
-    engine.apply(key, Placement(0, 0, 100, 5, 0))
+    engine.apply(key, Placement(0, BUY, price=100, quantity=5, order_type=GTC))
     engine.final_position = 1
-    engine.apply((key[0], 1, 0), Replacement(0, 0, 0, 100, 0, 0))
+    engine.apply(
+        (key[0], 1, 0),
+        Replacement(0, target_seq=0, target_index=0, price=100, quantity=0, reduce_by=0),
+    )
     status = engine.final_order(key)
     assert status is not None
     assert (status.state, status.remaining, status.final) == ("open", 5, True)
@@ -106,7 +111,10 @@ def test_fills_of_all_orders_take_one_pass_over_the_history():
             self.sliced += len(found) if isinstance(at, slice) else 0
             return found
 
-    commands = [((A, seq, 0), Placement(0, seq % 2, 10, 1, GTC)) for seq in range(200)]
+    commands = [
+        ((A, seq, 0), Placement(0, seq % 2, price=10, quantity=1, order_type=GTC))
+        for seq in range(200)
+    ]
     engine = engine_after(*commands)
     engine.final_position = engine.position
     keys = engine._history.keys = CountingKeys(engine._history.keys)
@@ -115,12 +123,12 @@ def test_fills_of_all_orders_take_one_pass_over_the_history():
 
 
 def test_fills_follow_a_rollback_of_final_commands():
-    sell, other = ((A, 0, 0), Placement(0, SELL, 10, 5, GTC)), (B, 0, 0)
-    engine = engine_after(sell, (other, Placement(0, BUY, 10, 1, GTC)))
+    sell, other = ((A, 0, 0), Placement(0, SELL, price=10, quantity=5, order_type=GTC)), (B, 0, 0)
+    engine = engine_after(sell, (other, Placement(0, BUY, price=10, quantity=1, order_type=GTC)))
     engine.final_position = 2
     assert len(engine.fills_of(sell[0])) == 1
     engine.rewind(1)
-    engine.apply(other, Placement(0, BUY, 9, 1, GTC))
+    engine.apply(other, Placement(0, BUY, price=9, quantity=1, order_type=GTC))
     assert engine.fills_of(sell[0]) == []
 
 
@@ -129,7 +137,7 @@ def test_fills_follow_a_rollback_of_final_commands():
 def test_amounts_are_exact_and_have_the_decimals_of_their_unit(size, count):
     market = Market("X", size, size)
     engine = MatchingEngine(market)
-    engine.apply((A, 0, 0), Placement(0, BUY, count, count, GTC))
+    engine.apply((A, 0, 0), Placement(0, BUY, price=count, quantity=count, order_type=GTC))
     with localcontext(prec=2):
         status = engine.order((A, 0, 0))
     amounts = status.price, status.quantity, status.filled
@@ -138,7 +146,12 @@ def test_amounts_are_exact_and_have_the_decimals_of_their_unit(size, count):
 
 
 def test_rollback_does_not_index_earlier_commands_again():
-    engine = engine_after(*[((A, seq, 0), Placement(0, BUY, 10, 1, GTC)) for seq in range(3)])
+    engine = engine_after(
+        *[
+            ((A, seq, 0), Placement(0, BUY, price=10, quantity=1, order_type=GTC))
+            for seq in range(3)
+        ]
+    )
     assert engine.order((A, 2, 0)).state == "open"
     engine.rewind(2)
     assert list(engine._index._positions) == [(A, 0, 0), (A, 1, 0)]
@@ -146,7 +159,9 @@ def test_rollback_does_not_index_earlier_commands_again():
 
 def test_status_of_an_unchanged_order_needs_no_lookup_of_its_final_state():
     engine, key = engine_after(), (A, 0, 0)
-    engine.apply(key, Placement(0, BUY, 10, 1, GTC, 2_000), 1_000)
+    engine.apply(
+        key, Placement(0, BUY, price=10, quantity=1, order_type=GTC, expires_ms=2_000), 1_000
+    )
     with patch.object(MatchingEngine, "final_order", wraps=engine.final_order) as final_order:
         engine.final_position = 1
         assert engine.order(key, 3_000, 3_000).reason == "expired"

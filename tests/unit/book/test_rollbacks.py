@@ -6,6 +6,7 @@ import pytest
 
 from gossipbook.book.events import net_change
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
 from gossipbook.book.rollbacks import EXPLANATIONS, Reason, find_reasons
 from gossipbook.encoding import MAX_INTEGER
@@ -17,7 +18,11 @@ MARKET = Market("TEA", funds=Funds(10, 100), opens=time_at(1_000), closes=time_a
 
 
 def order(author, side, price, *, lots=1, expires_ms=0, seq=0, at_ms=2_000):
-    return (author, seq, 0), Placement(0, side, price, lots, 0, expires_ms), at_ms
+    return (
+        (author, seq, 0),
+        Placement(0, side, price=price, quantity=lots, order_type=GTC, expires_ms=expires_ms),
+        at_ms,
+    )
 
 
 def sealed(not_before_ms, *commands):
@@ -28,10 +33,16 @@ ASK, BID, OTHER_BID = order(ANN, SELL, 8), order(BEN, BUY, 8), order(CAT, BUY, 8
 SHORT_ASK = order(ANN, SELL, 8, expires_ms=5_000)
 CHEAP_ASK, SHORT_CHEAP_ASK = order(DAN, SELL, 7), order(DAN, SELL, 7, expires_ms=5_000)
 LOW_BID, EARLY_ASK = order(DAN, BUY, 1, seq=5), order(DAN, SELL, 7, at_ms=500)
-CANCEL = (ANN, 1, 0), Cancellation(0, 0, 0), 2_000
-CANCEL_CHEAP = (DAN, 1, 0), Cancellation(0, 0, 0), 2_000
-CLOSING = (ANN, MAX_INTEGER, 0), Cancellation(0, 0, 0), 2_000
-REPRICE = (DAN, 6, 0), Replacement(0, 5, 0, 8, 1, 0, 5_000), 2_000
+CANCEL = (ANN, 1, 0), Cancellation(0, target_seq=0, target_index=0), 2_000
+CANCEL_CHEAP = (DAN, 1, 0), Cancellation(0, target_seq=0, target_index=0), 2_000
+CLOSING = (ANN, MAX_INTEGER, 0), Cancellation(0, target_seq=0, target_index=0), 2_000
+REPRICE = (
+    (DAN, 6, 0),
+    Replacement(
+        0, target_seq=5, target_index=0, price=8, quantity=1, reduce_by=0, expires_ms=5_000
+    ),
+    2_000,
+)
 BEN_SELLS, BEN_BUYS = order(BEN, SELL, 20), order(BEN, BUY, 8, lots=14, seq=1)
 HIGH_BID, LATE_SALE = order(CAT, BUY, 20), order(DAN, SELL, 20)
 

@@ -27,11 +27,16 @@ class Book:
 
     def place(self, orders: int, *, side: int = BUY, price: int = 100) -> None:
         for _ in range(orders):
-            self.engine.apply((AUTHOR, next(self.seqs), 0), Placement(0, side, price, 5, GTC))
+            self.engine.apply(
+                (AUTHOR, next(self.seqs), 0),
+                Placement(0, side, price=price, quantity=5, order_type=GTC),
+            )
         self.engine.digest()
 
     def cancel(self, seq: int) -> None:
-        self.engine.apply((AUTHOR, next(self.seqs), 0), Cancellation(0, seq, 0))
+        self.engine.apply(
+            (AUTHOR, next(self.seqs), 0), Cancellation(0, target_seq=seq, target_index=0)
+        )
         assert self.engine.order((AUTHOR, seq, 0)).state == "cancelled"
         self.engine.digest()
 

@@ -89,17 +89,17 @@ class Runner:
         side = BUY if line["side"] == "buy" else SELL
         seq = self.engine.position
         self.seq_of[line["id"]], self.id_of[seq] = seq, line["id"]
-        self.apply(Placement(0, side, price, line["qty"], order_type))
+        self.apply(Placement(0, side, price=price, quantity=line["qty"], order_type=order_type))
 
     def cancel(self, line):
-        self.apply(Cancellation(0, self.target(line), 0))
+        self.apply(Cancellation(0, target_seq=self.target(line), target_index=0))
 
     def amend(self, line):
         price = line.get("price") or 0
         if line.get("requeue") and self.is_open(line["id"]):
             status = self.status(line["id"])
             price, side = price or int(status.price), status.side
-            self.apply(Cancellation(0, self.target(line), 0))
+            self.apply(Cancellation(0, target_seq=self.target(line), target_index=0))
             self.place({"id": line["id"], "side": side, "qty": line["qty"]}, price, GTC)
             return
         quantity, reduce_by = line.get("qty", 0), 0
@@ -108,7 +108,16 @@ class Runner:
             reduce_by = -delta
         elif delta > 0 and self.is_open(line["id"]):
             quantity = int(self.status(line["id"]).remaining) + delta
-        self.apply(Replacement(0, self.target(line), 0, price, quantity, reduce_by))
+        self.apply(
+            Replacement(
+                0,
+                target_seq=self.target(line),
+                target_index=0,
+                price=price,
+                quantity=quantity,
+                reduce_by=reduce_by,
+            )
+        )
 
     def target(self, line):
         """Return the seq of the order that a line targets. For an unknown order id, return the

@@ -9,7 +9,7 @@ from support.flipped_bits import count_refused
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, POST_ONLY
 from gossipbook.book.outcomes import Totals
-from gossipbook.book.payload import Cancellation, Placement
+from gossipbook.book.payload import BUY, SELL, Cancellation, Placement
 from gossipbook.book.snapshot import MarketSnapshot, decode_market
 from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError
@@ -74,11 +74,15 @@ def test_snapshot_bytes_are_independent_of_rollbacks_and_restores() -> None:
 
 def test_snapshot_contains_only_resting_orders_and_totals() -> None:
     engine = MatchingEngine(market())
-    engine.apply((A, 0, 0), Placement(0, 1, 100, 5, 0), 1_000)
-    engine.apply((A, 1, 0), Placement(0, 1, 101, 4, 3, 9_000), 2_000)
-    engine.apply((B, 0, 0), Placement(0, 0, 100, 2, 0), 3_000)
-    engine.apply((A, 1, 1), Placement(0, 0, 90, 1, 0), 4_000)
-    engine.apply((A, 2, 0), Cancellation(0, 1, 1), 5_000)
+    engine.apply((A, 0, 0), Placement(0, SELL, price=100, quantity=5, order_type=GTC), 1_000)
+    engine.apply(
+        (A, 1, 0),
+        Placement(0, SELL, price=101, quantity=4, order_type=POST_ONLY, expires_ms=9_000),
+        2_000,
+    )
+    engine.apply((B, 0, 0), Placement(0, BUY, price=100, quantity=2, order_type=GTC), 3_000)
+    engine.apply((A, 1, 1), Placement(0, BUY, price=90, quantity=1, order_type=GTC), 4_000)
+    engine.apply((A, 2, 0), Cancellation(0, target_seq=1, target_index=1), 5_000)
     asks = ((A, 0, 0), 100, 5, 3, 0, GTC, 0), ((A, 1, 0), 101, 4, 4, 1, POST_ONLY, 9_000)
     totals = Totals(commands=5, trades=1, rejections=0, lots=2, notional=200, cancelled=1)
     data = engine.snapshot()

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from gossipbook.book.events import Trade
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.order_types import IOC
-from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.book.order_types import GTC, IOC
+from gossipbook.book.payload import SELL, Cancellation, Instruction, Placement, Replacement
 from gossipbook.book.streaming import StreamingMarket
 from gossipbook.genesis import SELF_TRADE_POLICIES, Market
 from gossipbook.identity import PeerId
@@ -72,8 +72,10 @@ def test_streaming_market_matches_engine_trades_totals_and_root(
 def test_closed_order_state_is_kept_across_batches() -> None:
     closed, a = ClosedOrders(), AUTHORS[0]
     streaming = StreamingMarket(Market("ONE"), closed, batch_size=2)
-    streaming.apply((a, 0, 0), Placement(0, 1, 100, 5, 0), 0)
-    streaming.apply((a, 1, 0), Cancellation(0, 0, 0), 1)
-    streaming.apply((a, 2, 0), Placement(0, 1, 100, 5, 0), 2)
-    streaming.apply((a, 3, 0), Cancellation(0, 0, 0), 3)  # too late: rejected
+    streaming.apply((a, 0, 0), Placement(0, SELL, price=100, quantity=5, order_type=GTC), 0)
+    streaming.apply((a, 1, 0), Cancellation(0, target_seq=0, target_index=0), 1)
+    streaming.apply((a, 2, 0), Placement(0, SELL, price=100, quantity=5, order_type=GTC), 2)
+    streaming.apply(
+        (a, 3, 0), Cancellation(0, target_seq=0, target_index=0), 3
+    )  # too late: rejected
     assert streaming.totals.rejections == 1 and closed.found == 1

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import Placement
 from gossipbook.ledger.builder import SegmentBuilder
 from gossipbook.ledger.newest import Search
@@ -29,7 +30,11 @@ def ledger(pairs):
         engine = MatchingEngine(gb.Market("TEA"))
         for number, pair in enumerate(pairs[first : first + 3], first):
             for side, author in enumerate(pair):
-                engine.apply((author, number, side), Placement(0, side, 5, 1, 0), number)
+                engine.apply(
+                    (author, number, side),
+                    Placement(0, side, price=5, quantity=1, order_type=GTC),
+                    number,
+                )
         segments = SegmentBuilder(engine, first=first, offset=2 * first).segments(engine.position)
     return Snapshot("TEA", Origin(), 0, 0, roots, segments), blocks
 

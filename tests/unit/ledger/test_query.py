@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import Placement
 from gossipbook.genesis import time_at
 from gossipbook.ledger.builder import SegmentBuilder
@@ -36,7 +37,7 @@ def ledger(block_count, first=0):
             time_ms = 10 * seq // (1 if seq % 7 else 2)
             for side in (0, 1):
                 key = random.choice(AUTHORS[:3]), seq, side
-                engine.apply(key, Placement(0, side, 5, 1, 0), time_ms)
+                engine.apply(key, Placement(0, side, price=5, quantity=1, order_type=GTC), time_ms)
         segments = SegmentBuilder(engine, first=number, offset=2 * number).segments(engine.position)
         trades += engine.trades()
     origin = Origin(10 * first, 10 * first - 5) if first else Origin()

@@ -6,7 +6,8 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.payload import Cancellation, Placement, Replacement
+from gossipbook.book.order_types import GTC, IOC
+from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
 from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.ledger.builder import SegmentBuilder
 from gossipbook.ledger.rows import MAX_ROWS, MAX_ROWS_BYTES, Rows
@@ -47,8 +48,10 @@ def sweep(count):
     for number in range(count):
         key = number.to_bytes(32), number << 50, number % 256
         terms = 1 + (number << 50), 1 + (number << 40), 0, MAX_INTEGER - (number << 50)
-        engine.apply(key, Placement(0, 1, *terms), 7)
-    engine.apply((AUTHORS[1], 0, 0), Placement(0, 0, 0, MAX_INTEGER, 1), 9)
+        engine.apply(key, Placement(0, SELL, *terms), 7)
+    engine.apply(
+        (AUTHORS[1], 0, 0), Placement(0, BUY, price=0, quantity=MAX_INTEGER, order_type=IOC), 9
+    )
     return engine
 
 
@@ -57,7 +60,11 @@ def test_segments_do_not_depend_on_seal_boundaries():
     stepwise = SegmentBuilder(engine, first=100, offset=1_000)
     for seq in range(2 * MAX_ROWS + 1):
         for side in (0, 1):
-            engine.apply((AUTHORS[side], seq, 0), Placement(0, side, 5, 1, 0), seq)
+            engine.apply(
+                (AUTHORS[side], seq, 0),
+                Placement(0, side, price=5, quantity=1, order_type=GTC),
+                seq,
+            )
         stepwise.segments(engine.position) if seq % 400 == 0 else stepwise.advance(engine.position)
     segments = SegmentBuilder(engine, first=100, offset=1_000).segments(engine.position)
     assert stepwise.segments(engine.position) == segments

@@ -6,7 +6,8 @@ from reference.replay import naive_replay
 from support.repetition import repeated
 
 from gossipbook.book.events import Cancelled, Event, Trade
-from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, SELL, Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Funds, Genesis, Market
 from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.randomness import SeededRandom
@@ -59,9 +60,23 @@ class Scenario:
             target = random.below(seq), 0
             if random.chance(20_000):
                 return Cancellation(0, *target)
-            return Replacement(0, *target, 0, random.between(1, 9), 0, random.choice(expiries_ms))
+            return Replacement(
+                0,
+                *target,
+                price=0,
+                quantity=random.between(1, 9),
+                reduce_by=0,
+                expires_ms=random.choice(expiries_ms),
+            )
         side, price, lots = random.below(2), random.between(1, 5), random.between(1, 9)
-        return Placement(0, side, price, lots, 0, random.choice(expiries_ms))
+        return Placement(
+            0,
+            side,
+            price=price,
+            quantity=lots,
+            order_type=GTC,
+            expires_ms=random.choice(expiries_ms),
+        )
 
     def seal(self, *, may_be_empty: bool = False) -> None:
         """Seal a random prefix of each log, with a time that may be up to a second early."""
@@ -200,12 +215,17 @@ def test_final_expiry_stands_although_a_backdated_order_fills_it_tentatively() -
     genesis = network(sealed=True)
     maker, taker = (TestAuthor(number, genesis) for number in NUMBERS[:2])
     replica, now_ms = Replica(genesis), START_MS + 10_000
-    quote = maker.write(Placement(0, 1, 5, 4, 0, START_MS + 2_000), hlc=START_MS + 1_000 << 16)
+    quote = maker.write(
+        Placement(0, SELL, price=5, quantity=4, order_type=GTC, expires_ms=START_MS + 2_000),
+        hlc=START_MS + 1_000 << 16,
+    )
     replica.add([quote], local_ms=now_ms)
     covering = [SealedLog(maker.author, 1, quote.id)]
     for number, time_ms, logs in [(1, START_MS + 1_100, covering), (2, START_MS + 4_000, [])]:
         replica.seal(Seal.make(genesis.network_id, number, replica.sealed.id, time_ms, logs))
-    late = taker.write(Placement(0, 0, 5, 4, 0), hlc=START_MS + 1_500 << 16)
+    late = taker.write(
+        Placement(0, BUY, price=5, quantity=4, order_type=GTC), hlc=START_MS + 1_500 << 16
+    )
     for entries in ([], [late]):
         replica.add(entries, local_ms=now_ms)
         replica.apply_pending(now_us=0, local_ms=now_ms, at_once=True)
@@ -220,7 +240,10 @@ def sealed_quotes(*expiries_ms: int) -> tuple[Replica, TestAuthor]:
     genesis = network(sealed=True)
     maker, replica = TestAuthor(NUMBERS[0], genesis), Replica(genesis)
     replica.watched = True
-    offers = [Placement(0, 1, 5, 4, 0, START_MS + expiry_ms) for expiry_ms in expiries_ms]
+    offers = [
+        Placement(0, SELL, price=5, quantity=4, order_type=GTC, expires_ms=START_MS + expiry_ms)
+        for expiry_ms in expiries_ms
+    ]
     entry = maker.write(*offers, hlc=START_MS + 1_000 << 16)
     replica.add([entry], local_ms=START_MS + 1_000)
     logs = [SealedLog(maker.author, 1, entry.id)]
@@ -235,7 +258,10 @@ def updates_at(replica: Replica, now_ms: int) -> list[Update]:
 
 def test_final_expiry_releases_final_funds_behind_a_tentative_order() -> None:
     (replica, maker), now_ms = sealed_quotes(2_000), START_MS + 10_000
-    replica.add([maker.write(Placement(0, 1, 9, 1, 0), hlc=now_ms << 16)], local_ms=now_ms)
+    replica.add(
+        [maker.write(Placement(0, SELL, price=9, quantity=1, order_type=GTC), hlc=now_ms << 16)],
+        local_ms=now_ms,
+    )
     updates_at(replica, now_ms)
     market = replica.market("TEA")
     assert market.available(maker.author, final=True).quantity == 10**6 - 4
@@ -248,7 +274,9 @@ def test_late_partial_fill_corrects_the_quantity_of_an_emitted_expiry() -> None:
     (replica, _), now_ms = sealed_quotes(2_000, 3_000), START_MS + 10_000
     updates_at(replica, now_ms)
     taker = TestAuthor(NUMBERS[1], replica.genesis)
-    late = taker.write(Placement(0, 0, 5, 1, 0), hlc=START_MS + 1_500 << 16)
+    late = taker.write(
+        Placement(0, BUY, price=5, quantity=1, order_type=GTC), hlc=START_MS + 1_500 << 16
+    )
     replica.add([late], local_ms=now_ms)
     (update,) = updates_at(replica, now_ms)
     assert [quantity for _, quantity in expiries(update.undone)] == [4]
@@ -258,7 +286,10 @@ def test_late_partial_fill_corrects_the_quantity_of_an_emitted_expiry() -> None:
 def test_installing_a_checkpoint_does_not_undo_an_emitted_expiry() -> None:
     scenario = Scenario(0, sealed=True)
     replica, now_ms = scenario.replica, scenario.now_ms
-    entry = scenario.authors[0].write(Placement(0, 0, 5, 1, 0, now_ms + 100), hlc=now_ms << 16)
+    entry = scenario.authors[0].write(
+        Placement(0, BUY, price=5, quantity=1, order_type=GTC, expires_ms=now_ms + 100),
+        hlc=now_ms << 16,
+    )
     replica.add([entry], local_ms=now_ms)
     scenario.apply_pending()
     scenario.now_ms += 200
@@ -271,7 +302,15 @@ def test_installing_a_checkpoint_does_not_undo_an_emitted_expiry() -> None:
 def test_backdated_extension_does_not_reopen_an_order_whose_expiry_is_final() -> None:
     (replica, maker), now_ms = sealed_quotes(2_000, 60_000), START_MS + 10_000
     replica.seal(Seal.make(replica.genesis.network_id, 2, replica.sealed.id, now_ms, []))
-    extension = Replacement(0, 0, 0, 0, 0, 0, START_MS + 60_000)
+    extension = Replacement(
+        0,
+        target_seq=0,
+        target_index=0,
+        price=0,
+        quantity=0,
+        reduce_by=0,
+        expires_ms=START_MS + 60_000,
+    )
     replica.add([maker.write(extension, hlc=START_MS + 1_500 << 16)], local_ms=now_ms)
     updates_at(replica, now_ms)
     orders = replica.market("TEA").open_orders(maker.author)

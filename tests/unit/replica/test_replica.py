@@ -81,11 +81,25 @@ def random_instruction(random: SeededRandom, seq: int) -> Instruction:
         place = buy if random.below(2) else sell
         return place(random.between(8, 12), random.between(1, 5), market)
     if what < 9:
-        return Cancellation(market, random.below(seq + 1), random.below(2))
+        return Cancellation(market, target_seq=random.below(seq + 1), target_index=random.below(2))
     return (
-        Replacement(market, random.below(seq + 1), 0, random.below(13), random.below(4), 0)
+        Replacement(
+            market,
+            target_seq=random.below(seq + 1),
+            target_index=0,
+            price=random.below(13),
+            quantity=random.below(4),
+            reduce_by=0,
+        )
         if random.below(2)
-        else Replacement(market, random.below(seq + 1), 0, 0, 0, 2)
+        else Replacement(
+            market,
+            target_seq=random.below(seq + 1),
+            target_index=0,
+            price=0,
+            quantity=0,
+            reduce_by=2,
+        )
     )
 
 

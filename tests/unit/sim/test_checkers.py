@@ -7,7 +7,7 @@ from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
-from gossipbook.book.payload import Placement
+from gossipbook.book.payload import BUY, Placement
 from gossipbook.gossip.requests import Range
 from gossipbook.log.entry import encode_run, sign_entry
 from gossipbook.sim.adversaries import _forged_block
@@ -132,7 +132,7 @@ def test_check_books_detects_an_inconsistent_book(cluster: gb.sim.Cluster) -> No
 def test_check_replay_detects_a_command_that_is_in_no_log(cluster: gb.sim.Cluster) -> None:
     for peer in cluster.peers:
         engine = peer.replica.market("ONE").engine
-        engine.apply((peer.peer_id, 99, 0), Placement(0, 0, 1, 1, GTC))
+        engine.apply((peer.peer_id, 99, 0), Placement(0, BUY, price=1, quantity=1, order_type=GTC))
     assert_fails(check_replay, cluster, "peer 0, ONE: commands differ in number")
 
 

@@ -8,7 +8,8 @@ import pytest
 from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.book.payload import Placement
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, Placement
 from gossipbook.encoding import encode
 from gossipbook.framework.interface import Submit
 from gossipbook.replica.approvals.own_approvals import OwnApprovals
@@ -113,7 +114,14 @@ def test_command_that_overflows_in_finer_units_is_rejected():
 
 def test_entry_sealed_before_its_market_is_listed_is_permanently_ignored():
     cluster = cluster_of(2, witnesses=1)
-    sign_raw(cluster, 1, (Placement(0, 0, 5, 1, 0), Placement(1, 0, 5, 1, 0)))
+    sign_raw(
+        cluster,
+        1,
+        (
+            Placement(0, BUY, price=5, quantity=1, order_type=GTC),
+            Placement(1, BUY, price=5, quantity=1, order_type=GTC),
+        ),
+    )
     cluster.run_for(1)
     approve(cluster, SOL)
     cluster.crash(1)
@@ -128,7 +136,7 @@ def test_unsealed_entry_is_matched_once_its_market_revision_is_known(market):
     cluster = cluster_of(3, witnesses=1)
     cluster.partition({0})
     approve(cluster, market)
-    sign_raw(cluster, 1, (Placement(1, 0, 5, 2, 0),))
+    sign_raw(cluster, 1, (Placement(1, BUY, price=5, quantity=2, order_type=GTC),))
     cluster.run_for(1)
     assert (cluster.peers[2].entry_count, cluster.peers[2].genesis.markets) == (1, (ONE,))
     cluster.heal()
