@@ -89,7 +89,8 @@ class VotingState:
 
     def begin(self, number: int, witnesses: Sequence[PeerId], quorum: int) -> None:
         """Start consensus on this seal number, and drop the state of all lower ones."""
-        self.number, self.witnesses, self.quorum = number, tuple(witnesses), quorum
+        self.number = number
+        self.witnesses, self.quorum = tuple(witnesses), quorum
         self.view, self.since_us = 0, None
         self.signed = {vote: x for vote, x in self.signed.items() if vote[0] >= number}
         self.seals = {x: seal for x, seal in self.seals.items() if seal.number >= number}
@@ -175,7 +176,7 @@ class VotingState:
 
     def is_referenced(self, seal: Seal) -> bool:
         """Return whether any counted vote refers to this seal."""
-        return any(ballot[2] == seal.id for ballot in self.votes.get(seal.number, ()))
+        return any(value == seal.id for _, _, value in self.votes.get(seal.number, ()))
 
     def lacks_referenced_seal(self) -> bool:
         """Return whether a vote for the current seal number refers to a seal that we lack."""
@@ -213,9 +214,9 @@ class VotingState:
         accepted = self._certified.get((self.number, ACCEPT), {})
         latest = max((at for at in accepted if at < view), default=view)
         wanted = [
-            (ballot[0], voters)
-            for ballot, voters in self.votes.get(self.number, {}).items()
-            if ballot[0] >= view or ballot[0] == latest
+            (voted_view, voters)
+            for (voted_view, _, _), voters in self.votes.get(self.number, {}).items()
+            if voted_view >= view or voted_view == latest
         ]
         wanted.sort(key=lambda pair: pair[0])
         return [vote for _, voters in wanted for vote in voters.values()]

@@ -467,7 +467,10 @@ def _metric(
     """Return a metric with one value, or with one value per label or tuple of labels."""
     name = attribute.rpartition(".")[2]
     family = kind(f"gossipbook_{prefix}{_METRIC_NAMES.get(name, name)}", text, labels=labels)
-    for key, value in values.items() if isinstance(values, Mapping) else [((), values)]:
+    if not isinstance(values, Mapping):
+        family.add_metric((), values)
+        return family
+    for key, value in values.items():
         family.add_metric((key,) if isinstance(key, str) else key, value)
     return family
 

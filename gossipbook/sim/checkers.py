@@ -253,8 +253,10 @@ def check_replay(cluster: Cluster) -> None:
             _assert_same_suffix(where + "trades", peer.trades(symbol), trades, is_whole=is_whole)
             _assert_same(where + "orders", peer.book(market.symbol).orders, engine.book().orders)
             _assert_same(where + "root", peer.book(market.symbol).root, engine.digest().root)
+            if not market.funds:
+                continue
             live = peer.replica.market(symbol).engine  # the root does not cover funds
-            for author in peer.replica.logs if market.funds else ():
+            for author in peer.replica.logs:
                 funds = live.available(author), engine.available(author)
                 _assert_same(where + f"the funds of {short(author)}", *funds)
         expected = book_root([engines[market.symbol].digest() for market in peer.genesis.markets])
@@ -283,8 +285,10 @@ def check_ledger(cluster: Cluster) -> None:
     No blocks are fetched: if a ledger has gaps, only the trades after the last gap are checked.
     Without witnesses there is nothing to check.
     """
+    if not cluster.genesis.witnesses:
+        return
     known: dict[tuple[str, int], tuple[int, Trade]] = {}  # with the first peer that had each
-    for peer in cluster.correct_peers if cluster.genesis.witnesses else ():
+    for peer in cluster.correct_peers:
         for market in peer.replica.genesis.markets:
             symbol, ledger = market.symbol, _local_ledger(peer, market.symbol)
             for number, trade in enumerate(ledger, ledger.next - len(ledger)):
@@ -376,7 +380,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
             engines = _after_checkpoint(table, engines, membership.quorum)
     waiting = peer.replica.delivery.held_ids()
     tail = [pair for author in logs for pair in _with_merge_keys(peer, author, sealed[author])]
-    _apply(table, engines, [pair for pair in tail if pair[1].id not in waiting])
+    _apply(table, engines, [(key, entry) for key, entry in tail if entry.id not in waiting])
     return {engine.market.symbol: engine for engine in engines}
 
 

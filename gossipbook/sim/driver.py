@@ -13,7 +13,7 @@ complete after a delay. Events for an earlier incarnation of a restarted peer ar
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from gossipbook.book.payload import Instruction
 from gossipbook.errors import GossipbookError
@@ -48,6 +48,14 @@ from gossipbook.sim.scheduler import (
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.sim.wakings import Waking
 from gossipbook.transport.link_model import Links, RandomStreams
+
+
+class _Frame(NamedTuple):
+    """The payload of a ``FRAME`` event, which is scheduled as a plain tuple for speed."""
+
+    sender: int
+    link: LinkId
+    data: bytes
 
 
 @dataclass(slots=True)
@@ -352,7 +360,7 @@ class Driver:
         peer.asleep_since_us = self.scheduler.now_us
 
     def _miss(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
-        if kind == FRAME and self.network.partition.cuts(payload[0], peer.index):
+        if kind == FRAME and self.network.partition.cuts(_Frame(*payload).sender, peer.index):
             self._cluster.counters.messages_cut += 1
         elif kind == CLOSED:
             peer.missed_closes.add(payload)
@@ -376,7 +384,7 @@ class Driver:
             peer.timer_us += slept_us
             self.scheduler.schedule(peer.timer_us, TIMER, peer)
         for kind, payload in peer.missed_events:
-            if kind == FRAME and payload[1] in peer.missed_closes:
+            if kind == FRAME and _Frame(*payload).link in peer.missed_closes:
                 self._cluster.counters.messages_cut += 1
             else:
                 self.scheduler.schedule(now_us, kind, peer, payload)

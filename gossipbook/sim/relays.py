@@ -188,7 +188,8 @@ class Relays:
         assert leg.connection is not None
         leg.relay.relayed_bytes += len(data)
         self._counters.relayed_bytes += len(data)
-        send = interface.Send(leg.connection.ends[1].link, data, False)
+        _, relay_end = leg.connection.ends
+        send = interface.Send(relay_end.link, data, droppable=False)
         self._network.send(leg.relay.peer, leg.connection, send)
 
     def on_closed(self, peer: SimulatedPeer, link: LinkId) -> None:
@@ -207,7 +208,8 @@ class Relays:
         """Notify the witness of a leg that the junction has removed."""
         relay = leg.relay
         if leg.connection is not None:
-            del relay.by_link[leg.connection.ends[1].link]
+            _, relay_end = leg.connection.ends
+            del relay.by_link[relay_end.link]
             self._network.send_close(relay.peer, leg.connection)
         elif not self._network.partition.cuts(relay.peer.index, leg.peer.index):
             self._fail(leg)

@@ -24,8 +24,9 @@ class Waking:
 
     def note(self, write: Write, protocol: GossipProtocol) -> None:
         """Record the entry or the proposal in a write that the peer has just begun."""
-        for entry in write.entries if write.signed else ():
-            self.dates_ms[f"entry {entry.seq}"] = hlc_milliseconds(entry.hlc)
+        if write.signed:
+            for entry in write.entries:
+                self.dates_ms[f"entry {entry.seq}"] = hlc_milliseconds(entry.hlc)
         voting = protocol.consensus.voting
         for seal in write.seals:
             if seal.number == voting.number and seal.id not in self.older_seals:

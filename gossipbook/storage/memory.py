@@ -68,7 +68,9 @@ class MemoryStore:
             following = follow(stored_genesis, self._kept, peer_id, genesis)
             self._ledger.add(following.blocks)
             self._begin(genesis, following.write)
-        self._genesis, self._peer_id, self._open = self._genesis or genesis, peer_id, True
+        self._genesis = self._genesis or genesis
+        self._peer_id = peer_id
+        self._open = True
         try:
             yield OpenMemoryStore(self)
         finally:

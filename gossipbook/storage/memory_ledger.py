@@ -36,7 +36,9 @@ class MemoryLedger:
         """Add these blocks, and delete all blocks older than ``drop_before_ms``."""
         await trio.lowlevel.checkpoint()
         self.add(blocks)
-        for block in list(self._blocks.values()) if drop_before_ms else ():
+        if not drop_before_ms:
+            return
+        for block in list(self._blocks.values()):
             if block.time_ms < drop_before_ms:
                 self._remove(block.id)
 

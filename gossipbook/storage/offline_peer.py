@@ -144,10 +144,12 @@ class StoredLedger:
         if self.newest_block is None:
             return None
         try:
-            rows = Rows.decode(decode_block(self.newest_block)[1])
+            _, encoded_rows = decode_block(self.newest_block)
+            rows = Rows.decode(encoded_rows)
         except EncodingError:
             return None
-        replica, symbol, known = self.peer.replica, rows.market.symbol, 0
+        replica, symbol = self.peer.replica, rows.market.symbol
+        known = 0
         if any(market.symbol == symbol for market in replica.genesis.markets):
             ledger = replica.queries.ledger(symbol) if replica.has_witnesses else None
             parts = () if ledger is None else ledger.segments or ledger.roots

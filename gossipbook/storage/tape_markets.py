@@ -62,8 +62,9 @@ class TapeMarkets:
     def seal(self, sealed: TapeSeal) -> None:
         """Apply a seal to the markets. First ``apply`` the entries that the seal covers."""
         table, quorum = self._table, sealed.membership.quorum
-        for market in self.markets if sealed.closed else ():
-            market.close(sealed.closed, sealed.seal.time_ms)
+        if sealed.closed:
+            for market in self.markets:
+                market.close(sealed.closed, sealed.seal.time_ms)
         may_revise = table.advance(sealed.seal, self._approvals, sealed.membership, sealed.replaced)
         is_interval_full = self._interval.add([self._length] if self._length else [])
         needs_checkpoint = is_interval_full or sealed.forces_checkpoint

@@ -70,7 +70,8 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
         is_valid_host = isinstance(parse_ip(host), IPv6Address)
     else:
         is_valid_host = ":" not in host
-    is_valid_host &= not any(ord(char) < 33 or char.isspace() or char in "[]/@" for char in host)
+    if any(char <= " " or char.isspace() or char in "[]/@" for char in host):
+        is_valid_host = False
     is_port = port_text.isascii() and port_text.isdigit() and len(port_text) <= 5
     # Surrogates stand for non-UTF-8 bytes in argv.
     is_unicode = not re.search(r"[\ud800-\udfff]", text)
@@ -169,13 +170,14 @@ def host_of(socket_address: tuple[Any, ...]) -> str:
     the platform allows it, because the index may differ after a reboot.
     """
     host: str = socket_address[0]
-    if len(socket_address) < 4 or not socket_address[3] or not needs_zone(host):
+    zone_index = socket_address[3] if len(socket_address) > 3 else 0  # only IPv6 has one
+    if not zone_index or not needs_zone(host):
         return host
     try:
         numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
         return parse(f"[{socket.getnameinfo(socket_address, numeric)[0]}]:1").host
     except (OSError, UnicodeError, UsageError):  # a name that an address cannot contain
-        return f"{host}%{socket_address[3]}"
+        return f"{host}%{zone_index}"
 
 
 def needs_zone(host: str) -> bool:

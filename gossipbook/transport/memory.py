@@ -280,7 +280,9 @@ class MemoryEndpoint:
         except BaseException:
             near.close()
             raise
-        near.peer_id, near.process, near.address = target, leg.other.endpoint._process, None
+        near.peer_id = target
+        near.process = leg.other.endpoint._process
+        near.address = None
         return near
 
     async def accept_leg(self) -> Leg:
@@ -425,7 +427,8 @@ class _Pipe:
         if self._abandoned:
             counters.messages_cut += 1
             return not arrivals
-        counters.messages_lost += not arrivals
+        if not arrivals:
+            counters.messages_lost += 1
         for at_us in arrivals:
             heappush(self._arriving, (at_us, self._serial, frame))
             self._serial += 1

@@ -5,7 +5,7 @@ Modules::
     time                       clocks.py, alarms.py, times.py
     durable files and locks    disk.py, file_locks.py, descriptors.py
     reading and writing text   text.py, toml.py, toml_slips.py, csv_writer.py
-    printing                   tables.py, terminal.py
+    printing                   tables.py, plurals.py, terminal.py
     context managers           contexts.py
     rate and size limits       limits.py
     NumPy values and enums     plain.py

@@ -306,7 +306,9 @@ def trade_live(
     )
     with report_start_failure():
         number = market.run()
-    exit_after_signal(*[number] * (number != signal.SIGINT))
+    if number == signal.SIGINT:
+        exit_after_signal()
+    exit_after_signal(number)
 
 
 def exit_after_signal(*signals: int) -> NoReturn:

@@ -35,7 +35,7 @@ def genesis(
     except to members' names, creates a different network. Peers of different networks do not
     connect.
     """
-    if (markets is not None) + example + (show is not None) != 1:
+    if [markets is not None, example, show is not None].count(True) != 1:
         raise click.UsageError("give one of MARKETS.toml, --example and --show FILE")
     if markets is None and (output is not None or replace):
         raise click.UsageError("--output and --replace require MARKETS.toml")

@@ -188,14 +188,19 @@ class RemotePeer(PeerProcess):
 
     def read_news(self) -> None:
         """Poll the peer's notifications, and record which of its trades were rolled back."""
-        for item in self.ask("news")["news"] if self._is_responsive else ():
+        if not self._is_responsive:
+            return
+        busted_tentative, busted_final = self.rollbacks
+        for item in self.ask("news")["news"]:
             if item["kind"] not in ("busted", "final"):
                 continue
             trade = tuple([item[key] for key in ("taker", "maker", "price", "quantity", "time")])
             if item["kind"] == "final":
                 self._final.add(trade)
+            elif trade in self._final:
+                busted_final.add(trade)
             else:
-                self.rollbacks[trade in self._final].add(trade)
+                busted_tentative.add(trade)
 
     def depth(self, market: str, levels: int) -> list[list[gb.PriceLevel]]:
         """Return the best bids and asks."""

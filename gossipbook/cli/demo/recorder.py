@@ -31,7 +31,9 @@ LEVELS = 5
 TRADES, ROLLED_BACK_TRADES = 5, 2
 """The number of rows in the page's trade list, and how many rows may show rolled-back trades."""
 ROLLED_BACK_SHOWN_S = 1.0
-MAX_HOPS, MAX_LOST, MAX_VOTES = 4_000, 600, 1_200
+MAX_HOPS = 4_000
+MAX_LOST = 600
+MAX_VOTES = 1_200
 
 IN_FLIGHT_S = 0.5
 """Orders younger than this are ignored when books are compared, since they may be in flight."""
@@ -42,14 +44,12 @@ only retransmission delays.
 """
 
 LETTERS = "ABCDEF"
-UP, BEHIND, CUT_OFF, DOWN, FORKED, HAS_PROOF = (
-    "up",
-    "behind",
-    "cut off",
-    "down",
-    "forked",
-    "has proof",
-)
+UP = "up"
+BEHIND = "behind"
+CUT_OFF = "cut off"
+DOWN = "down"
+FORKED = "forked"
+HAS_PROOF = "has proof"
 OPEN, FINAL, ROLLED_BACK = range(3)
 """The states of a trade in the page's trade list: tentative, final or rolled back."""
 
@@ -97,7 +97,9 @@ class Sample(Generic[Item]):
 
     def __init__(self, limit: int) -> None:
         self.items: list[Item] = []
-        self._limit, self._every, self._seen = limit, 1, 0
+        self._limit = limit
+        self._every = 1
+        self._seen = 0
 
     def wants_next(self) -> bool:
         """Count the next item, and return whether the caller should append it to ``items``."""
@@ -302,12 +304,13 @@ class Recorder:
         when those peers are known.
         """
         track: Track[tuple[int, int]] = Track()
-        lost: tuple[set[gb.Trade], set[gb.Trade]] = set(), set()
+        tentative, final = set[gb.Trade](), set[gb.Trade]()
         track.record_value(0, (0, 0))
         for frame, index, was_final, trade in self._rollbacks:
             if self.cluster.peers[index].correct:
-                lost[was_final].add(trade)
-                track.record_value(frame, (len(lost[0]), len(lost[1])))
+                busted = final if was_final else tentative
+                busted.add(trade)
+                track.record_value(frame, (len(tentative), len(final)))
         return track
 
     # ---------------------------------------------------------------- queries for the captions

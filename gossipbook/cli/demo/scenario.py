@@ -174,23 +174,26 @@ def count_rollbacks(harness: Harness) -> tuple[int, int]:
 
     Only a rollback at the trade's buyer or seller counts, and each trade counts once.
     """
-    early, late = set[Any](), set[Any]()
+    all_tentative, all_final = set[Any](), set[Any]()
     for peer in harness.peers:
         if peer.correct:
             found = peer.rollbacks if isinstance(peer, RemotePeer) else rollbacks_at(peer)
-            early |= found[0]
-            late |= found[1]
-    return len(early), len(late)
+            tentative, final = found
+            all_tentative |= tentative
+            all_final |= final
+    return len(all_tentative), len(all_final)
 
 
 def rollbacks_at(peer: gb.sim.SimulatedPeer) -> tuple[set[gb.Trade], set[gb.Trade]]:
     """Return the peer's own rolled-back trades, in two sets: tentative trades and final trades."""
-    final, rollbacks = set[gb.Trade](), (set[gb.Trade](), set[gb.Trade]())
+    final = set[gb.Trade]()
+    busted_tentative, busted_final = set[gb.Trade](), set[gb.Trade]()
     for update in peer.updates:
         for trade in own_trades(peer, update.undone):
-            rollbacks[trade in final].add(trade)
+            busted = busted_final if trade in final else busted_tentative
+            busted.add(trade)
         final.update(own_trades(peer, update.final))
-    return rollbacks
+    return busted_tentative, busted_final
 
 
 def own_trades(peer: gb.sim.SimulatedPeer, events: Iterable[gb.Event]) -> list[gb.Trade]:

@@ -24,8 +24,12 @@ from gossipbook.util.terminal import unescaped
 MIN_WIDTH, MIN_HEIGHT = 80, 24
 TWO_LADDERS_WIDTH = 104
 LADDER_WIDTH, BAR_WIDTH = 33, 11
-HEADER_HEIGHT, HEADS_HEIGHT, NARRATION_HEIGHT = 1, 1, 9
-REDRAW_S, STATUS_S, LINGER_S = 0.125, 2.0, 3.0
+HEADER_HEIGHT = 1
+HEADS_HEIGHT = 1
+NARRATION_HEIGHT = 9
+REDRAW_S = 0.125
+STATUS_S = 2.0
+LINGER_S = 3.0
 MARKET_EVERY_S = 4.0
 
 COLOURS = (
@@ -54,9 +58,9 @@ class Screen:
     def __exit__(self, *_: object) -> None:
         if self._live is not None:
             self._live.stop()
-            # The live screen has vanished.
-            for at_s, sentence in self.scenario.narration if self.scenario else ():
-                self._print(at_s, sentence)
+            if self.scenario:  # its narration has vanished with the live screen
+                for at_s, sentence in self.scenario.narration:
+                    self._print(at_s, sentence)
 
     def show(self, at_s: float, sentence: str) -> None:
         if self._live is None:

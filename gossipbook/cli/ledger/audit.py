@@ -222,7 +222,8 @@ def _compare(audit: MarketAudit, checkpoint: Checkpoint, index: int, positions: 
 
 
 def _totals_of(rows: Rows) -> dict[PeerId, AuthorTotals]:
-    columns, totals = rows.columns, {author: [0, 0, 0, 0] for author in rows.authors}
+    columns = rows.columns
+    bought, sold, spent, received = (dict.fromkeys(rows.authors, 0) for _ in range(4))
     for taker, maker, side, price, lots in zip(
         columns.takers,
         columns.makers,
@@ -232,11 +233,11 @@ def _totals_of(rows: Rows) -> dict[PeerId, AuthorTotals]:
         strict=True,
     ):
         buyer, seller = (taker, maker) if SIDES[side] == "buy" else (maker, taker)
-        totals[buyer][0] += lots
-        totals[seller][1] += lots
-        totals[buyer][2] += price * lots
-        totals[seller][3] += price * lots
-    return {author: (row[0], row[1], row[2], row[3]) for author, row in totals.items()}
+        bought[buyer] += lots
+        sold[seller] += lots
+        spent[buyer] += price * lots
+        received[seller] += price * lots
+    return {key: (bought[key], sold[key], spent[key], received[key]) for key in rows.authors}
 
 
 def _in_decimals(market: Market, totals: Mapping[PeerId, AuthorTotals]) -> Amounts:

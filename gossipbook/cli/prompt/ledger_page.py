@@ -12,6 +12,7 @@ from gossipbook.cli.common.settlement import (
 )
 from gossipbook.peer import inspection
 from gossipbook.services.json_fields import exact, extent_fields
+from gossipbook.util.plurals import plural
 
 HEADS = "time (UTC)", ">price", ">quantity", "buyer", "seller"
 
@@ -21,13 +22,14 @@ async def answer_ledger(
 ) -> Answer:
     """Return a page of final trades. Raises the errors of ``Peer.ledger``."""
     page = await peer.ledger(symbol, member=author, **bounds)
-    names, rows, tones = Names(peer), [], list[Tone]()
+    names = Names(peer)
+    rows, tones = [], list[Tone]()
     for trade in page:
         sides = buyer_and_seller(trade)
         time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
         rows.append((time, trade.price, trade.quantity, *map(names.peer, sides)))
         tones.append("good" if peer.peer_id in sides else "plain")
-    lines = [Line(f"{symbol}: {len(page) or 'no'} final trade{'s' * (len(page) != 1)}")]
+    lines = [Line(f"{symbol}: {len(page) or 'no'} final {plural('trade', len(page))}")]
     lines += table(HEADS, rows, tones) if rows else []
     lines = with_page_hints(lines, peer, symbol, page, bounds)
     trades = [

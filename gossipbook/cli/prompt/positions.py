@@ -11,6 +11,7 @@ from gossipbook.services.json_fields import (
     other_keys_fields,
     position_fields,
 )
+from gossipbook.util.plurals import plural
 
 POSITION_COLUMNS = {
     "market": "market",
@@ -48,7 +49,8 @@ async def answer_fills(
         )
     keys = peer.keys_of(author or peer.peer_id)
     page = await peer.ledger(symbol, member=keys[0], **bounds)
-    names, fills, rows = Names(peer), [], []
+    names = Names(peer)
+    fills, rows = [], []
     for number, trade in zip(page.numbers, page, strict=True):
         for fill in [fill for key in keys for fill in fill_fields(peer, trade, key)]:
             is_taker = fill["role"] == "taker"
@@ -57,7 +59,7 @@ async def answer_fills(
             time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
             rows.append((time, names.order(own), *terms, names.peer(other.author)))
             fills.append({**fill, "number": number})
-    lines = [Line(f"{symbol}: {len(fills) or 'no'} final fill{'s' * (len(fills) != 1)}")]
+    lines = [Line(f"{symbol}: {len(fills) or 'no'} final {plural('fill', len(fills))}")]
     lines += table(FILL_HEADS, rows) if rows else []
     lines = with_page_hints(lines, peer, symbol, page, bounds)
     return Answer(lines, {"fills": fills, **extent_fields(page)})

@@ -9,6 +9,7 @@ from gossipbook.cli.prompt.arguments import as_options, join_times, without_dash
 from gossipbook.cli.prompt.commands import ALIASES, prompt
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.transport.address import reject_invitation
+from gossipbook.util.plurals import plural
 
 MAX_LINE_BYTES = 65_536
 """The maximum length of a command from a pipe or the control socket, without its line break."""
@@ -59,5 +60,7 @@ class Session(SessionState):
         """Return the toolbar text: links, entries, and the current market's best prices."""
         peer, links = self.peer, len(self.peer.peers())
         bid, ask = [price or "-" for price in self.best_prices(self.market)]
-        linked = f"{links} link{'s' * (links != 1)}{' (catching up)' * (not peer.caught_up)}"
+        linked = f"{links} {plural('link', links)}"
+        if not peer.caught_up:
+            linked += " (catching up)"
         return f"{linked} | {peer.entry_count:,} entries | {self.market} {bid} / {ask}"

@@ -14,12 +14,14 @@ from gossipbook.genesis import time_at
 from gossipbook.peer import inspection
 from gossipbook.services.health import warnings
 from gossipbook.services.json_fields import Fields, exact, pick, reachability_fields, stall_fields
+from gossipbook.util.plurals import plural
 
 
 def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
     """Return the answer to `status`. ``store`` is the store's path, or "" for one in memory."""
     counts = peer.statistics()
-    obstacle, roots = peer.submit_obstacle, (peer.root.hex(), peer.frontier_root.hex())
+    obstacle = peer.submit_obstacle
+    root, frontier_root = peer.root.hex(), peer.frontier_root.hex()
     history, reach = describe_history(peer)
     ledger, backfill = describe_backfill(peer)
     notice = warnings(peer).get("links")
@@ -46,8 +48,8 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         f"open orders    {open_orders:,}",
         f"forks proven   {counts.fork_proofs:,}",
         f"store          {store or 'in memory'}",
-        f"book root      {roots[0]}",
-        f"frontier root  {roots[1]}",
+        f"book root      {root}",
+        f"frontier root  {frontier_root}",
     ]
     fields = {
         "can_sign": obstacle is None,
@@ -69,8 +71,8 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         "sent_bytes": counts.gossip.total_sent_bytes,
         "open_orders": open_orders,
         "store": store,
-        "root": roots[0],
-        "frontier_root": roots[1],
+        "root": root,
+        "frontier_root": frontier_root,
     }
     return Answer([Line(line) for line in lines], fields)
 
@@ -78,7 +80,7 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
 def describe_relay(counts: gb.PeerStatistics) -> list[str]:
     """Describe this peer's relayed traffic; empty if there has been none."""
     count, size_bytes = counts.relayed_tunnels, counts.relayed_bytes
-    text = f"{count:,} tunnel{'s' * (count != 1)} between witnesses; {size_bytes:,} bytes so far"
+    text = f"{count:,} {plural('tunnel', count)} between witnesses; {size_bytes:,} bytes so far"
     return [text] if count or size_bytes else []
 
 

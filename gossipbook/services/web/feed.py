@@ -147,7 +147,10 @@ class MarketFeed:
             "orders": self._orders(self._touched),
         }
         self._bids, self._asks = bids, asks
-        self._trades, self._busted, self._final, self._touched = {}, [], [], {}
+        self._trades = {}
+        self._busted = []
+        self._final = []
+        self._touched = {}
         changed: Fields = {name: value for name, value in found.items() if value}
         if available != self._available:
             changed["available"] = self._available = available

@@ -45,7 +45,8 @@ class Blocks:
         with suppress(gb.HistoryForgotten):
             while (reference := reading.advance()) is not None:
                 data = None if self._is_gone(reference) else await self._load(reference)
-                is_conclusive &= data is not None or reference.id in self._gone
+                if data is None and reference.id not in self._gone:
+                    is_conclusive = False
                 reading.supply(data)
         return is_conclusive
 

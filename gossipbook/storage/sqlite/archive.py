@@ -154,8 +154,10 @@ def survey(connection: sqlite3.Connection, checkpoint: Checkpoint) -> Survey:
     for row in salvage_rows(connection, "sealing"):
         if not is_valid(*row):
             corrupt_count += 1
-        elif row[1] != FORK_BRANCH and row[2] <= checkpoint.number:
-            oldest = row[2] if oldest is None else min(oldest, row[2])
+            continue
+        _, kind, number, *_ = row
+        if kind != FORK_BRANCH and number <= checkpoint.number:
+            oldest = number if oldest is None else min(oldest, number)
     ends = _archived_seqs(_valid_authors(connection), checkpoint)
     entry_count = sum(_is_archived(row, ends) for row in salvage_entries(connection, {}))
     return Survey(oldest, entry_count, corrupt_count)
@@ -167,7 +169,8 @@ def holds_seal_of(connection: sqlite3.Connection, genesis: Genesis, checkpoint: 
     """
     seal_id = checkpoint.state(genesis).seal_id
     rows = connection.execute("SELECT * FROM sealing WHERE id = ?", (seal_id,))
-    return any(is_valid(*row) and row[1] == SEAL for row in rows)
+    valid_rows = (row for row in rows if is_valid(*row))
+    return any(kind == SEAL for _, kind, *_ in valid_rows)
 
 
 # ---------------------------------------------------------------- repair
@@ -200,11 +203,12 @@ def copy_archive(
     ends = _archived_seqs(owners, checkpoint)
     rows = (row for row in salvage_entries(source, ends) if _is_archived(row, ends))
     for row, following in pairwise(chain(rows, [(None, None)])):
+        number, seq, *rest = row
         # If a corrupt seq collides with a valid row, keep the row that is followed by seq + 1.
-        conflict = "REPLACE" if following[:2] == (row[0], row[1] + 1) else "IGNORE"
+        conflict = "REPLACE" if following[:2] == (number, seq + 1) else "IGNORE"
         target.execute(
             f"INSERT OR {conflict} INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
-            (authors[owners[row[0]]].number, *row[1:]),
+            (authors[owners[number]].number, seq, *rest),
         )
     target.execute("COMMIT")
     return _has_gap(source, target, checkpoint, authors, starts)
@@ -257,7 +261,9 @@ def _identify_authors(
         return owners
     for row in filter(is_entry_row, salvage_entries(connection, {})):
         number, seq, *parts, checksum = row
-        for author, begin in () if number in owners else heads.get(seq, ()):
+        if number in owners:
+            continue
+        for author, begin in heads.get(seq, ()):
             with suppress(RemoteError):
                 entry = restore_entry(genesis.network_id, author, seq, begin.head_id, *parts)
                 if entry_checksum(entry) == checksum:
@@ -267,7 +273,8 @@ def _identify_authors(
 
 
 def _valid_authors(connection: sqlite3.Connection) -> dict[int, PeerId]:
-    return {row[0]: row[1] for row in salvage_rows(connection, "authors") if is_valid(*row)}
+    rows = (row for row in salvage_rows(connection, "authors") if is_valid(*row))
+    return {number: author for number, author, *_ in rows}
 
 
 def _archived_seqs(owners: Mapping[int, PeerId], checkpoint: Checkpoint) -> dict[int, range]:
@@ -278,4 +285,7 @@ def _archived_seqs(owners: Mapping[int, PeerId], checkpoint: Checkpoint) -> dict
 
 
 def _is_archived(row: Row, seqs: Mapping[int, range]) -> bool:
-    return is_entry_row(row) and row[1] in seqs.get(row[0], ())
+    if not is_entry_row(row):
+        return False
+    number, seq, *_ = row
+    return seq in seqs.get(number, ())

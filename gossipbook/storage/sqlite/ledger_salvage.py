@@ -79,12 +79,15 @@ def _read_block(pages: _Pages, header: re.Match[bytes]) -> LedgerBlock | None:
     id_at = len(header[0])
     data_at = id_at + 32 + _INTEGER_BYTES[time_type]
     row = _read_row(pages, header.string[header.start() :], data_at + data_bytes)
-    stored_id, time, data = row[id_at : id_at + 32], row[id_at + 32 : data_at], row[data_at:]
+    stored_id = row[id_at : id_at + 32]
+    time = row[id_at + 32 : data_at]
+    data = row[data_at:]
     id = block_id(data)
     # The stored id itself may be corrupt.
     if id[:16] != stored_id[:16] and id[16:] != stored_id[16:]:
         return None
-    time_ms = int.from_bytes(time, "big", signed=True) if time else int(time_type == _TYPE_OF_ONE)
+    # SQLite stores 0 and 1 in the column's type alone, without any bytes.
+    time_ms = 1 if time_type == _TYPE_OF_ONE else int.from_bytes(time, "big", signed=True)
     return LedgerBlock(id, time_ms, data)
 
 

@@ -13,6 +13,7 @@ from gossipbook.peer.invitation import ANY_NAME, Invitation
 from gossipbook.peer.invitation_table import Issued
 from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
+from gossipbook.util.plurals import plural
 
 
 @click.command(cls=Command)
@@ -66,7 +67,7 @@ async def revoke(session: SessionState, which: str | None) -> Answer:
     if not chosen and which.lower() != "all":
         raise gb.UsageError(f"no invitation {which[:20]!r} is open; `revoke` lists the open ones")
     inspection.revoke(session.peer, set(chosen))
-    text = f"revoked {len(chosen)} invitation{'s' * (len(chosen) != 1)}"
+    text = f"revoked {len(chosen)} {plural('invitation', len(chosen))}"
     return Answer([Line(text)], {"revoked": chosen})
 
 
@@ -94,7 +95,7 @@ def warn_of_open_invitations(peer: gb.Peer) -> list[Line]:
 
 
 def summarize(issued: Issued) -> str:
-    guests = issued.name or f"{issued.uses_left} guest{'s' * (issued.uses_left != 1)}"
+    guests = issued.name or f"{issued.uses_left} {plural('guest', issued.uses_left)}"
     if issued.replaces is not None:
         guests = f"a new key of {issued.name or issued.replaces.hex()}"
     return f"invitation {issued.number} is for {guests}, until {issued.expires:%Y-%m-%d %H:%M} UTC"

@@ -36,6 +36,7 @@ from gossipbook.peer import inspection
 from gossipbook.peer.member_lookup import find_key, known_keys
 from gossipbook.services.json_fields import market_fields, pick
 from gossipbook.services.recent_trades import read_recent
+from gossipbook.util.plurals import plural
 
 optional_market = click.argument(
     "market", required=False, callback=converter(find_market), shell_complete=offer_markets
@@ -142,24 +143,30 @@ async def orders(
     `orders all` shows the newest 100, or COUNT. An order's number is its entry number in this key's
     log, so the number survives a restart. Orders that closed long ago are pruned.
     """
-    heads = ("id", "market", "side", ">price", ">remaining", ">filled", "state")
-    names, none, total = session.names, "no open orders (`orders all` shows closed ones)", {}
+    names = session.names
+    heads: tuple[str, ...] = ("id", "market", "side", ">price", ">remaining", ">filled")
+    if_empty = "no open orders (`orders all` shows closed ones)"
+    total = None  # only a list of all orders is shortened
     shown = session.open_orders(market)
     if which == "all":
         known = names.own_orders().values()
         own = [order_id for order_id in known if market in (None, order_id.market)]
         shown = [order for order_id in own[-count:] if (order := session.peer.order(order_id))]
-        none, total = "no orders are known", {"total": len(own)}
+        heads += ("state",)
+        if_empty = "no orders are known"
+        total = len(own)
     rows = []
     for order in shown:
         price = "market" if order.price is None else order.price
         cells = (names.order(order.order_id), order.order_id.market, order.side, price)
-        rows.append((*cells, order.remaining, order.filled, order.outcome)[: None if total else -1])
-    lines = table(heads if total else heads[:-1], rows) if rows else [Line(none, "dim")]
-    if total.get("total", 0) > len(shown):
-        lines.insert(0, Line(f"the newest {len(shown):,} of {total['total']:,} orders"))
+        rows.append((*cells, order.remaining, order.filled, order.outcome)[: len(heads)])
+    lines = table(heads, rows) if rows else [Line(if_empty, "dim")]
     fields = [names.describe_order(order.order_id)[1] for order in shown]
-    return Answer(lines, {"orders": fields, **total})
+    if total is None:
+        return Answer(lines, {"orders": fields})
+    if total > len(shown):
+        lines.insert(0, Line(f"the newest {len(shown):,} of {total:,} orders"))
+    return Answer(lines, {"orders": fields, "total": total})
 
 
 @click.command(cls=Command)
@@ -194,7 +201,7 @@ async def trades(session: SessionState, count: int, market: str | None) -> Answe
         fields.append(names.describe_trade(trade)[1])
     shown = f"{len(rows):,} of " if total > len(rows) else ""
     tones: list[Tone] = ["good" if row["own_side"] else "plain" for row in fields]
-    lines = [Line(f"{symbol}: {shown}{total:,} trade{'s' * (total != 1)}")]
+    lines = [Line(f"{symbol}: {shown}{total:,} {plural('trade', total)}")]
     if trades:
         heads = ("time (UTC)", ">price", ">quantity", "taker", "", "maker", "")
         lines += table(heads, rows, tones)
