@@ -43,7 +43,8 @@ async def _plan_once_possible(
         except UsageError:
             if not isinstance(change, ListMarket):
                 raise
-            if not (approvals.is_making_room or (wait and awaits_expiries(change, replica))):
+            can_wait = approvals.is_making_room or (wait and awaits_expiries(change, replica))
+            if not can_wait:
                 raise
         if approvals.is_making_room:
             await driver.waits.until(lambda: not approvals.is_making_room)

@@ -51,7 +51,7 @@ class Billing:
     async def bill(self, symbol: str, start: int | None, member: PeerId | str | None) -> Position:
         """Run ``Peer.bill``."""
         peer = self._peer
-        start = Query(start=start).start or 0
+        start = Query(start=start).start or 0  # the query validates it
         if not (member is None or isinstance(member, str) or _is_key(member)):
             raise UsageError(f"invalid member={member!r:.80}: give a member's peer_id or name")
         peer._require_witnesses()
@@ -70,7 +70,7 @@ class Billing:
             await self._wait(symbol, lambda: self._lacks_trades(symbol, start, length))
         await self._driver.waits.at_most(NEW_MEMBER_S, lambda: self._keys_if_known(member))
         key = self._key_of(member)
-        await self._wait(symbol, lambda: self._lacks_sums(symbol, key))
+        await self._wait(symbol, lambda: self._lacks_totals(symbol, key))
         if start:
             return await self._sum_of_ledger(symbol, start, key)
         self._require_all_totals(symbol)
@@ -138,7 +138,8 @@ class Billing:
         guard = self._protocol.own.guard
         if self._driver.had_all_seals and guard.is_confirmed:
             return self._replica.sealed.number > 0
-        return self._replica.sealed.number == self._stored_seal > 0 and not guard.is_log_corrupt
+        is_at_stored_seal = self._replica.sealed.number == self._stored_seal
+        return is_at_stored_seal and self._stored_seal > 0 and not guard.is_log_corrupt
 
     async def _length_to_seal(self, symbol: str) -> int:
         """Return the length of the own log that must be sealed: up to its last order.
@@ -153,8 +154,8 @@ class Billing:
                 await self._driver.submit((), UPGRADE_APPROVAL)  # which has no effect
             return replica.head(own_id).length
         unsealed = self._protocol.own.unsealed_commands(or_from_seq=MAX_SEQ)
-        seqs = [key[1] for key, command in unsealed if key and type(command) is not Cancellation]
-        return max(seqs, default=-1) + 1
+        keys = [key for key, command in unsealed if key and type(command) is not Cancellation]
+        return max((seq + 1 for _, seq, _ in keys), default=0)
 
     @property
     def _reaches_witness(self) -> bool:
@@ -176,9 +177,9 @@ class Billing:
             return f"start={start} lies beyond this peer's ledger, which has {end} trades"
         return None
 
-    # ---------------------------------------------------------------- keys and sums
+    # ---------------------------------------------------------------- keys and totals
 
-    def _lacks_sums(self, symbol: str, key: PeerId) -> str | None:
+    def _lacks_totals(self, symbol: str, key: PeerId) -> str | None:
         """Return why the sealed trades of this key's member cannot be summed yet, or None."""
         peer = self._peer
         replica = peer._current_replica(final=True)
@@ -209,7 +210,8 @@ class Billing:
 
     async def _sum_of_ledger(self, symbol: str, start: int, key: PeerId) -> Position:
         directory = self._replica.roster.directory  # immutable, unlike the roster
-        keys, bills = directory.keys_of(key), Bills(directory.keys_of)
+        keys = directory.keys_of(key)
+        bills = Bills(directory.keys_of)
         reading = Reading(self._snapshot(symbol), Query(start=start, keys=keys))
         while True:
             reference = reading.advance()

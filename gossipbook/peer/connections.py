@@ -143,7 +143,8 @@ class Connections:
         self,
         connection: Connection,
         address: Address | None,
-        dialled: bool,
+        *,
+        dialled: bool = False,
         via: PeerId | None = None,
     ) -> None:
         """Announce a new link to the protocol, and serve it until it closes."""
@@ -192,14 +193,15 @@ class Connections:
     async def _receive_frames(self, link_id: LinkId, link: _Link, scope: trio.CancelScope) -> None:
         try:
             while not link.closing:
-                turn_began_us = 0
+                turn_began_us = None
                 for frame in await _receive(link.connection):
                     self._give(interface.Received(link_id, frame))
                     now_us = self._protocol.now_us
-                    turn_began_us = turn_began_us or now_us
-                    if now_us - turn_began_us > TURN_US:
+                    if turn_began_us is None:
+                        turn_began_us = now_us
+                    elif now_us - turn_began_us > TURN_US:
                         await trio.lowlevel.checkpoint()
-                        turn_began_us = 0
+                        turn_began_us = None
                 while self._protocol.verifying_bytes(link_id) > READ_UP_TO_BYTES:
                     await self._verified.park()
         except ConnectionLost:

@@ -59,11 +59,12 @@ class Dialer:
 
     @trio.lowlevel.enable_ki_protection
     async def dial(self, dial: interface.Dial) -> None:
-        address, where, is_reported = dial.address, interface.shown(dial.address), False
+        address, where = dial.address, interface.shown(dial.address)
         timeout_s = self._protocol.config.dial_timeout_us / 1e6
         scope = trio.CancelScope(deadline=trio.current_time() + timeout_s + SLOW_DIAL_S)
         dials = self._dials.setdefault(address, [])
         dials.append(scope)
+        is_reported = False
 
         def report(problem: str) -> None:
             nonlocal is_reported
@@ -77,7 +78,8 @@ class Dialer:
             self._log_unreachable(address, f"nobody answers at {where}")
             report(f"nobody answers at {where}")
             await trio.sleep((DIAL_TIMEOUTS - 1) * timeout_s)
-            if dials[0] is not scope:
+            is_oldest = dials[0] is scope
+            if not is_oldest:
                 scope.cancel()
 
         outcome: Connection | str = ""
@@ -96,12 +98,14 @@ class Dialer:
             other.cancel()
         self.refusals.pop(address, None)
         self._unreachable.discard(address)
-        await self._connections.run_link(outcome, address, True)
+        await self._connections.run_link(outcome, address, dialled=True)
 
     async def _connect(self, dial: interface.Dial) -> Connection | str:
         """Return a connection, or the reason why the dial failed."""
+        if self._endpoint is None:
+            return ""
         try:
-            return "" if self._endpoint is None else await self._endpoint.dial(*dial)
+            return await self._endpoint.dial(*dial)
         except Unreachable as error:
             self._log_unreachable(dial.address, str(error))
             return str(error)
@@ -121,7 +125,7 @@ class Dialer:
         if connection is None:
             self._give(interface.TunnelFailed(witness, relay))
         else:
-            await self._connections.run_link(connection, None, False, relay)
+            await self._connections.run_link(connection, address=None, via=relay)
 
     def _log_unreachable(self, address: Address, reason: str) -> None:
         """Log that a bootstrap address is unreachable, once per outage."""

@@ -41,6 +41,8 @@ from gossipbook.replica.names.roster import RosterProposal
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.signing.first_state import FirstState
 
+MAX_ADDRESS_PROBLEMS = 8
+
 # ---------------------------------------------------------------- seals, time and links
 
 
@@ -95,7 +97,8 @@ def lacks_quorum(peer: PeerView) -> bool:
 
 
 def refusals_for_no_room(peer: PeerView) -> list[str]:
-    return [text for text in peer.running.address_book.problems((), 8) if NO_ROOM in text]
+    problems = peer.running.address_book.problems((), MAX_ADDRESS_PROBLEMS)
+    return [text for text in problems if NO_ROOM in text]
 
 
 def sole_hub(peer: PeerView) -> PeerId | None:
@@ -104,16 +107,19 @@ def sole_hub(peer: PeerView) -> PeerId | None:
     voters = [link for link in links if link.peer_id in witnesses]
     if len(witnesses) < 2:
         return None
+    tunnel_count, _ = peer._relayed()
     # More tunnels than pairs among all witnesses but one: each of them needs a tunnel.
-    if voters and peer._relayed()[0] > comb(len(voters) - 1, 2):
+    if voters and tunnel_count > comb(len(voters) - 1, 2):
         return peer.peer_id
     if peer.peer_id not in witnesses:
         return links[0].peer_id if len(links) == 1 else None
     public = [link for link in links if link.dialled and link.scope == PUBLIC]
     relays = {link.peer_id for link in public if link.has(Capability.RELAY)}
-    for hub in filter(None, (link.via for link in voters)):
-        remaining = 1 + sum(hub not in (link.peer_id, link.via) for link in voters)
-        if remaining < peer.membership.quorum and relays <= {hub}:
+    for hub in [link.via for link in voters if link.via]:
+        independent = [link for link in voters if hub not in (link.peer_id, link.via)]
+        has_quorum_without_it = 1 + len(independent) >= peer.membership.quorum
+        has_other_relay = bool(relays - {hub})
+        if not (has_quorum_without_it or has_other_relay):
             return hub
     return None
 
@@ -175,7 +181,7 @@ def market_to_approve(peer: PeerView, change: ListMarket) -> Market:
 
 def approved_markets(peer: PeerView) -> list[tuple[Market, Market | None]]:
     """Return the market of each pending approval, and the revision on which it is based."""
-    return [(market, base) for _, market, base, _ in peer.replica.table.approvals]
+    return [(approval.market, approval.base) for approval in peer.replica.table.approvals]
 
 
 def endowment(peer: PeerView, key: PeerId, market: Market) -> Funds:
@@ -213,9 +219,11 @@ def revoke(peer: Peer, numbers: Collection[int]) -> None:
 def placed_orders(peer: PeerView, first_seq: int = 0, end_seq: int = MAX_SEQ) -> list[OrderId]:
     """Return the orders in a range of this peer's own log, as far as it is retained."""
     log, markets = peer.replica.logs.get(peer.peer_id), peer.genesis.markets
+    if not log:
+        return []
     return [
         OrderId(markets[index].symbol, *key)
-        for entry in (log.between(first_seq, end_seq) if log else ())
+        for entry in log.between(first_seq, end_seq)
         for index, commands in peer.replica.commands_in(entry)
         for key, command in commands
         if isinstance(command, Placement)
@@ -333,7 +341,8 @@ def latest_pruned_trade(peer: PeerView, symbol: str) -> datetime | None:
 def latest_time_up_to(peer: PeerView, trade: Trade) -> datetime:
     """Return an upper bound on the time of the trades that precede this one in merge order."""
     retained = peer.replica.market(trade.market).retained
-    return time_at(retained.latest_signed_ms(trade.command_id[1:]))
+    _, author, seq, index = trade.command_id
+    return time_at(retained.latest_signed_ms((author, seq, index)))
 
 
 def first_checkpoint(peer: PeerView) -> Checkpoint:
@@ -400,11 +409,12 @@ def applied_trades(peer: PeerView, symbol: str, last: int) -> list[Trade]:
 
 def last_entries(peer: PeerView, *, below_hlc: int, whole: Collection[PeerId]) -> Hashable:
     """Identify each log's last entry below a timestamp; for authors in ``whole``, the very last."""
-    return frozenset(
-        (author, length, log.id_at(length - 1))
-        for author, log in peer.replica.logs.items()
-        if (length := log.length if author in whole else log.length_below(below_hlc))
-    )
+    last = set()
+    for author, log in peer.replica.logs.items():
+        length = log.length if author in whole else log.length_below(below_hlc)
+        if length:
+            last.add((author, length, log.id_at(length - 1)))
+    return frozenset(last)
 
 
 def latest_hlc(peer: PeerView) -> int:

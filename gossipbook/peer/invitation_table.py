@@ -14,6 +14,7 @@ from gossipbook.genesis.member_names import name_key
 from gossipbook.identity import PeerId
 from gossipbook.transport.join_frames import SECRET_BYTES
 from gossipbook.util.limits import TokenBucket, drop_oldest
+from gossipbook.util.plurals import plural
 
 MAX_INVITATIONS = 1_024
 MAX_SOURCES = 4_096
@@ -119,7 +120,7 @@ def require_usable(issued: Issued, key: PeerId, name: str, now: datetime) -> Non
     if issued.is_revoked:
         raise UsageError(f"the invitation was revoked; {ASK_AGAIN}")
     if not issued.uses_left and key not in issued.guests:
-        guests = f"{issued.uses} guest{'s' * (issued.uses != 1)}"
+        guests = f"{issued.uses} {plural('guest', issued.uses)}"
         raise UsageError(f"the invitation is used up: it was for {guests}; {ASK_AGAIN}")
     if now >= issued.expires:
         raise UsageError(

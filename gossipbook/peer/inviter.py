@@ -64,9 +64,11 @@ class Inviter:
         self._table = InvitationTable()
         self._redeeming = trio.Lock()  # so that two guests cannot take one name
         self._address: str | None = None  # at which guests are answered
-        endpoint, has_members = driver.endpoint, peer.membership.members is not None
+        endpoint = driver.endpoint
+        has_members = peer.membership.members is not None
         if has_members and endpoint and endpoint.address and hasattr(endpoint, "guest_handler"):
-            endpoint.guest_handler, self._address = self, endpoint.address.decode()
+            endpoint.guest_handler = self
+            self._address = endpoint.address.decode()
 
     @property
     def _now(self) -> datetime:
@@ -92,7 +94,8 @@ class Inviter:
         elif name is not None:
             name = normalized_name(name)
             self._require_free(name)
-        address, now = address_for_guests(parse(self._address)), self._now
+        address = address_for_guests(parse(self._address))
+        now = self._now
         issued, secret = self._table.issue(
             uses=uses, expires=now + lifetime, now=now, name=name, replaces=replaces
         )
@@ -195,7 +198,8 @@ class Inviter:
             return Waiting(f"the inviter could not sign: {error}")
 
     async def _reply_to(self, request: Request, source: str) -> Reply:
-        peer, key, joined_id = self._peer, request.key, request.network_id
+        peer, key = self._peer, request.key
+        joined_id = request.network_id  # empty unless the guest has joined before
         if joined_id not in (b"", peer.genesis.network_id) and not peer.genesis.follows(joined_id):
             raise UsageError(
                 "the invitation is to another market than the one that you have joined under this "
@@ -270,8 +274,10 @@ class Inviter:
         membership = self._peer.membership
         for change, approved_by, missing in membership.proposals:
             if new_key(change) == key and self._peer.peer_id in approved_by:
-                lost = [change.old] if isinstance(change, Replace) else []
-                others = sorted(map(self._name_of, {*membership.witnesses} - {*approved_by, *lost}))
+                awaited = set(membership.witnesses) - set(approved_by)
+                if isinstance(change, Replace):
+                    awaited.discard(change.old)  # that key is lost
+                others = sorted(map(self._name_of, awaited))
                 return f"{missing} more of these witnesses must approve: {', '.join(others)}"
         return "the inviter has approved, but that is not final yet; are enough witnesses online?"
 

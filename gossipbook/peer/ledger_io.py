@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Literal
 
 import trio
 
@@ -13,6 +14,8 @@ from gossipbook.storage.environment import BUSY, condition_of, explain
 from gossipbook.storage.interface import LedgerStore
 
 log = logging.getLogger("gossipbook.storage")
+
+_Operation = Literal["read", "write"]
 
 
 @dataclass(eq=False, repr=False)
@@ -35,7 +38,7 @@ class LedgerIo:
         self._is_closed = False
         self._corrupt: set[bytes] = set()
         self._repair_count = 0
-        self._failures: dict[str, str] = {}  # each is logged once, until the disk works again
+        self._failures: dict[_Operation, str] = {}  # each is logged once, until the disk works
         self._report_repairs()
 
     async def load(self, reference: Reference) -> bytes | None:
@@ -62,7 +65,8 @@ class LedgerIo:
         """Wake all tasks that are waiting for a ledger block. They then raise PeerClosed."""
         self._is_closed = True
         while self._loads:
-            self._loads.popitem()[1].done.set()
+            _, load = self._loads.popitem()
+            load.done.set()
 
     @trio.lowlevel.enable_ki_protection
     async def read(self, read: interface.ReadBlock) -> None:
@@ -108,13 +112,15 @@ class LedgerIo:
         self.damage.append(damage)
         log.warning("%s; what is lost is fetched again from other peers", damage)
 
-    def _log_failure(self, operation: str, effect: str, error: Exception) -> None:
+    def _log_failure(self, operation: _Operation, effect: str, error: Exception) -> None:
         condition = condition_of(error)
         if condition is BUSY:
-            level, cause = logging.WARNING, f"{BUSY.cause}; the peer resumes when that has finished"
+            level = logging.WARNING
+            cause = f"{BUSY.cause}; the peer resumes when that has finished"
         else:
             is_explained = condition is not None and condition.remedy in str(error)
-            level, cause = logging.ERROR, str(error) if is_explained else explain(error)
+            level = logging.ERROR
+            cause = str(error) if is_explained else explain(error)
         if cause != self._failures.get(operation):
             self._failures[operation] = cause
             log.log(level, "%s: %s", effect, cause)

@@ -28,5 +28,8 @@ def known_keys(peer: PeerView) -> list[PeerId]:
     writers = membership.members
     if writers is None:
         writers = tuple(key for key in peer.replica.logs if not peer.replica.is_closed(key))
-    new = {key for change, _, _ in membership.proposals if (key := new_key(change))}
-    return sorted({*writers, *membership.witnesses, *new})
+    keys = {*writers, *membership.witnesses}
+    for proposal in membership.proposals:
+        if key := new_key(proposal.change):
+            keys.add(key)
+    return sorted(keys)

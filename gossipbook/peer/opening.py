@@ -124,20 +124,20 @@ async def open_peer(
             f"{short(keypair.peer_id)} is not a member of {genesis.name!r}; open the peer with a "
             "member's key, or make a genesis that lists this key"
         )
-    addresses, keep_trades_ms = parse_addresses(transport, bootstrap), _retention_ms(keep_trades)
+    addresses = parse_addresses(transport, bootstrap)
+    keep_trades_ms = _retention_ms(keep_trades)
     failure: BaseException | None = None
     async with AsyncExitStack() as stack:
         opened = await stack.enter_async_context(backend.open(genesis.origin, keypair.peer_id))
-        if (held := getattr(opened, "genesis", genesis)).network_id != genesis.network_id:
-            genesis = held.named_like(genesis)  # the store has moved on to a continuation
+        stored_genesis = getattr(opened, "genesis", genesis)  # a user's store may lack it
+        if stored_genesis.network_id != genesis.network_id:  # the store is in a continuation
+            genesis = stored_genesis.named_like(genesis)
         ledger = getattr(opened, "ledger", None)
         if not isinstance(ledger, LedgerStore):
             ledger = MemoryLedger()
         if ends_at_legacy_listing(genesis, opened.stored, keypair.peer_id):
-            genesis, checkpoint = (
-                await follow_legacy_listing(genesis, opened, keypair.peer_id),
-                None,
-            )
+            genesis = await follow_legacy_listing(genesis, opened, keypair.peer_id)
+            checkpoint = None  # it belongs to the network that has ended
         endpoint = None
         if transport is not None:
             endpoint = await stack.enter_async_context(transport.open(genesis.origin, keypair))
@@ -226,9 +226,10 @@ def _retention_ms(keep_trades: timedelta | None) -> int | None:
 def _traits_of(endpoint: Endpoint | None) -> TransportTraits:
     opens_tunnels = isinstance(endpoint, TunnelEndpoint)
     listens = endpoint is not None and endpoint.address is not None
-    traits = TransportTraits(opens_tunnels, relays_tunnels=opens_tunnels and listens)
     rules = {name: getattr(endpoint, name) for name in Scopes._fields if hasattr(endpoint, name)}
-    return traits._replace(scopes=Scopes(**rules))
+    return TransportTraits(
+        opens_tunnels, relays_tunnels=opens_tunnels and listens, scopes=Scopes(**rules)
+    )
 
 
 def _is_file(store: Store) -> bool:

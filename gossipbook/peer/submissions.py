@@ -10,6 +10,7 @@ A call that is queued or paused can be cancelled. One that is being written wait
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import trio
 
@@ -21,11 +22,22 @@ from gossipbook.errors import (
     WriteUndecided,
 )
 from gossipbook.framework.interface import Input, Submit, Submitted, Withdraw
+from gossipbook.log.entry import MAX_SEQ
 from gossipbook.peer.event_log import EventLog
 from gossipbook.signing.own_log import OwnLog
 
 RETRY_S = 0.25
 """The pause before a refused call is repeated. A refusal can come without any wait."""
+
+
+class LogPlace(NamedTuple):
+    """A place in our own log: an entry, and a command in it. Places compare in log order."""
+
+    seq: int
+    command_index: int
+
+
+LOG_END = LogPlace(MAX_SEQ, 0)
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -70,8 +82,8 @@ class Submissions:
                 self._finish(token, call.undecided)
             with trio.CancelScope(shield=True):
                 await call.answered.wait()
-            is_placed = isinstance(call.answer, Submitted | WriteUndecided)
-            if not is_placed or isinstance(interruption, KeyboardInterrupt):
+            may_be_placed = isinstance(call.answer, Submitted | WriteUndecided)
+            if not may_be_placed or isinstance(interruption, KeyboardInterrupt):
                 raise  # unlike a cancellation, an interrupt is not delivered again
         if isinstance(call.answer, Submitted):
             return call.answer
@@ -79,11 +91,11 @@ class Submissions:
         raise call.answer
 
     @trio.lowlevel.enable_ki_protection
-    async def flush(self, concerns: Callable[[Submit], bool]) -> list[tuple[int, int]]:
+    async def flush(self, concerns: Callable[[Submit], bool]) -> list[LogPlace]:
         """Exempt the pending calls that ``concerns`` selects from backpressure, and wait for them.
 
-        Return where the commands of each end in our log, as (seq, index). If a call is left to be
-        retried, raise its error. Without such calls, this does not yield to other tasks.
+        Return the place just after the commands of each. If a call is left to be retried, raise
+        its error. Without such calls, this does not yield to other tasks.
         """
         calls = [call for call in self._calls.values() if concerns(call.request)]
         if any(call.paused_by for call in calls):
@@ -99,7 +111,8 @@ class Submissions:
                     raise call.paused_by
                 await self._attempt_ended.park()
             if isinstance(call.answer, Submitted):
-                ends.append((call.answer.seq, call.answer.first_index + len(call.request.commands)))
+                end_index = call.answer.first_index + len(call.request.commands)
+                ends.append(LogPlace(call.answer.seq, end_index))
         return ends
 
     def on_submitted(self, submitted: Submitted) -> None:

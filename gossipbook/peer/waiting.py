@@ -95,7 +95,8 @@ class Waits:
     def after_step(self) -> None:
         """Wake the waits that an input may have ended."""
         sealed = self._protocol.replica.sealed
-        is_new_seal, self._seal_number = sealed.number != self._seal_number, sealed.number
+        is_new_seal = sealed.number != self._seal_number
+        self._seal_number = sealed.number
         if not self._parked:
             return
         if self._protocol.own.guard.is_excluded() or (is_new_seal and sealed.listed):
@@ -138,7 +139,8 @@ class Waits:
                 continue
             author, seq = trigger
             log = logs.get(author)
-            if not lot or (log is not None and (seq < log.sealed_length or log.is_closed)):
+            is_decided = log is not None and (seq < log.sealed_length or log.is_closed)
+            if is_decided or not lot:  # an empty lot is left by cancelled waits, and is dropped
                 self._wake(trigger)
 
     def _wake_all(self) -> None:

@@ -36,7 +36,8 @@ from gossipbook.replica.own_orders import awaits_listing
 from gossipbook.replica.replica import Replica
 
 CATCH_UP_S = 10.0
-"""The longest wait for seals that should be on their way, apart from eight round trips."""
+CATCH_UP_TRIPS = 8
+"""The longest wait for seals that should be on their way: this time, plus these round trips."""
 
 CLOSING_SEAL_MS = MAX_BACKDATING_MS + 500
 """How long after a market's close to expect the seal that finalizes the expiry of its orders."""
@@ -45,7 +46,7 @@ MIN_WAIT_S = 0.001
 """The resolution of the local clock."""
 
 CLOSING_RETRY_S = 1.0
-"""The pause between two attempts to cause that seal."""
+"""The pause between two attempts to cause the seal that finalizes a close."""
 
 SEALED_WITHIN_S = 3.0  # usually a fraction of a second
 MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping reports it
@@ -64,7 +65,7 @@ def _is_behind(driver: Driver) -> bool:
 
 
 def _catch_up_s(driver: Driver) -> float:
-    return CATCH_UP_S + 8 * slowest_round_trip_us(driver.protocol.links) / 1e6
+    return CATCH_UP_S + CATCH_UP_TRIPS * slowest_round_trip_us(driver.protocol.links) / 1e6
 
 
 def _unsealed(driver: Driver) -> Sequence[Entry]:
@@ -126,17 +127,22 @@ def _require_announced(
     """Raise unless commands would be valid after the listings that this peer expects."""
     protocol = driver.protocol
     genesis = protocol.genesis
-    expected = filter(None, map(protocol.own_approvals.expected, _symbols_in(command)))
-    if own := [market for market in expected if market not in protocol.replica.genesis.markets]:
-        genesis = genesis.with_revisions([*genesis.later_revisions, *own])
+    own_pending = []
+    for symbol in _symbols_in(command):
+        market = protocol.own_approvals.expected(symbol)
+        if market is not None and market not in protocol.replica.genesis.markets:
+            own_pending.append(market)
+    if own_pending:
+        genesis = genesis.with_revisions([*genesis.later_revisions, *own_pending])
     if genesis is protocol.replica.genesis:
         raise error
     to_instructions(command, genesis, protocol.own_id)
 
 
 def _symbols_in(command: Command | Sequence[Command]) -> list[str]:
+    commands = command if isinstance(command, list | tuple) else [command]
     symbols = []
-    for each in command if isinstance(command, list | tuple) else [command]:
+    for each in commands:
         if isinstance(each, LimitOrder | MarketOrder):
             symbols.append(each.market)
         elif isinstance(each, ReplaceOrder):
@@ -196,7 +202,7 @@ async def until_position(
 async def until_sealed(driver: Driver, receipt: Receipt) -> None:
     """Wait for the seal of a command that is not sealed yet. Raises OrderVoided."""
     replica, order_id = driver.protocol.replica, receipt.order_id
-    _, author, seq, _ = receipt.command_id
+    author, seq = receipt.command_id.author, receipt.command_id.seq
 
     def is_decided() -> bool:
         log = replica.logs.get(author)
@@ -255,12 +261,13 @@ async def until_meshed(driver: Driver) -> None:
     """Wait a few seconds for three or more witnesses to report links to each other."""
     protocol = driver.protocol
     witnesses = protocol.replica.sealed.membership.witnesses
-    mesh, others = mesh_digest(witnesses), len(witnesses) - 1
+    mesh = mesh_digest(witnesses)
+    other_count = len(witnesses) - 1
 
     def is_meshed() -> bool:
-        return len([link for link in protocol.links if link.mesh == mesh]) >= others
+        return sum(link.mesh == mesh for link in protocol.links) >= other_count
 
-    if others > 1:
+    if other_count > 1:
         await driver.waits.at_most(MESHED_WITHIN_S, is_meshed)
 
 
@@ -269,7 +276,8 @@ async def until_meshed(driver: Driver) -> None:
 
 async def until_closed(driver: Driver, market: str) -> None:
     """Wait for the market's present close, or for its next one. Raises UnknownMarket."""
-    protocol, watch = driver.protocol, await _watch_once_current(driver, market)
+    protocol = driver.protocol
+    watch = await _watch_once_current(driver, market)
     attempted_s = -inf
 
     def has_closed() -> bool:
@@ -300,7 +308,8 @@ async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
     """
     protocol = driver.protocol
     driver.apply_pending(with_tail=False)  # which notices a sleep
-    watch, called_ms = CloseWatch(protocol.replica, market), driver.local_ms()
+    watch = CloseWatch(protocol.replica, market)
+    called_ms = driver.local_ms()
 
     def is_listing() -> bool:
         unsealed = protocol.own_approvals.unsealed_listings()

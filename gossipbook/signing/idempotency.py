@@ -95,8 +95,11 @@ class OwnCalls:
 
     def commands_of(self, call: Call) -> tuple[Instruction, ...]:
         """Return the commands of a ``submit`` call; empty if its entry has been pruned."""
-        log, commands = self._replica.logs.get(self._author), dict[int, Instruction]()
-        for entry in log.between(call.seq, call.seq + 1) if log else ():
+        log = self._replica.logs.get(self._author)
+        if not log:
+            return ()
+        commands: dict[int, Instruction] = {}  # by their index in the entry
+        for entry in log.between(call.seq, call.seq + 1):
             for _, keyed in self._replica.commands_in(entry):
                 commands.update((index, command) for (_, _, index), command in keyed)
         indexes = range(call.first, call.first + call.length)

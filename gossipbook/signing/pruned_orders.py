@@ -63,7 +63,6 @@ class PrunedOrders:
         """Return whether ``commands`` may be a retry of ``call``, whose entry has been pruned.
 
         The original commands are gone, so the retry is compared with the author's retained orders.
-
         """
         has_later_entries = call.seq + 1 < self._log_head.length
         replaced = {
@@ -179,7 +178,8 @@ def _resting_orders(
     checkpoint: Checkpoint, genesis: Genesis, author: PeerId
 ) -> dict[Position, _Resting]:
     """Return the author's orders at a checkpoint, in the units that their markets had there."""
-    resting, network = {}, checkpoint.network(genesis)
+    resting = {}
+    network = checkpoint.network(genesis)
     for listed, encoded in zip(network.markets, checkpoint.market_parts, strict=True):
         market = network.revision_of(listed.symbol)
         if not encoded:

@@ -37,7 +37,7 @@ def may_have_been_capped(
     have known any revision of the market. After a continuation, ``signed_ms`` is later than the
     first signature, and so may be later than the close.
     """
-    if command.expires_ms < 0:
+    if command.expires_ms < 0:  # a lifetime, which counts from the signature
         command = command._replace(expires_ms=signed_ms - command.expires_ms)
     symbol = genesis.revisions[command.market].symbol
     is_close = any(
