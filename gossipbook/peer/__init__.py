@@ -7,7 +7,7 @@ Modules, in reading order::
     the driver's network tasks  dialer.py, connections.py, forwarder.py
     the driver's disk tasks     writer.py, ledger_io.py
     waiting                     waiting.py, waits.py, approving.py
-    notifying the program       subscriptions.py, event_log.py
+    notifying the program       subscriptions.py, update_feeds.py, event_log.py
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py

@@ -19,7 +19,7 @@ import gossipbook as gb
 from gossipbook.consensus.activation import Activation
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
-from gossipbook.peer.peer import _final_part as final_part
+from gossipbook.peer.update_feeds import final_part
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sync import legacy_totals
 

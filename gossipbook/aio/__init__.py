@@ -7,41 +7,32 @@ portal opens and closes peers in that thread, and forwards calls and their resul
     asyncio   async with open_peer(...)   await peer.submit(order)   await anext(updates)
                      |                          |        ^              |        ^
     trio      gossipbook.open_peer        gossipbook.Peer.submit     gossipbook.Subscription
+
+This module has the public functions and classes. The others, in reading order::
+
+    opening and closing   _threads.py, _supervisor.py
+    calls, subscriptions  _calls.py, _feed.py
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import sys
-import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
-from concurrent.futures import Future
-from contextlib import (
-    AbstractAsyncContextManager,
-    AbstractContextManager,
-    AsyncExitStack,
-    ExitStack,
-    suppress,
-)
-from datetime import datetime
+from contextlib import AbstractAsyncContextManager
 from functools import partial, wraps
-from inspect import isawaitable
-from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar, overload
 
 import trio
 
-from gossipbook.errors import GossipbookError, PeerClosed, UsageError, WriteUndecided
+from gossipbook.errors import PeerClosed, UsageError
 from gossipbook.folder import opening as in_folder
-from gossipbook.identity import short
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.peer import peer as on_trio
 from gossipbook.peer.open_peers import open_peers as open_trio_peers
 from gossipbook.peer.opening import open_peer as open_trio_peer
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
-from gossipbook.replica.market import Update
 from gossipbook.util.contexts import single_use_context
 
 try:
@@ -59,6 +50,12 @@ if [*map(int, trio.__version__.split(".")[:2])] < [0, 32]:  # with an older one,
         "a checkout of gossipbook, run: pip install '.[asyncio]'"
     )
 
+# After the checks, so that a missing anyio gets the message above.
+from gossipbook.aio._calls import _Call
+from gossipbook.aio._feed import Subscribing, _AggregateProxy, _Feed
+from gossipbook.aio._supervisor import _Supervisor
+from gossipbook.aio._threads import TRIO, _BlockingContext
+
 __all__ = [
     "Peer",
     "Subscription",
@@ -74,29 +71,6 @@ P = ParamSpec("P")
 T = TypeVar("T")
 TrioMethod: TypeAlias = Callable[Concatenate[on_trio.Peer, P], T]
 Awaited: TypeAlias = Callable[Concatenate["Peer", P], Coroutine[Any, Any, T]]
-Subscribing: TypeAlias = Callable[[], AbstractAsyncContextManager[TrioSubscription[T]]]
-
-_ORDINARY_ERRORS = (GossipbookError, StopAsyncIteration)
-"""The errors that programs handle and continue after. A cancelled task gets its cancellation
-instead, because asyncio delivers that only once.
-"""
-
-log = logging.getLogger("gossipbook.peer")
-
-
-class _TrioThread(anyio.from_thread.BlockingPortalProvider):
-    """The trio thread that all asyncio peers share. It runs as long as any of them is open.
-
-    During interpreter shutdown the thread is frozen, so waiting for it would hang. Finalizers still
-    run during shutdown, so all code that a finalizer can call checks ``sys.is_finalizing``.
-    """
-
-    def __exit__(self, *error: Any) -> None:
-        if not sys.is_finalizing():
-            super().__exit__(*error)
-
-
-TRIO = _TrioThread("trio", {})
 
 
 def _arguments_of(original: Callable[P, Any]) -> Callable[[Callable[..., T]], Callable[P, T]]:
@@ -235,219 +209,6 @@ async def _call_supervised(function: Callable[[on_trio.Peer], Any], peers: list[
         raise
     finally:
         call.has_caller = False
-
-
-class _Aborted(Exception):
-    """The exception that aborts a peer, without a goodbye to linked peers. It is used when asyncio
-    code raises inside the peer's ``async with`` block.
-    """
-
-
-class _Supervisor(Generic[T]):
-    """A supervisor that runs the trio task of a peer, or of a list of peers, and passes its failure
-    to asyncio callers.
-
-    Entering and exiting this context manager are blocking calls, so both run in a worker thread.
-    The coroutines run in trio's thread.
-    """
-
-    def __init__(
-        self,
-        portal: anyio.from_thread.BlockingPortal,
-        opening: AbstractAsyncContextManager[T],
-    ) -> None:
-        self._portal = portal
-        self._opening = opening
-        self._block_ended = trio.Event()
-        self._is_aborted = False
-        self._scope = trio.CancelScope()
-        self._trio_token: trio.lowlevel.TrioToken | None = None
-        self._peer_stopped = trio.Event()
-        self._calls: set[trio.CancelScope] = set()
-        self._traceback: TracebackType | None = None
-        self.failure: Exception | None = None
-        self.failure_was_raised = False
-        """Whether the peer's failure has been raised to an asyncio caller."""
-
-    def __enter__(self) -> T:
-        opened: T
-        self._task, opened = self._portal.start_task(self._run_peer)
-        return opened
-
-    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        self._is_aborted = error_type is not None
-        self._portal.call(self._block_ended.set)
-        self._task.result()
-        if self.failure is not None and not self.failure_was_raised:
-            raise self._failure_to_raise()
-
-    def cancel_opening(self) -> None:
-        """Cancel the peer's start without waiting. Safe in any thread."""
-        self._is_aborted = True
-        if self._trio_token is not None:
-            self._trio_token.run_sync_soon(self._scope.cancel)
-
-    async def _run_peer(self, *, task_status: trio.TaskStatus[T | None]) -> None:
-        opened = None
-        self._trio_token = trio.lowlevel.current_trio_token()
-        if self._is_aborted:
-            self._scope.cancel()
-        try:
-            with self._scope:
-                async with self._opening as opened:
-                    task_status.started(opened)
-                    await self._block_ended.wait()
-                    if self._is_aborted:
-                        raise _Aborted
-            if opened is None:
-                task_status.started(None)  # the caller raises its cancellation
-        except _Aborted:
-            pass
-        except Exception as error:
-            if opened is None:
-                raise  # opening failed
-            if isinstance(opened, on_trio.Peer):
-                log.exception("%s has failed and is closed; open a new peer", short(opened.peer_id))
-            else:
-                log.exception("a peer of open_peers has failed, so all are closed; open new peers")
-            self.failure, self._traceback = error, error.__traceback__
-            for scope in self._calls:
-                scope.cancel()
-        finally:
-            self._peer_stopped.set()
-
-    async def call(
-        self, function: Callable[[on_trio.Peer], Any], peer: on_trio.Peer, argument: on_trio.Peer
-    ) -> Any:
-        """Return ``function(argument)``, or raise the exception that crashed ``peer``."""
-        if not self._block_ended.is_set():  # afterwards, even a failed peer can be read
-            await self._raise_if_failed(peer)
-        with trio.CancelScope() as scope:
-            self._calls.add(scope)
-            try:
-                result = function(argument)
-                return await result if isawaitable(result) else result
-            except (PeerClosed, WriteUndecided, StopAsyncIteration):
-                await self._raise_if_failed(peer)
-                raise
-            finally:
-                self._calls.remove(scope)
-        raise self._failure_to_raise()  # only a failure cancels the scope
-
-    async def _raise_if_failed(self, peer: on_trio.Peer) -> None:
-        # A failing peer wakes its callers before its exception has reached `_run_peer`.
-        if peer._driver.closed:
-            await self._peer_stopped.wait()
-            if self.failure is not None:
-                raise self._failure_to_raise()
-
-    def _failure_to_raise(self) -> Exception:
-        """Return the exception that crashed the peer, reset to its original traceback. Otherwise
-        the traceback would grow with every raise.
-        """
-        assert self.failure is not None
-        return self.failure.with_traceback(self._traceback)
-
-
-class _BlockingContext(Generic[T]):
-    """An async wrapper that enters and exits a blocking context manager in a worker thread.
-
-    The wrapper is a class, not an async generator. An event loop closes all its generators at once
-    on shutdown, which would stop trio's thread while the peer is still closing.
-    """
-
-    def __init__(
-        self, context: AbstractContextManager[T], on_cancel: Callable[[], None] = lambda: None
-    ) -> None:
-        self._context = context
-        self._on_cancel = on_cancel  # called if the entering task is cancelled
-        self._stack = ExitStack()  # records whether entry succeeded despite cancellation
-
-    async def __aenter__(self) -> T:
-        try:
-            return await _in_worker(
-                self._stack.enter_context, self._context, on_cancel=self._on_cancel
-            )
-        except BaseException as error:
-            await self.__aexit__(type(error), error, error.__traceback__)
-            raise
-
-    async def __aexit__(self, *error: Any) -> None:
-        if not sys.is_finalizing():
-            await _in_worker(self._stack.__exit__, *error)
-
-
-async def _in_worker(
-    function: Callable[..., T], *arguments: Any, on_cancel: Callable[[], None] = lambda: None
-) -> T:
-    """Call a function in a daemon thread, and wait for it to finish even if cancelled.
-
-    The loop's default executor belongs to the host program: it may be saturated or shut down, and
-    the interpreter joins its threads at exit.
-    """
-    result: Future[T] = Future()
-
-    def work() -> None:
-        try:
-            result.set_result(function(*arguments))
-        except BaseException as error:
-            result.set_exception(error)
-
-    calling = asyncio.wrap_future(result, loop=asyncio.get_running_loop())
-    threading.Thread(target=work, name="gossipbook aio", daemon=True).start()
-    cancelled: asyncio.CancelledError | None = None
-    with anyio.CancelScope(shield=True):  # anyio scopes cancel on every loop iteration
-        while not calling.done():
-            try:
-                await asyncio.wait([calling])
-            except asyncio.CancelledError as error:
-                on_cancel()
-                cancelled = error
-    failure = calling.exception()
-    if cancelled is not None and (failure is None or isinstance(failure, _ORDINARY_ERRORS)):
-        raise cancelled
-    return calling.result()
-
-
-class _Call:
-    """One call from asyncio, which runs in trio's thread.
-
-    The portal starts a task for each call, and trio runs new tasks in any order. So a peer's calls
-    join a queue, ``starting``, and each task waits until its call is the first.
-    """
-
-    def __init__(self, function: Callable[[on_trio.Peer], Any], starting: deque[_Call]) -> None:
-        self._function = function
-        self._starting = starting
-        self._turn = trio.Event()
-        self.error: Exception | None = None
-        """The ordinary error, if any. The portal would raise it in place of a cancellation."""
-        self.has_caller = True
-        """Whether the caller still waits. Otherwise the call is skipped."""
-        starting.append(self)
-
-    def _wake_first(self) -> None:
-        while self._starting and not self._starting[0].has_caller:
-            self._starting.popleft()._turn.set()
-        if self._starting:
-            self._starting[0]._turn.set()
-
-    async def run(self, peer: on_trio.Peer) -> Any:
-        self._wake_first()
-        if not self._turn.is_set():
-            with trio.CancelScope(shield=True):
-                await self._turn.wait()
-        if self._starting and self._starting[0] is self:
-            self._starting.popleft()
-            self._wake_first()  # it runs once this task waits
-        if not self.has_caller:
-            return None
-        try:
-            result = self._function(peer)
-            return await result if isawaitable(result) else result
-        except _ORDINARY_ERRORS as error:
-            self.error = error
-            return None
 
 
 @overload
@@ -665,91 +426,3 @@ class Subscription(Generic[T]):
             result: T | None = item() if isinstance(item, partial) else item
             if result is not None:
                 return result
-
-
-class _Feed(Generic[T]):
-    """The trio side of a subscription. All methods except ``end_soon`` run in trio's thread.
-
-    A reader that is cancelled twice does not wait for its call, so calls can overlap.
-    """
-
-    def __init__(self, subscribing: Subscribing[T], *, may_wait: bool) -> None:
-        self.fetched: deque[tuple[Any, int | None]] = deque()
-        """The items that the reader has not consumed yet, each with its ``final_position``."""
-        self._subscribing, self._stack = subscribing, AsyncExitStack()
-        self._may_wait = may_wait
-        self._lock = trio.Lock()
-        self._items: TrioSubscription[T] | None = None
-        self.is_over = False
-        self._trio_token: trio.lowlevel.TrioToken | None = None
-
-    async def begin(self, _: object = None) -> TrioSubscription[T]:
-        """Subscribe, unless that is done. A cancelled read must not miss later items, so only a
-        subscription that waits for its ``since`` position can be cancelled while it starts.
-        """
-        if self._items is not None:
-            return self._items
-        self._trio_token = trio.lowlevel.current_trio_token()
-        with trio.CancelScope(shield=not self._may_wait):
-            async with self._lock:
-                if self._items is None:
-                    self._items = await self._stack.enter_async_context(self._subscribing())
-        if self.is_over:  # the reader is gone
-            await self._stack.aclose()
-        assert self._items is not None
-        return self._items
-
-    async def fetch(self, _: object) -> None:
-        """Wait for an item, then move all available items to ``fetched``, where a cancelled read
-        cannot lose them.
-        """
-        items = await self.begin()
-        async with self._lock:
-            item: T | None = None if self.fetched else await anext(items)
-            while item is not None:
-                self.fetched.append((item, items.final_position))
-                item = None if isinstance(item, partial) else items.read_nowait()
-
-    async def end(self, _: object = None) -> None:
-        self.is_over = True
-        await self._stack.aclose()
-
-    def end_soon(self) -> None:
-        """Schedule the end of the subscription without waiting. Safe in any thread or finalizer."""
-
-        async def end_quietly() -> None:
-            with suppress(Exception):  # an exception in a system task would crash trio
-                await self.end()
-
-        def spawn() -> None:
-            with suppress(RuntimeError):  # trio is ending, and the subscription with it
-                trio.lowlevel.spawn_system_task(end_quietly)
-
-        self.is_over = True
-        if self._trio_token is not None:
-            with suppress(trio.RunFinishedError):
-                self._trio_token.run_sync_soon(spawn)
-
-
-class _AggregateProxy:
-    """A proxy that replaces a market data aggregate in trio's thread. Each call is deferred until
-    the reader takes the item, so the real aggregate changes only in the asyncio thread.
-    """
-
-    def __init__(self, aggregate: Aggregate[Any]) -> None:
-        self._aggregate = aggregate
-        self.changes_at = aggregate.changes_at
-
-    def set_time(self, now: datetime) -> None:
-        self._now = now
-
-    def feed(self, update: Update | None = None) -> partial[Any]:
-        return partial(self._feed, update, self._now)
-
-    changes = feed
-
-    def _feed(self, update: Update | None, now: datetime) -> Any:
-        self._aggregate.set_time(now)
-        result = self._aggregate.changes() if update is None else self._aggregate.feed(update)
-        self.changes_at = self._aggregate.changes_at
-        return result

@@ -1,0 +1,59 @@
+"""The calls that asyncio makes in trio's thread: their order, and their errors."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from inspect import isawaitable
+from typing import Any
+
+import trio
+
+from gossipbook.errors import GossipbookError
+from gossipbook.peer import peer as on_trio
+
+_ORDINARY_ERRORS = (GossipbookError, StopAsyncIteration)
+"""The errors that programs handle and continue after. A cancelled task gets its cancellation
+instead, because asyncio delivers that only once.
+"""
+
+
+class _Call:
+    """One call from asyncio, which runs in trio's thread.
+
+    The portal starts a task for each call, and trio runs new tasks in any order. So a peer's calls
+    join a queue, ``starting``, and each task waits until its call is the first.
+    """
+
+    def __init__(self, function: Callable[[on_trio.Peer], Any], starting: deque[_Call]) -> None:
+        self._function = function
+        self._starting = starting
+        self._turn = trio.Event()
+        self.error: Exception | None = None
+        """The ordinary error, if any. The portal would raise it in place of a cancellation."""
+        self.has_caller = True
+        """Whether the caller still waits. Otherwise the call is skipped."""
+        starting.append(self)
+
+    def _wake_first(self) -> None:
+        while self._starting and not self._starting[0].has_caller:
+            self._starting.popleft()._turn.set()
+        if self._starting:
+            self._starting[0]._turn.set()
+
+    async def run(self, peer: on_trio.Peer) -> Any:
+        self._wake_first()
+        if not self._turn.is_set():
+            with trio.CancelScope(shield=True):
+                await self._turn.wait()
+        if self._starting and self._starting[0] is self:
+            self._starting.popleft()
+            self._wake_first()  # it runs once this task waits
+        if not self.has_caller:
+            return None
+        try:
+            result = self._function(peer)
+            return await result if isawaitable(result) else result
+        except _ORDINARY_ERRORS as error:
+            self.error = error
+            return None
