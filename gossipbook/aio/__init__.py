@@ -44,7 +44,7 @@ except (ImportError, AttributeError):
         "gossipbook.aio needs anyio 4.16 or newer; in a checkout of gossipbook, run: "
         "pip install '.[asyncio]'"
     ) from None
-if [*map(int, trio.__version__.split(".")[:2])] < [0, 32]:  # with an older one, calls hang
+if tuple(map(int, trio.__version__.split(".")[:2])) < (0, 32):  # with an older one, calls hang
     raise ImportError(
         f"gossipbook.aio needs trio 0.32 or newer, as anyio does, but found {trio.__version__}; in "
         "a checkout of gossipbook, run: pip install '.[asyncio]'"
@@ -52,7 +52,7 @@ if [*map(int, trio.__version__.split(".")[:2])] < [0, 32]:  # with an older one,
 
 # After the checks, so that a missing anyio gets the message above.
 from gossipbook.aio._calls import _Call
-from gossipbook.aio._feed import Subscribing, _AggregateProxy, _Feed
+from gossipbook.aio._feed import Subscribing, _AggregateProxy, _Deferred, _Feed
 from gossipbook.aio._supervisor import _Supervisor
 from gossipbook.aio._threads import TRIO, _BlockingContext
 
@@ -193,12 +193,13 @@ async def _call_supervised(function: Callable[[on_trio.Peer], Any], peers: list[
     """Return the result of ``function`` in trio's thread, or raise the failure of any of the peers.
     The function is called with the first of them.
     """
+    first = peers[0]
     supervisors = {peer._supervisor: peer._peer for peer in peers if peer._supervisor is not None}
-    for supervisor, peer in supervisors.items():
-        function = partial(supervisor.call, function, peer)
-    call = _Call(function, peers[0]._starting)
+    for supervisor, watched in supervisors.items():
+        function = supervisor.supervised(function, watched)  # so that each can interrupt it
+    call = _Call(function, first._starting)
     try:
-        result = await peers[0]._call_unsupervised(call.run)
+        result = await first._call_unsupervised(call.run)
         if call.error is not None:
             raise call.error
         return result
@@ -240,7 +241,8 @@ def _subscribed(
     """Wrap a subscribing ``method`` of the trio peer so that it returns an asyncio subscription."""
 
     def subscribe(self: Peer, /, *arguments: P.args, **options: P.kwargs) -> Subscription[T]:
-        if isinstance(aggregate := options.get("aggregate"), Aggregate):
+        aggregate = options.get("aggregate")
+        if isinstance(aggregate, Aggregate):
             options["aggregate"] = _AggregateProxy(aggregate)
         subscribing = partial(method, self._peer, *arguments, **options)
         subscribing()  # raises TypeError now, and does nothing else until it is entered
@@ -268,7 +270,8 @@ class Peer:
         portal: anyio.from_thread.BlockingPortal,
         supervisor: _Supervisor[Any] | None = None,
     ) -> None:
-        self._peer, self._portal = peer, portal
+        self._peer = peer
+        self._portal = portal
         self._supervisor = supervisor
         self._starting: deque[_Call] = deque()
         self.peer_id = peer.peer_id
@@ -366,9 +369,15 @@ class Peer:
         return repr(self._peer)
 
 
-for _name, _method in vars(Peer).items():
-    if getattr(_method, "__name__", "") == "<lambda>":
-        _method.__name__, _method.__doc__ = _name, getattr(on_trio.Peer, _name).__doc__
+def _document_properties() -> None:
+    """Give each method that ``_value`` has made from a lambda its property's name and docstring."""
+    for name, method in vars(Peer).items():
+        if getattr(method, "__name__", "") == "<lambda>":
+            method.__name__ = name
+            method.__doc__ = getattr(on_trio.Peer, name).__doc__
+
+
+_document_properties()
 
 
 class Subscription(Generic[T]):
@@ -423,6 +432,6 @@ class Subscription(Generic[T]):
             while not self._feed.fetched:
                 await self._peer.call(self._feed.fetch)
             item, self.final_position = self._feed.fetched.popleft()
-            result: T | None = item() if isinstance(item, partial) else item
-            if result is not None:
+            result: T | None = item.evaluate() if isinstance(item, _Deferred) else item
+            if result is not None:  # an aggregate may have no change
                 return result

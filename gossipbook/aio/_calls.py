@@ -35,20 +35,9 @@ class _Call:
         """Whether the caller still waits. Otherwise the call is skipped."""
         starting.append(self)
 
-    def _wake_first(self) -> None:
-        while self._starting and not self._starting[0].has_caller:
-            self._starting.popleft()._turn.set()
-        if self._starting:
-            self._starting[0]._turn.set()
-
     async def run(self, peer: on_trio.Peer) -> Any:
-        self._wake_first()
-        if not self._turn.is_set():
-            with trio.CancelScope(shield=True):
-                await self._turn.wait()
-        if self._starting and self._starting[0] is self:
-            self._starting.popleft()
-            self._wake_first()  # it runs once this task waits
+        """Call the function in its turn. Return its result, or None after setting ``error``."""
+        await self._wait_for_turn()
         if not self.has_caller:
             return None
         try:
@@ -57,3 +46,23 @@ class _Call:
         except _ORDINARY_ERRORS as error:
             self.error = error
             return None
+
+    async def _wait_for_turn(self) -> None:
+        """Wait until all earlier calls have started, and leave the queue."""
+        self._wake_first()
+        if not self._turn.is_set():
+            with trio.CancelScope(shield=True):
+                await self._turn.wait()
+        if self._starting and self._starting[0] is self:  # an abandoned call may be out already
+            self._starting.popleft()
+            self._wake_first()  # the next call runs once this task waits
+
+    def _wake_first(self) -> None:
+        """Give the turn to the first call that still has a caller. The abandoned ones before it
+        leave the queue here, because their tasks may never start.
+        """
+        while self._starting and not self._starting[0].has_caller:
+            abandoned = self._starting.popleft()
+            abandoned._turn.set()
+        if self._starting:
+            self._starting[0]._turn.set()

@@ -11,7 +11,7 @@ from contextlib import (
 )
 from datetime import datetime
 from functools import partial
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 import trio
 
@@ -23,16 +23,29 @@ T = TypeVar("T")
 Subscribing: TypeAlias = Callable[[], AbstractAsyncContextManager[TrioSubscription[T]]]
 
 
+class _Deferred(NamedTuple):
+    """An item that stands for an aggregate's change. The reader computes that in its own thread."""
+
+    evaluate: Callable[[], Any]
+
+
+class _Fetched(NamedTuple):
+    item: Any
+    final_position: int | None
+
+
 class _Feed(Generic[T]):
     """The trio side of a subscription. All methods except ``end_soon`` run in trio's thread.
 
-    A reader that is cancelled twice does not wait for its call, so calls can overlap.
+    A reader that is cancelled twice does not wait for its call, so calls can overlap. The methods
+    that it calls ignore their argument, the peer.
     """
 
     def __init__(self, subscribing: Subscribing[T], *, may_wait: bool) -> None:
-        self.fetched: deque[tuple[Any, int | None]] = deque()
-        """The items that the reader has not consumed yet, each with its ``final_position``."""
-        self._subscribing, self._stack = subscribing, AsyncExitStack()
+        self.fetched: deque[_Fetched] = deque()
+        """The items that the reader has not consumed yet."""
+        self._subscribing = subscribing
+        self._stack = AsyncExitStack()
         self._may_wait = may_wait
         self._lock = trio.Lock()
         self._items: TrioSubscription[T] | None = None
@@ -61,10 +74,14 @@ class _Feed(Generic[T]):
         """
         items = await self.begin()
         async with self._lock:
-            item: T | None = None if self.fetched else await anext(items)
+            if self.fetched:  # by an overlapping call
+                return
+            item: T | None = await anext(items)
             while item is not None:
-                self.fetched.append((item, items.final_position))
-                item = None if isinstance(item, partial) else items.read_nowait()
+                self.fetched.append(_Fetched(item, items.final_position))
+                if isinstance(item, _Deferred):
+                    return  # its evaluation moves ``changes_at``, on which the next item depends
+                item = items.read_nowait()
 
     async def end(self, _: object = None) -> None:
         self.is_over = True
@@ -99,12 +116,13 @@ class _AggregateProxy:
     def set_time(self, now: datetime) -> None:
         self._now = now
 
-    def feed(self, update: Update | None = None) -> partial[Any]:
-        return partial(self._feed, update, self._now)
+    def feed(self, update: Update) -> _Deferred:
+        return _Deferred(partial(self._evaluate, update, self._now))
 
-    changes = feed
+    def changes(self) -> _Deferred:
+        return _Deferred(partial(self._evaluate, None, self._now))
 
-    def _feed(self, update: Update | None, now: datetime) -> Any:
+    def _evaluate(self, update: Update | None, now: datetime) -> Any:
         self._aggregate.set_time(now)
         result = self._aggregate.changes() if update is None else self._aggregate.feed(update)
         self.changes_at = self._aggregate.changes_at

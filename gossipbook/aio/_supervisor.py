@@ -45,11 +45,11 @@ class _Supervisor(Generic[T]):
         self._portal = portal
         self._opening = opening
         self._block_ended = trio.Event()
-        self._is_aborted = False
-        self._scope = trio.CancelScope()
+        self._is_aborted = False  # by a cancelled opening, or an exception in the block
+        self._scope = trio.CancelScope()  # for a cancelled opening
         self._trio_token: trio.lowlevel.TrioToken | None = None
         self._peer_stopped = trio.Event()
-        self._calls: set[trio.CancelScope] = set()
+        self._calls: set[trio.CancelScope] = set()  # pending; a failure cancels them
         self._traceback: TracebackType | None = None
         self.failure: Exception | None = None
         self.failure_was_raised = False
@@ -74,6 +74,7 @@ class _Supervisor(Generic[T]):
             self._trio_token.run_sync_soon(self._scope.cancel)
 
     async def _run_peer(self, *, task_status: trio.TaskStatus[T | None]) -> None:
+        """Open the peer, pass it to ``__enter__``, and keep it open until ``__exit__``."""
         opened = None
         self._trio_token = trio.lowlevel.current_trio_token()
         if self._is_aborted:
@@ -96,25 +97,33 @@ class _Supervisor(Generic[T]):
                 log.exception("%s has failed and is closed; open a new peer", short(opened.peer_id))
             else:
                 log.exception("a peer of open_peers has failed, so all are closed; open new peers")
-            self.failure, self._traceback = error, error.__traceback__
+            self.failure = error
+            self._traceback = error.__traceback__
             for scope in self._calls:
                 scope.cancel()
         finally:
             self._peer_stopped.set()
 
-    async def call(
-        self, function: Callable[[on_trio.Peer], Any], peer: on_trio.Peer, argument: on_trio.Peer
+    def supervised(
+        self, function: Callable[[on_trio.Peer], Any], watched: on_trio.Peer
+    ) -> Callable[[on_trio.Peer], Any]:
+        """Return an async version of ``function`` that raises the exception that has crashed
+        ``watched``, which is one of this supervisor's peers.
+        """
+        return lambda peer: self._call(function, peer, watched=watched)
+
+    async def _call(
+        self, function: Callable[[on_trio.Peer], Any], peer: on_trio.Peer, *, watched: on_trio.Peer
     ) -> Any:
-        """Return ``function(argument)``, or raise the exception that crashed ``peer``."""
         if not self._block_ended.is_set():  # afterwards, even a failed peer can be read
-            await self._raise_if_failed(peer)
+            await self._raise_if_failed(watched)
         with trio.CancelScope() as scope:
             self._calls.add(scope)
             try:
-                result = function(argument)
+                result = function(peer)
                 return await result if isawaitable(result) else result
             except (PeerClosed, WriteUndecided, StopAsyncIteration):
-                await self._raise_if_failed(peer)
+                await self._raise_if_failed(watched)  # these may only be symptoms of a failure
                 raise
             finally:
                 self._calls.remove(scope)

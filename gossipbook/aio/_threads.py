@@ -79,17 +79,18 @@ async def _in_worker(
         except BaseException as error:
             result.set_exception(error)
 
-    calling = asyncio.wrap_future(result, loop=asyncio.get_running_loop())
+    awaitable = asyncio.wrap_future(result, loop=asyncio.get_running_loop())
     threading.Thread(target=work, name="gossipbook aio", daemon=True).start()
     cancelled: asyncio.CancelledError | None = None
     with anyio.CancelScope(shield=True):  # anyio scopes cancel on every loop iteration
-        while not calling.done():
+        while not awaitable.done():
             try:
-                await asyncio.wait([calling])
+                await asyncio.wait([awaitable])
             except asyncio.CancelledError as error:
                 on_cancel()
                 cancelled = error
-    failure = calling.exception()
-    if cancelled is not None and (failure is None or isinstance(failure, _ORDINARY_ERRORS)):
+    failure = awaitable.exception()
+    has_crashed = failure is not None and not isinstance(failure, _ORDINARY_ERRORS)
+    if cancelled is not None and not has_crashed:
         raise cancelled
-    return calling.result()
+    return awaitable.result()
