@@ -27,8 +27,8 @@ from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.checkpoints import StateVotes
-from gossipbook.sync.legacy_totals import GetSums, SumsPart
 from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers
+from gossipbook.sync.totals_download import GetSums, SumsPart
 
 KINDS: tuple[Any, ...] = (
     News,

@@ -2,7 +2,7 @@
 
 From the upgrade seal on, every checkpoint contains them. Until then, a peer stores the totals as
 local metadata. A peer that lacks them fetches those that the upgrade seal commits to
-(``sync/legacy_totals.py``).
+(``sync/totals_download.py``).
 
     since, since_ms, one table per market     128 bytes per author, sorted
 """

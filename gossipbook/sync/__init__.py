@@ -4,7 +4,7 @@ Modules, in reading order::
 
     certification and pruning  checkpoints.py, checkpoint_audit.py
     installing a checkpoint    state_sync.py, chunk_download.py, retention.py
+    its missing trade totals   totals_download.py
     catching up                progress.py
     replicating the ledger     local_blocks.py, block_exchange.py, backfill.py, computed_trades.py
-    stores of older releases   legacy_totals.py
 """

@@ -55,7 +55,7 @@ from gossipbook.replica.member_changes import Admit
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.legacy_totals import GetSums, SumsPart
+from gossipbook.sync.totals_download import GetSums, SumsPart
 
 ALICE, BOB = TestAuthor(1), TestAuthor(2)
 BOB.write(sell(6_400_001, 200), hlc=at(1_000))

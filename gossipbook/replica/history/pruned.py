@@ -4,7 +4,7 @@ and the roster.
 Each retained checkpoint has a summary, which is stored as the checkpoint's local metadata
 (``metadata_of``). Each summary is derived from the previous one and the commands in between.
 Checkpoints from before activation lack the trade totals. After state sync to one, the totals
-are unknown until the peer adopts certified ones (``sync/legacy_totals.py``).
+are unknown until the peer adopts certified ones (``sync/totals_download.py``).
 """
 
 from __future__ import annotations

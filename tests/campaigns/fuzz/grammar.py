@@ -38,7 +38,7 @@ from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.seal_builder import SealBuilder
 from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.legacy_totals import GetSums, SumsPart
+from gossipbook.sync.totals_download import GetSums, SumsPart
 
 HIGHEST = (1 << 63) - 1
 ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")

@@ -29,8 +29,8 @@ from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
 from gossipbook.sim.checkers import SealsAgree, check_all
-from gossipbook.sync import legacy_totals
-from gossipbook.sync.legacy_totals import GetSums, SumsPart
+from gossipbook.sync import totals_download
+from gossipbook.sync.totals_download import GetSums, SumsPart
 
 GENESIS = gb.Genesis("late", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=24)
 FILLER = [gb.MarketOrder("TWO", "buy", quantity=1)] * GENESIS.checkpoint_every
@@ -555,7 +555,7 @@ def test_peer_installs_a_checkpoint_if_downloading_positions_fails() -> None:
 def test_repeated_chunk_cannot_stall_the_download_of_positions(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(legacy_totals, "PART_BYTES", 200)
+    monkeypatch.setattr(totals_download, "PART_BYTES", 200)
     cluster = LateCluster()
     cluster.make_ready(range(3))
     cluster.run_until_active()
@@ -629,7 +629,7 @@ def test_upgrade_succeeds_with_ten_thousand_positions() -> None:
     assert not downloader.replica.pruned_history.is_certified
     cluster.make_ready(range(3))
     cluster.run_until_active()
-    assert cluster.sent[downloader.index, "GetSums"] >= 10_000 * 128 // legacy_totals.PART_BYTES
+    assert cluster.sent[downloader.index, "GetSums"] >= 10_000 * 128 // totals_download.PART_BYTES
     cluster.check_settlement()
     newcomer = cluster.peers[cluster.join()]
     cluster.run_until_converged()

@@ -21,7 +21,7 @@ from gossipbook.log.seal import UpgradeSeal
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
 from gossipbook.peer.update_feeds import final_part
 from gossipbook.replica.trade_sums import TradeTotals
-from gossipbook.sync import legacy_totals
+from gossipbook.sync import totals_download
 
 GENESIS = gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
 SECOND = timedelta(seconds=1)
@@ -133,7 +133,7 @@ def recorded_rows(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> di
 def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
     monkeypatch: pytest.MonkeyPatch, activate
 ) -> None:
-    monkeypatch.setattr(legacy_totals, "PART_BYTES", 100)
+    monkeypatch.setattr(totals_download, "PART_BYTES", 100)
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=6)
     cluster.run_for(0.5)
     trade(cluster, 120, at=[0, 1, 2, 3])
@@ -148,12 +148,12 @@ def test_download_starts_over_only_for_other_trade_totals() -> None:
     club = Club(2, witnesses=1)
     club.run_for(1)
     requested: list[bytes] = []
-    club.lie(1, legacy_totals.GetSums, lambda request, _: requested.append(request.digest))
+    club.lie(1, totals_download.GetSums, lambda request, _: requested.append(request.digest))
     first, second = b"a" * 32, b"b" * 32
     for digest in (first, first, second):
         seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, digest)
         assert not club.peers[1].running.totals_download.obtain(seal)
-        club.send(0, legacy_totals.GetSums(0, bytes(32), 0))  # any input arms the timer
+        club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
         club.run_for(0.1)
     assert requested == [first, second]
 
