@@ -45,13 +45,13 @@ class CheckpointAudit(Component):
         set, one call replays only a slice.
         """
         while self.repaired is None and self._has_intact_copy:
-            right = max(certified, self._replayed, self._replica.checkpoints[0].number)
-            if checkpoint.number <= right:
+            confirmed = max(certified, self._replayed, self._replica.checkpoints[0].number)
+            if checkpoint.number <= confirmed:
                 return True
-            if self._replay and self.is_running and self._replay.checkpoint.number <= right:
+            if self._replay and self.is_running and self._replay.checkpoint.number <= confirmed:
                 self._replay = None  # a certificate has overtaken it
             if not self.is_running:
-                self._begin_after(right)
+                self._begin_after(confirmed)
             if (replay := self._replay) is None:
                 break
             is_sliced = not at_once and replay.checkpoint is checkpoint
@@ -61,21 +61,21 @@ class CheckpointAudit(Component):
             self._conclude(replay)
         return False
 
-    def _begin_after(self, right: int) -> None:
-        """Begin the interval after the latest intact checkpoint up to number ``right``."""
+    def _begin_after(self, confirmed: int) -> None:
+        """Begin the interval after the latest intact checkpoint up to number ``confirmed``."""
         for start in reversed(self._replica.checkpoints):
-            if start.number <= right and start.is_intact():
+            if start.number <= confirmed and start.is_intact():
                 if self._replay is None or self._replay.checkpoint is not start:
                     self._replay = Recomputation(self._replica, start)
                 self._replay.begin_interval()
                 return
-        self._replay, self._has_intact_copy = None, False
-        self._outbox.emit(
-            Divergence("unresolved", None, right, None, None, None, b"", b"", CORRUPT_COPY)
-        )
+        self._replay = None
+        self._has_intact_copy = False
+        self._outbox.emit(divergence_at(confirmed, "unresolved", CORRUPT_COPY))
 
     def _conclude(self, replay: Recomputation) -> None:
-        ours, self._replay = replay.checkpoint, None
+        ours = replay.checkpoint
+        self._replay = None
         self._replayed = max(self._replayed, ours.number)
         if not replay.is_equal:
             self._repair(ours)
@@ -96,5 +96,22 @@ class CheckpointAudit(Component):
         if ours.is_intact() and not ours.has_same_trades(self.repaired):
             detail += f"; {WRONG_FINAL_TRADES}"
         network_id = self._replica.genesis.network_id
-        roots = root_of(ours, network_id), root_of(self.repaired, network_id)
-        self._outbox.emit(Divergence("healed", None, ours.number, None, None, None, *roots, detail))
+        wrong, right = root_of(ours, network_id), root_of(self.repaired, network_id)
+        self._outbox.emit(divergence_at(ours.number, "healed", detail, ours=wrong, theirs=right))
+
+
+def divergence_at(
+    number: int, status: str, detail: str, *, ours: bytes = b"", theirs: bytes = b""
+) -> Divergence:
+    """Return the event for a fault in a checkpoint, which concerns no single peer or market."""
+    return Divergence(
+        status,
+        peer_id=None,
+        cut=number,
+        market=None,
+        side=None,
+        price_ticks=None,
+        ours=ours,
+        theirs=theirs,
+        detail=detail,
+    )

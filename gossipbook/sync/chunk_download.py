@@ -27,6 +27,8 @@ MAX_FAILED_PEERS = 1_024
 
 
 class _Request(NamedTuple):
+    """The state of the link's own window, and of the shared one, when a chunk was requested."""
+
     own: Mark
     shared: Mark
 
@@ -68,8 +70,13 @@ class ChunkDownload:
             for at in range(0, size, CHUNK_BYTES)
         ]
         known = {} if before is None else before._chunks
-        self._chunks: dict[bytes, bytes] = {h: known[h] for h in contents.hashes if h in known}
-        self._missing = {h: index for index, h in enumerate(contents.hashes) if h not in known}
+        self._chunks: dict[bytes, bytes] = {}  # by hash
+        self._missing: dict[bytes, int] = {}  # the index of each hash
+        for index, digest in enumerate(contents.hashes):
+            if digest in known:
+                self._chunks[digest] = known[digest]
+            else:
+                self._missing[digest] = index
         self._window = Window()
         self._failures: dict[PeerId, int] = {}  # consecutive; kept across reconnects
         # The server ignores requests beyond its rate limit, which pings and votes share.
@@ -83,12 +90,12 @@ class ChunkDownload:
     @property
     def progress(self) -> SyncProgress:
         chunks, contents = self._chunks, self._contents
-        received_bytes = sum(len(chunks.get(h, b"")) for h in contents.hashes)
+        received_bytes = sum(len(chunks.get(digest, b"")) for digest in contents.hashes)
         return SyncProgress(self.certificate.number, received_bytes, sum(contents.sizes))
 
     def checkpoint(self) -> Checkpoint:
         """Return the complete checkpoint."""
-        parts = self._contents.joined([self._chunks[h] for h in self._contents.hashes])
+        parts = self._contents.joined([self._chunks[digest] for digest in self._contents.hashes])
         return Checkpoint(self.certificate.number, self.certificate.witnesses, parts)
 
     def add(self, link: Link, index: int, data: bytes, now_us: int) -> None:
@@ -100,7 +107,8 @@ class ChunkDownload:
             )
         if index in source.pending:
             self._failures.pop(link.peer_id, None)
-        if request := source.pending.pop(index, None) or source.overdue.pop(index, None):
+        request = source.pending.pop(index, None) or source.overdue.pop(index, None)
+        if request is not None:
             source.window.deliver(link, request.own, len(data), now_us)
             self._window.deliver(link, request.shared, len(data), now_us)
         if self._missing.pop(hashes[index], None) is not None:
@@ -123,8 +131,9 @@ class ChunkDownload:
                 if not self._has_room(source, requested, now_us):
                     break
                 requested.add(index)
-                marks = source.window.mark(now_us), self._window.mark(now_us)
-                source.pending[index] = _Request(*marks)
+                source.pending[index] = _Request(
+                    own=source.window.mark(now_us), shared=self._window.mark(now_us)
+                )
                 requests.append((link, index))
         return requests
 
@@ -148,7 +157,8 @@ class ChunkDownload:
         """Drop the link's lost requests. Allow the chunks of its overdue requests to be requested
         from other links.
         """
-        source, late_us = self._sources[link], now_us - timeout_us(link, TRANSFER_TIMEOUT_US)
+        source = self._sources[link]
+        late_us = now_us - timeout_us(link, TRANSFER_TIMEOUT_US)
         for index, request in list(source.pending.items()):
             if request.own.asked_us <= late_us or is_lost(link, request.own.asked_us):
                 source.overdue[index] = source.pending.pop(index)

@@ -19,8 +19,10 @@ class ComputedTrades:
         self._own: list[Rows] = []
 
     def keep(self, blocks: Iterable[LedgerBlock]) -> None:
-        """Keep the trades of these blocks, which this peer has built."""
-        self._own = [Rows.decode(decode_block(block.data)[1]) for block in blocks] or self._own
+        """Keep the trades of these blocks, which this peer has built, if there are any."""
+        decoded = [decode_block(block.data) for block in blocks]
+        if decoded:
+            self._own = [Rows.decode(encoded_rows) for _, encoded_rows in decoded]
 
     def clear(self) -> None:
         self._own = []
@@ -28,8 +30,10 @@ class ComputedTrades:
     def first_changed(self, symbol: str, encoded_rows: bytes) -> int | None:
         """Return the number of the first kept trade that a certified block contradicts, or None."""
         kept = [own for own in self._own if own.market.symbol == symbol]
+        if not kept:
+            return None
         try:
-            return _first_difference(kept, Rows.decode(encoded_rows)) if kept else None
+            return _first_difference(kept, Rows.decode(encoded_rows))
         except EncodingError:
             return kept[0].first
 

@@ -64,12 +64,14 @@ class Pins:
         it. Return whether the retained range has changed.
         """
         pin = self._live(peer_id, now_us)
-        if pin is None or number <= pin.number < latest or number < pin.number:
+        if pin is None or number < pin.number:
             return False
         if number >= latest:
             del self._pins[peer_id]
-        else:
-            self.pin(peer_id, number, now_us)
+            return True
+        if number == pin.number:
+            return False
+        self.pin(peer_id, number, now_us)
         return True
 
     def oldest_needed(self, checkpoints: Sequence[int], now_us: int) -> int | None:
@@ -77,7 +79,10 @@ class Pins:
         self._pins = {peer: pin for peer, pin in self._pins.items() if now_us < pin.until_us}
         allowed = checkpoints[-1 - MAX_PINNED_INTERVALS :]
         pinned = [pin.number for pin in self._pins.values() if pin.number >= allowed[0]]
-        return max(number for number in allowed if number <= min(pinned)) if pinned else None
+        if not pinned:
+            return None
+        oldest_pinned = min(pinned)
+        return max(number for number in allowed if number <= oldest_pinned)
 
     def _live(self, peer_id: PeerId, now_us: int) -> _Pin | None:
         pin = self._pins.get(peer_id)

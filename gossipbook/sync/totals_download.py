@@ -14,7 +14,6 @@ from typing import Any, Final, NamedTuple
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.decoding import read_bytes, read_int, require
-from gossipbook.framework.events import Divergence
 from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.flow_control import is_lost, slowest_round_trip_us, timeout_us
 from gossipbook.gossip.link import Link
@@ -22,6 +21,7 @@ from gossipbook.gossip.peering import Peering
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.trade_sums import TradeTotals, digest_of, most_bytes
+from gossipbook.sync.checkpoint_audit import divergence_at
 from gossipbook.sync.checkpoints import Checkpoints
 
 POLL_US = 250_000
@@ -89,6 +89,15 @@ class _Wanted(NamedTuple):
     digest: bytes
 
 
+class _Encoded(NamedTuple):
+    """The cached encoding of the trade totals at checkpoint ``number``."""
+
+    totals: TradeTotals
+    number: int
+    data: bytes
+    digest: bytes
+
+
 @dataclass(eq=False, repr=False)
 class _Download:
     """The state of a download, which uses one link at a time."""
@@ -98,7 +107,7 @@ class _Download:
     until_us: int = 0
     first_timeout_us: int = FIRST_PART_TIMEOUT_US
     """The timeout for the first part. It doubles with each link tried, since links may be slow."""
-    count: int = 1
+    part_count: int = 1  # until the first part gives it
     asked_us: dict[int, int] = field(default_factory=dict)
     parts: dict[int, bytes] = field(default_factory=dict)
 
@@ -112,7 +121,7 @@ class TotalsDownload(Component):
         self._checkpoints = checkpoints
         self._download: _Download | None = None
         self._lacking_since_us: int | None = None
-        self._encoded: tuple[TradeTotals, int, bytes, bytes] | None = None
+        self._encoded: _Encoded | None = None
         self._outbox.add_timer("totals", self._request_parts)
 
     @property
@@ -173,10 +182,9 @@ class TotalsDownload(Component):
         assert current is not None, "a retained checkpoint has no trade totals"
         if history.is_certified and current.since == totals.since:
             detail = "the local trade totals were wrong, and were replaced by the certified ones"
-            ours, theirs = (self._encode(number, either)[1] for either in (current, totals))
-            self._outbox.emit(
-                Divergence("healed", None, number, None, None, None, ours, theirs, detail)
-            )
+            _, ours = self._encode(number, current)
+            _, theirs = self._encode(number, totals)
+            self._outbox.emit(divergence_at(number, "healed", detail, ours=ours, theirs=theirs))
         self._replica.adopt_totals(number, totals)
         self._download = None
         watched = self._replica.emits_updates
@@ -201,8 +209,8 @@ class TotalsDownload(Component):
             return
         if download.link not in links or now_us >= download.until_us:
             self._switch_link(download)
-        number, _, digest = download.wanted
-        missing = [place for place in range(download.count) if place not in download.parts]
+        number, digest = download.wanted.number, download.wanted.digest
+        missing = [place for place in range(download.part_count) if place not in download.parts]
         for place in missing[:PARTS_AT_ONCE]:
             asked_us = download.asked_us.get(place)
             if asked_us is None or is_lost(links[download.link], asked_us):
@@ -211,11 +219,14 @@ class TotalsDownload(Component):
 
     def _switch_link(self, download: _Download) -> None:
         links = list(self._peering.links.values())
-        link = self._random.choice([link for link in links if link.id != download.link] or links)
+        others = [link for link in links if link.id != download.link]
+        link = self._random.choice(others or links)
         download.link = link.id
         download.until_us = self._outbox.now_us + timeout_us(link, download.first_timeout_us)
         download.first_timeout_us = min(2 * download.first_timeout_us, PART_TIMEOUT_US)
-        download.count, download.asked_us, download.parts = 1, {}, {}
+        download.part_count = 1
+        download.asked_us = {}
+        download.parts = {}
 
     def on_part(self, link: Link, part: SumsPart) -> None:
         download = self._download
@@ -229,7 +240,7 @@ class TotalsDownload(Component):
             (part.part_count - 1) * PART_BYTES <= max_bytes,
             "it sent trade totals that are too large for the number of authors",
         )
-        download.count = part.part_count
+        download.part_count = part.part_count
         download.parts[part.place] = part.data
         download.until_us = self._outbox.now_us + timeout_us(link, PART_TIMEOUT_US)
         if len(download.parts) < part.part_count:
@@ -239,7 +250,8 @@ class TotalsDownload(Component):
 
     def _verified(self, download: _Download, checkpoint: Checkpoint) -> TradeTotals:
         """Return the totals of a complete download. Raises RemoteError if they are false."""
-        genesis, (number, since, digest) = self._replica.genesis, download.wanted
+        genesis = self._replica.genesis
+        number, since, digest = download.wanted
         encoded = b"".join([download.parts[place] for place in sorted(download.parts)])
         require(
             digest_of(genesis, number, encoded) == digest,
@@ -267,13 +279,14 @@ class TotalsDownload(Component):
         encoded, digest = self._encode(request.number, totals)
         data = encoded[request.place * PART_BYTES : (request.place + 1) * PART_BYTES]
         if digest == request.digest and data and link.serving.take(len(data), self._outbox.now_us):
-            count = -(-len(encoded) // PART_BYTES)
+            count = (len(encoded) + PART_BYTES - 1) // PART_BYTES
             self._outbox.send(link.id, SumsPart(digest, request.place, count, data))
 
     def _encode(self, number: int, totals: TradeTotals) -> tuple[bytes, bytes]:
         """Return the encoded trade totals and their digest. The latest result is cached."""
-        if self._encoded is None or self._encoded[0] is not totals or self._encoded[1] != number:
-            encoded = totals.encode()
-            digest = digest_of(self._replica.genesis, number, encoded)
-            self._encoded = totals, number, encoded, digest
-        return self._encoded[2:]
+        cached = self._encoded
+        if cached is None or cached.totals is not totals or cached.number != number:
+            data = totals.encode()
+            digest = digest_of(self._replica.genesis, number, data)
+            cached = self._encoded = _Encoded(totals, number, data, digest)
+        return cached.data, cached.digest

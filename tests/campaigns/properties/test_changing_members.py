@@ -22,7 +22,7 @@ from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.sim import Cluster
 from gossipbook.sim.adversaries import FalseStates
 from gossipbook.sim.checkers import SealsAgree
-from gossipbook.sync.checkpoints import StateVotes
+from gossipbook.sync.checkpoints import CheckpointId, StateVotes
 from gossipbook.sync.state_sync import Chunk
 
 SCENARIOS = 5
@@ -85,7 +85,7 @@ def test_trusted_checkpoint_defeats_long_range_attack_by_former_witnesses() -> N
     unprotected.correct = False
     known = cluster.peers[0].checkpoint
     assert known is not None
-    protected.running._state_sync.trusted = parse_checkpoint(known)
+    protected.running._state_sync.trusted = CheckpointId(*parse_checkpoint(known))
     cluster.partition(
         {*former, unprotected.index, protected.index}
     )  # they connect to the attackers first
