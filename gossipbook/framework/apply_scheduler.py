@@ -33,6 +33,9 @@ of this time, most of it for events.
 TAIL_BURST_US = 512 * TAIL_COMMAND_US
 """The largest budget that can be saved up: two full entries."""
 
+MAX_ROLLBACK_DELAY_US = 1_000_000
+"""The longest delay that a rollback adds before books without a subscriber are updated again."""
+
 STALL_US = 2_000_000
 """How long the tail waits for the next seal. An overloaded network can take a second for a seal,
 and matching the tail would slow it further.
@@ -61,7 +64,8 @@ class ApplyScheduler(Component):
         waiting for their seals.
         """
         replica = self._replica
-        if replica.has_pending_work if with_tail else replica.has_work_before_tail:
+        has_work = replica.has_pending_work if with_tail else replica.has_work_before_tail
+        if has_work:
             self._apply(at_once=at_once, with_tail=with_tail)
         self.expire_orders()
 
@@ -81,9 +85,26 @@ class ApplyScheduler(Component):
         paid_us = self._affordable_us(early_count + replica.latest_undo)
         self._budget_from_us = min(paid_us, outbox.now_us)  # no debt outlasts the load
         for market, error in replica.guard.take_faults():
-            cut = replica.sealed.number if replica.has_witnesses else outbox.local_ms // 1000
-            outbox.emit(Divergence("healed", None, cut, market, None, None, b"", b"", error))
+            self._report_fault(market, error)
         self.schedule()
+
+    def _report_fault(self, market: str, error: str) -> None:
+        """Report that a market's matching engine has failed, and was rebuilt."""
+        replica = self._replica
+        cut = replica.sealed.number if replica.has_witnesses else self._outbox.local_ms // 1_000
+        self._outbox.emit(
+            Divergence(
+                status="healed",
+                peer_id=None,
+                cut=cut,
+                market=market,
+                side=None,
+                price_ticks=None,
+                ours=b"",
+                theirs=b"",
+                detail=error,
+            )
+        )
 
     def expire_orders(self) -> None:
         """Expire the orders that are due, and schedule the next expiry if there are subscribers."""
@@ -129,6 +150,7 @@ class ApplyScheduler(Component):
         else:
             gap_us = config.seal_gap_us if replica.has_witnesses else config.settle_unwatched_us
             soon_us = max(now_us + gap_us, self._unwatched_until_us())
+        # After a rollback, wait for a batch that is large enough to pay for the next one.
         if replica.unsettled_commands > max(config.settle_commands, 4 * replica.latest_undo):
             soon_us = now_us
         due_us = self._outbox.due_us("apply")
@@ -142,7 +164,8 @@ class ApplyScheduler(Component):
         if not command_count:
             return None
         if self._awaited_seal != replica.sealed.number + 1:
-            self._awaited_seal, self._stalled_us = replica.sealed.number + 1, now_us + STALL_US
+            self._awaited_seal = replica.sealed.number + 1
+            self._stalled_us = now_us + STALL_US
         if not replica.watched or replica.watched_only_final:
             batched_us = self._applied_us + config.seal_gap_us
             return max(self._stalled_us, batched_us, self._unwatched_until_us())
@@ -160,8 +183,8 @@ class ApplyScheduler(Component):
         """Return the time until which books without subscribers may stay stale, to reduce
         rollbacks.
         """
-        undone = self._replica.latest_undo
-        return self._applied_us + min(undone * self._config.settle_per_undone_us, 1_000_000)
+        delay_us = self._replica.latest_undo * self._config.settle_per_undone_us
+        return self._applied_us + min(delay_us, MAX_ROLLBACK_DELAY_US)
 
     def release(self) -> None:
         """Release the future-dated entries whose time has come, so that they can be applied."""

@@ -20,7 +20,8 @@ class ClaimTimer:
     def wait(self, now_us: int, *, progress: int) -> int:
         """Record that a claim keeps us waiting, and return the time waited so far."""
         if progress != self._progress:
-            self._progress, self._since_us = progress, now_us
+            self._progress = progress
+            self._since_us = now_us
         return now_us - self._since_us
 
     def reset(self) -> None:

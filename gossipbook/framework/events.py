@@ -292,8 +292,9 @@ def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
     quorum of the others, unless the quorum is all witnesses: then it votes again by itself.
     """
     witnesses = list(witnesses)
-    gone = ("last word",) if len(witnesses) == needed else ("lost votes", "last word")
-    return sum(witness.problem not in gone for witness in witnesses) >= needed
+    needs_all = len(witnesses) == needed
+    lasting_problems = ("last word",) if needs_all else ("lost votes", "last word")
+    return sum(witness.problem not in lasting_problems for witness in witnesses) >= needed
 
 
 LAST_RESORT = (
@@ -382,10 +383,9 @@ class FinalityStalled(_DescribedEvent):
         needs_no_links = self.cause == "behind" or any(map(is_merely_unlinked, self.witnesses))
         if self.present >= self.needed or needs_no_links:
             return text
-        count = "1 witness is" if self.present == 1 else f"{self.present} witnesses are"
-        return (
-            f"{count} connected, {self.needed} {'is' if self.needed == 1 else 'are'} needed; {text}"
-        )
+        present = "1 witness is" if self.present == 1 else f"{self.present} witnesses are"
+        needed = "1 is" if self.needed == 1 else f"{self.needed} are"
+        return f"{present} connected, {needed} needed; {text}"
 
     @property
     def remedy(self) -> str:

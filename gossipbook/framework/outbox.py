@@ -99,7 +99,8 @@ class Outbox:
 
     def send(self, link: LinkId, message: Message, *, droppable: bool = False) -> None:
         if message != self._sent or type(message) is not type(self._sent):
-            self._sent, self._frame = message, self._encode(message)
+            self._frame = self._encode(message)
+            self._sent = message
         data = self._frame
         self.statistics.count_sent(type(message).__name__, len(data))
         self._outputs.append(Send(link, data, droppable))
@@ -151,7 +152,8 @@ class Outbox:
             self._due_us.pop(name, None)
         else:
             self._due_us[name] = at_us
-            self._is_sooner |= at_us < self._announced_us
+            if at_us < self._announced_us:
+                self._is_sooner = True
             if at_us <= self.now_us:
                 self._due_at_once.append(name)
 
@@ -160,7 +162,8 @@ class Outbox:
 
     def run_timers(self) -> None:
         """Run all timers that are due. Call this when the driver's timer fires."""
-        self._announced_us, self._is_sooner = _NEVER_US, True
+        self._announced_us = _NEVER_US  # the driver needs a new deadline
+        self._is_sooner = True
         self.late_us = self.now_us - min(self._due_us.values(), default=self.now_us)
         self._run([name for name, at_us in self._due_us.items() if at_us <= self.now_us])
 

@@ -69,10 +69,10 @@ class WriteQueue(Component):
             if own:
                 self._unsaved.append(Write(own))
             current = [entry for entry in current if entry.author != self._own_id]
-        high_water = self._replica.clock.high_water
-        write = unsaved._replace(entries=current, clock_high_water=high_water)
-        entries, proofs, _, peers, signed, *rest = write
-        if any((entries, proofs, peers, signed, *rest)) or is_probe:
+        content = unsaved._replace(entries=current, clock_high_water=0)
+        has_content = any(content)  # the clock alone is not worth a write
+        if has_content or is_probe:
+            write = content._replace(clock_high_water=self._replica.clock.high_water)
             token = self._outbox.next_token()
             self._in_flight[token] = write
             self._callbacks_by_token[token], self._callbacks = self._callbacks, []

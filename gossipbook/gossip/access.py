@@ -45,9 +45,12 @@ class Access(Component):
         """Return whether a link to this peer is permitted. While we are catching up, we also accept
         a non-member that we dialled, because a seal that we lack may have made it a member.
         """
+        if self.may_read(peer_id):
+            return True
+        if self._replica.is_closed(peer_id):
+            return False
         may_be_member = self.is_catching_up and self._replica.members_may_change
-        may_be_member &= not self._replica.is_closed(peer_id)
-        return self.may_read(peer_id) or (may_be_member and (dialled or self._accepts_unknown_keys))
+        return may_be_member and (dialled or self._accepts_unknown_keys)
 
     def may_stay(self, peer_id: PeerId, *, dialled: bool) -> bool:
         """Return whether an open link to this peer may stay open."""
@@ -65,8 +68,9 @@ class Access(Component):
 
     def set_caught_up(self, has_caught_up: bool) -> None:
         """Record whether this peer has caught up."""
-        if self.is_catching_up == has_caught_up:
-            self.is_catching_up = not has_caught_up
+        is_catching_up = not has_caught_up
+        if is_catching_up != self.is_catching_up:
+            self.is_catching_up = is_catching_up
             self._accepts_unknown_keys = False
             self._notify()
 

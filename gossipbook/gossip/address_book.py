@@ -39,6 +39,10 @@ LONGEST_UNPROVEN_GAP_US = 60_000_000
 starts to grow after ``FREE_FAILURES`` consecutive failed dials to such addresses.
 """
 
+_DOUBLINGS_LIMIT = 16  # keeps a backoff a small integer, however many dials have failed
+
+_ADDRESS_PLACEHOLDER = "\0"  # lets problems that differ only in their address be grouped
+
 
 @dataclass(slots=True)
 class KnownPeer:
@@ -172,9 +176,11 @@ class AddressBook:
     def remove_own_address(self, address: Address) -> None:
         """Remove an address that has turned out to lead to this peer itself."""
         known = self._peers.get(address)
-        if known is not None:
-            self._unidentified_count -= known.peer_id is None
-            self._remove(address)
+        if known is None:
+            return
+        if known.peer_id is None:
+            self._unidentified_count -= 1
+        self._remove(address)
 
     def record_failure(
         self,
@@ -196,14 +202,15 @@ class AddressBook:
         known.failures += 1
         known.is_reachable = False
         known.problem = problem
-        is_needed, is_dead = known.peer_id in needed, known.failures >= config.forget_after_failures
+        is_needed = known.peer_id in needed
+        is_dead = known.failures >= config.forget_after_failures
         is_kept = known.bootstrap or is_needed or known.peer_id in kept
         if not (is_kept or known.has_worked):
             self._throttle_unproven(now_us)
         if is_dead and not is_kept and len(self._peers) > config.link_target:
             self._remove(address)
             return
-        backoff_us = config.dial_backoff_us << min(known.failures, 16)
+        backoff_us = config.dial_backoff_us << min(known.failures, _DOUBLINGS_LIMIT)
         pause_us = min(backoff_us, config.dial_backoff_limit_us)
         if is_needed and known.has_worked:
             pause_us = NEEDED_REDIAL_US
@@ -215,10 +222,9 @@ class AddressBook:
 
     def _throttle_unproven(self, now_us: int) -> None:
         self._unproven_failures += 1
-        if (excess := self._unproven_failures - FREE_FAILURES) > 0:
-            gap_us = min(
-                self._config.dial_backoff_us << min(excess // 2, 16), LONGEST_UNPROVEN_GAP_US
-            )
+        if self.is_throttled:
+            doublings = min((self._unproven_failures - FREE_FAILURES) // 2, _DOUBLINGS_LIMIT)
+            gap_us = min(self._config.dial_backoff_us << doublings, LONGEST_UNPROVEN_GAP_US)
             self.unproven_not_before_us = now_us + gap_us
 
     @property
@@ -263,9 +269,9 @@ class AddressBook:
         known = self._known(peer_id)
         if known is None:
             return
-        is_needed &= known.has_worked
-        if is_needed or known.bootstrap or len(self._peers) <= self._config.link_target:
-            pause_us = NEEDED_REDIAL_US if is_needed else self._config.dial_backoff_limit_us
+        redials_soon = is_needed and known.has_worked
+        if redials_soon or known.bootstrap or len(self._peers) <= self._config.link_target:
+            pause_us = NEEDED_REDIAL_US if redials_soon else self._config.dial_backoff_limit_us
             known.failures += 1
             known.is_reachable = False
             known.not_before_us = now_us + pause_us
@@ -302,10 +308,14 @@ class AddressBook:
         for peer in unlinked[:count]:
             where = shown(peer.address)
             problem = peer.problem or f"no answer yet from {where}"
-            by_problem.setdefault(problem.replace(where, "\0"), []).append(where)
-        problems = [text.replace("\0", ", ".join(where)) for text, where in by_problem.items()]
-        more = len(unlinked) - count
-        return problems + ([f"{more} more addresses are unreachable"] if more > 0 else [])
+            by_problem.setdefault(problem.replace(where, _ADDRESS_PLACEHOLDER), []).append(where)
+        problems = [
+            text.replace(_ADDRESS_PLACEHOLDER, ", ".join(addresses))
+            for text, addresses in by_problem.items()
+        ]
+        if len(unlinked) > count:
+            problems.append(f"{len(unlinked) - count} more addresses are unreachable")
+        return problems
 
     def bootstrap_peers(self) -> list[PeerId]:
         """Return the peers that have been reached at bootstrap addresses."""
@@ -358,9 +368,11 @@ class AddressBook:
             for peer in self._peers.values()
             if peer.peer_id is not None and peer.peer_id != leave_out and peer.is_reachable
         ]
-        known = [peer for peer in known if may_share(peer[1])]
-        reached = [peer for peer in known if self._peers[peer[1]].has_worked]
-        chosen = random_subset(reached, count // 2, self._random) if len(known) > count else []
+        known = [(key, address) for key, address in known if may_share(address)]
+        chosen = []
+        if len(known) > count:
+            reached = [(key, address) for key, address in known if self._peers[address].has_worked]
+            chosen = random_subset(reached, count // 2, self._random)
         others = [peer for peer in known if peer not in chosen]
         return chosen + random_subset(others, count - len(chosen), self._random)
 

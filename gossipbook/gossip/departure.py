@@ -54,7 +54,7 @@ class Departure(Component):
         self._lengths = {head.author: head.length for head in self._replica.frontier.heads()}
         for link in self._peering.member_links():
             if link.peer_id in self._lengths:  # it cannot ask us at its own departure
-                self._outbox.send(link.id, News((), (self._replica.head(link.peer_id),)))
+                self._outbox.send(link.id, News(runs=(), heads=(self._replica.head(link.peer_id),)))
         self._hand_over()
 
     @property

@@ -58,13 +58,15 @@ class Exclusion(Component):
         remembered = self._peering.remembered_addresses()
         if len(self._refusing & remembered) > 1:
             return True
-        return not self._refusing <= remembered and self._replica.genesis.is_member(self._own_id)
+        has_unknown_refuser = bool(self._refusing - remembered)
+        return has_unknown_refuser and self._replica.genesis.is_member(self._own_id)
 
     def on_not_admitted(self, refusal: NotAdmitted) -> None:
         address, now_us = refusal.address, self._outbox.now_us
         if self._peering.links or address not in self._trusted_addresses():
             return
-        if now_us >= self._first_refused_us.setdefault(address, now_us) + REFUSED_FOR_US:
+        first_us = self._first_refused_us.setdefault(address, now_us)
+        if now_us >= first_us + REFUSED_FOR_US:
             self._refusing.add(address)
         # A witness can advertise a new address on each link.
         drop_oldest(self._first_refused_us, MAX_ADDRESSES)

@@ -49,7 +49,8 @@ class Idling(Component):
         """Return to the full rate. If this peer was idle, ping its links at once."""
         if self._is_idle:
             self._outbox.after("ping", 0)
-        self._is_idle, self._woken_us = False, self._outbox.now_us
+        self._is_idle = False
+        self._woken_us = self._outbox.now_us
 
     def next_delay_us(self, interval_us: int) -> int:
         """Return a jittered interval. An idle peer takes the one that ends with its next round of

@@ -81,7 +81,7 @@ class Pings(Component):
         """Return whether both ends of a link are witnesses that are linked to the same other
         witnesses.
         """
-        return link.mesh == self._mesh != NO_MESH
+        return self._mesh != NO_MESH and link.mesh == self._mesh
 
     def ping(self) -> None:
         """Run one round: ping each link that is due, and call the callbacks."""
@@ -131,12 +131,14 @@ class Pings(Component):
         witnesses = self._replica.sealed.membership.witnesses
         if self._own_id not in witnesses:
             return NO_MESH
-        links = filter(None, map(self._by_peer.get, witnesses))
+        links = [self._by_peer[witness] for witness in witnesses if witness in self._by_peer]
         responsive = [link.peer_id for link in links if link.is_responsive(self._outbox.now_us)]
         return mesh_digest([self._own_id, *responsive])
 
     def send(self, link: Link) -> None:
-        flags = self._capabilities | Capability.CROWDED if link.is_excess else self._capabilities
+        flags = self._capabilities
+        if link.is_excess:
+            flags |= Capability.CROWDED
         if link.via is None and self._clock_sync.seeks_leader:
             flags |= Capability.ONE_LINK
         link.is_idle_sent = self._idling.may_rest(link)

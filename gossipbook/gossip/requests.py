@@ -24,6 +24,7 @@ from gossipbook.randomness import SeededRandom
 _NEVER_US = 1 << 62
 
 WHOLE_LOG = 1 << 62
+"""A length or count that no log reaches."""
 
 BUSY_US = 100_000
 """The delay before missing entries are requested again when all suitable links are busy. A link is
@@ -70,6 +71,14 @@ class Offer(NamedTuple):
     """Whether ``entry_bytes`` is a guess, because we hold no entry of the author."""
 
 
+class _Source(NamedTuple):
+    """A link that can be asked for an author's entries, up to the length ``end``."""
+
+    link: LinkId
+    end: int
+    offer: Offer
+
+
 @dataclass(eq=False, repr=False)
 class Requests:
     """The gaps in all logs, and the requests in flight to fill them."""
@@ -87,10 +96,10 @@ class Requests:
 
     def want(self, author: PeerId, due_us: int, length: int = WHOLE_LOG) -> None:
         """Schedule a request for the author's log up to ``length``, at ``due_us`` at the latest."""
-        known = self._due_us.get(author)
+        scheduled_us = self._due_us.get(author)
         if length > self._wanted.get(author, 0):
             self._wanted[author] = length
-        if known is None or due_us < known:
+        if scheduled_us is None or due_us < scheduled_us:
             self._due_us[author] = due_us
             if self.wake_us is None or due_us < self.wake_us:
                 self.wake_us = due_us
@@ -187,9 +196,8 @@ class Requests:
             else request
             for request in before
         ]
-        self._link_load[link] = self._link_load.get(link, 0) - sum(
-            new.first - old.first for old, new in zip(before, after, strict=True)
-        )
+        arrived_count = sum(new.first - old.first for old, new in zip(before, after, strict=True))
+        self._link_load[link] = self._link_load.get(link, 0) - arrived_count
         kept = [request for request in after if request.first < request.end]
         if kept:
             self.in_flight[author] = kept
@@ -247,36 +255,51 @@ class Requests:
         """
         planned: dict[LinkId, list[tuple[PeerId, int, int]]] = {}
         room: dict[LinkId, int] = {}  # entries that this plan may still request from each link
-        config, requested_bytes = self._config, self.requested_bytes()
+        config = self._config
+        requested_bytes = self.requested_bytes()
+
+        def sources_from(
+            first: int, author: PeerId, claimed: list[tuple[LinkId, int]]
+        ) -> list[_Source]:
+            """Return the links that claim the entry ``first``, and have room for a request."""
+            sources = []
+            for link, end in claimed:
+                if end <= first:
+                    continue
+                if link not in room:
+                    room[link] = self._room(link)
+                if room[link] <= 0:
+                    continue
+                offered = offer(link, author, requested_bytes.get(link, 0))
+                if offered.max_entries > 0:
+                    sources.append(_Source(link, end, offered))
+            return sources
+
         for author in [author for author, due in self._due_us.items() if due <= now_us]:
             ranges = self.in_flight.get(author, [])
             claimed = claims(author)
             first = have(author)
             while len(ranges) < config.fetches_per_author:
                 first = _first_to_request(ranges, first, partial(next_missing, author))
-                eligible = [
-                    (link, end, offered)
-                    for link, end in claimed
-                    if end > first
-                    and room.setdefault(link, self._room(link)) > 0
-                    and (offered := offer(link, author, requested_bytes.get(link, 0))).max_entries
-                    > 0
-                ]
-                if not eligible:
+                sources = sources_from(first, author, claimed)
+                if not sources:
                     break
-                link, end, (max_entries, entry_bytes, mark, is_guess) = self._random.choice(
-                    eligible
+                link, end, offered = self._random.choice(sources)
+                count = min(end - first, room[link], _gap(ranges, first), offered.max_entries)
+                request = Range(
+                    link=link,
+                    first=first,
+                    end=first + count,
+                    deadline_us=now_us + timeout_us(link),
+                    mark=offered.mark,
+                    entry_bytes=offered.entry_bytes,
+                    is_probe=offered.is_guess and count == PROBE_ENTRIES,
                 )
-                count = min(end - first, room[link], _gap(ranges, first), max_entries)
-                requested_bytes[link] = requested_bytes.get(link, 0) + count * entry_bytes
+                requested_bytes[link] = requested_bytes.get(link, 0) + request.size_bytes
                 room[link] -= count
                 self._link_load[link] = self._link_load.get(link, 0) + count
                 planned.setdefault(link, []).append((author, first, count))
-                is_probe = is_guess and count == PROBE_ENTRIES
-                deadline_us = now_us + timeout_us(link)
-                ranges.append(
-                    Range(link, first, first + count, deadline_us, mark, entry_bytes, is_probe)
-                )
+                ranges.append(request)
                 self.in_flight[author] = ranges
             if len(ranges) >= config.fetches_per_author or all(end <= first for _, end in claimed):
                 del self._due_us[author]  # rescheduled when a request completes or expires
@@ -328,4 +351,4 @@ def _after(ranges: list[Range], first: int) -> int:
 def _gap(ranges: list[Range], first: int) -> int:
     """Return how many consecutive entries, starting at ``first``, have not been requested."""
     gaps = [request.first - first for request in ranges if request.first > first]
-    return min(gaps, default=1 << 62)
+    return min(gaps, default=WHOLE_LOG)

@@ -64,7 +64,8 @@ def plan_approval(
     gets GossipbookError if it answers a request that has ended otherwise.
     """
     replica, requests = protocol.replica, protocol.approval_requests
-    has_ended, change = requests.has_ended(change), requests.as_of_now(change)
+    has_ended = requests.has_ended(change)
+    change = requests.as_of_now(change)
     if has_ended:
         if wait and not is_in_effect(change, replica):
             raise GossipbookError(
@@ -109,10 +110,9 @@ def encode_approval(protocol: GossipProtocol, change: Approvable, *, force: bool
     elif isinstance(change, Upgrade):
         data = encode_upgrade(change)
     elif isinstance(change, Withdrawal):
-        if isinstance(symbol := change.subject, str) and not protocol.own_approvals.expected(
-            symbol
-        ):
-            protocol.genesis.market(symbol)  # raises UnknownMarket
+        subject = change.subject  # a market's symbol, or a key
+        if isinstance(subject, str) and not protocol.own_approvals.expected(subject):
+            protocol.genesis.market(subject)  # raises UnknownMarket
         data = change.encode()
     elif isinstance(change, Name):
         data = name_approval(change, replica, protocol.genesis.names)
@@ -148,7 +148,8 @@ def _member_approval(protocol: GossipProtocol, data: bytes, *, force: bool) -> b
     roster lacks the change, that is a statement.
     """
     replica = protocol.replica
-    change, is_closed = decode_change(data), replica.is_closed
+    change = decode_change(data)
+    is_closed = replica.is_closed
     is_made = replica.sealed.membership.is_made(change, is_closed, replica.has_endowment)
     if is_made and (statement := succession_approval(change, replica)):
         return statement
@@ -170,8 +171,10 @@ def _member_approval(protocol: GossipProtocol, data: bytes, *, force: bool) -> b
 
 def _stall_remedy(change: MemberChange, replica: Replica) -> str:
     """Return the advice for a membership change that would stall finality."""
-    is_member = replica.may_write
-    if not isinstance(change, Admit) or not change.witness or is_member(change.key):
+    is_new_witness = (
+        isinstance(change, Admit) and change.witness and not replica.may_write(change.key)
+    )
+    if not is_new_witness:
         return (
             "Wait until more witnesses are linked, for which one of each pair may have to "
             "listen at an open port; or, if you expect them, add `force`"

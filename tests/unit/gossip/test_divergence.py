@@ -120,7 +120,9 @@ def test_peer_answers_only_when_a_dispute_begins_or_ends() -> None:
     healthy = Harness()
     true, false = healthy.cuts(), falsified(healthy.cuts())
     reports = true, false, false, true, true, false
-    answers = [healthy.detector.compare(healthy.links[ALICE], cuts)[1] for cuts in reports]
+    answers = [
+        healthy.detector.compare(healthy.links[ALICE], cuts).needs_answer for cuts in reports
+    ]
     assert answers == [False, True, False, True, False, True]
 
 

@@ -9,7 +9,7 @@ from support.protocol_driver import Peer, key
 
 from gossipbook.framework.interface import LinkDown
 from gossipbook.gossip.fetching import News
-from gossipbook.gossip.forks import Search, evenly_spread
+from gossipbook.gossip.forks import Bisection, evenly_spread
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId
 from gossipbook.log.frontier import Head
@@ -28,7 +28,7 @@ def test_bisection_finds_first_conflicting_entry_in_logarithmic_number_of_rounds
     length: int, data: st.DataObject
 ) -> None:
     least = data.draw(st.integers(0, length - 1))
-    search = Search(A, 1, high=length - 1, deadline_us=0)
+    search = Bisection(A, 1, high=length - 1, deadline_us=0)
     rounds = 0
     while seqs := search.next_seqs():
         assert len(seqs) <= 16 and all(search.low <= seq < search.high for seq in seqs)
@@ -48,7 +48,7 @@ def rounds_allowed(length: int) -> int:
 
 
 def test_reply_that_omits_requested_ids_aborts_fork_search() -> None:
-    search = Search(A, 1, high=100, deadline_us=0)
+    search = Bisection(A, 1, high=100, deadline_us=0)
     seqs = search.next_seqs()
     answers = tuple((seq, entry_id("a", seq)) for seq in seqs)
     assert not search.narrow(answers[1:], lambda seq: entry_id("a", seq))
@@ -56,7 +56,7 @@ def test_reply_that_omits_requested_ids_aborts_fork_search() -> None:
 
 
 def test_fork_at_first_entry_is_located_without_requesting_ids() -> None:
-    assert Search(A, 1, high=0, deadline_us=0).next_seqs() == ()
+    assert Bisection(A, 1, high=0, deadline_us=0).next_seqs() == ()
 
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.integers(1, 20))
@@ -80,12 +80,12 @@ def test_evenly_spread_matches_worked_examples() -> None:
 def test_lost_link_frees_only_its_own_searches(monkeypatch: pytest.MonkeyPatch) -> None:
     alive = WeakSet()
 
-    class TrackedSearch(Search):
+    class TrackedBisection(Bisection):
         def __init__(self, *args, **kwargs) -> None:
             super().__init__(*args, **kwargs)
             alive.add(self)
 
-    monkeypatch.setattr("gossipbook.gossip.forks.Search", TrackedSearch)
+    monkeypatch.setattr("gossipbook.gossip.forks.Bisection", TrackedBisection)
     peer = Peer()
     peer.submit(5)
     peer.submit(6)
