@@ -48,7 +48,7 @@ $(STAMP): $(DEMO)
 demo: $(DEMO)  ## watch peers trade through a partition, a crash and a Byzantine peer, and converge
 	@$(BIN)/gossipbook demo
 
-test: $(STAMP)  ## the tests (under two minutes on two cores)
+test: $(STAMP)  ## the quick tests (a few minutes on two cores)
 	$(BIN)/python -m pytest -q $(PARALLEL) -m "not long"
 
 test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processes, benchmarks, docs, the page in a browser

@@ -256,8 +256,8 @@ class Peer:
 
     It has the methods and properties of ``gossipbook.Peer``. Except for ``subscribe`` and
     ``events``, each is an async method: ``await peer.submit(order)``, ``await peer.root()``. A
-    closed peer can still be read. Calls start in the order in which they are made, as by
-    ``asyncio.gather``.
+    closed peer can still be read. Calls start in the order in which they are first awaited, which
+    ``asyncio.gather`` keeps and ``asyncio.as_completed`` shuffles.
 
     Cancelling an asyncio task also cancels its pending call in trio's thread. The task then waits
     for that call to finish. A second cancellation ends that wait. A cancelled ``submit`` may still
