@@ -30,9 +30,10 @@ async def test_app_buys_once_although_it_runs_twice(tmp_path: Path) -> None:
     async def run_bot() -> None:
         bot = partial(run_python, "-c", APP, invitation, cwd=tmp_path)
         done = await trio.to_thread.run_sync(bot)
-        assert (done.stdout, done.stderr) == ("buy 3 at 50 in KWH: filled; 40 on average\n", "")
+        assert (done.stdout, done.stderr) == (APP.rpartition("# ")[2], "")
 
-    async with gb.start_market(tmp_path / "ann", gb.Market("KWH"), listen="127.0.0.1:0") as ann:
+    market = gb.Market("KWH", tick_size="0.01")  # as `gossipbook start` makes it
+    async with gb.start_market(tmp_path / "ann", market, listen="127.0.0.1:0") as ann:
         await ann.place(gb.LimitOrder("KWH", "sell", price=40, quantity=10))
         invitation = ann.invite()
         await run_bot()
@@ -72,5 +73,5 @@ def run_property_test(code: str, *, examples: int) -> None:
     """Run the README's test on fixed examples, without shrinking."""
     faster = f"phases=[Phase.generate], derandomize=True, max_examples={examples}"
     names: dict[str, Any] = {"__name__": "readme", "Phase": Phase}
-    exec(re.sub(r"max_examples=\d+", faster, code), names)
+    exec(code.replace("@settings(", f"@settings({faster}, "), names)
     names["test_buys_once"]()
