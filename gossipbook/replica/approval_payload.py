@@ -164,7 +164,8 @@ def _read(tag: int, fields: list[Item], data: bytes) -> Payload | None:
 def _market_in(listing: bytes) -> Market:
     fields = decode(listing, max_size=len(listing))
     assert isinstance(fields, list)
-    return Market.read_strictly(fields[1])
+    _tag, market, *_ = fields
+    return Market.read_strictly(market)
 
 
 def decode_approvals(

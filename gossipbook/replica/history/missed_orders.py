@@ -20,7 +20,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
 from gossipbook.book.payload import Cancellation, Placement, Replacement, in_finer_units
 from gossipbook.book.snapshot import decode_market
-from gossipbook.encoding import MAX_INTEGER, decode, encode
+from gossipbook.encoding import MAX_INTEGER, Encodable, decode, encode
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import MAX_START_MS, Market, time_at
 from gossipbook.identity import PeerId
@@ -331,8 +331,9 @@ class MissedOrders:
 
     def encode(self) -> bytes:
         """Encode the orders for the store. Fills are omitted, and re-read from the ledger later."""
-        orders, changes = [*map(_digits, self.orders)], [*map(_digits, self.changes)]
-        return encode([self.market.fields(), self.gap.encode(), [*orders], [*changes]])
+        orders: list[Encodable] = [_digits(order) for order in self.orders]
+        changes: list[Encodable] = [_digits(change) for change in self.changes]
+        return encode([self.market.fields(), self.gap.encode(), orders, changes])
 
     @staticmethod
     def decode(data: bytes, owner: PeerId) -> "MissedOrders":
