@@ -261,7 +261,7 @@ class Peer:
 
     Cancelling an asyncio task also cancels its pending call in trio's thread. The task then waits
     for that call to finish. A second cancellation ends that wait. A cancelled ``submit`` may still
-    have succeeded: pass a ``client_id``, and check with ``receipts``.
+    have succeeded: pass ``client_id=``, and check with ``receipts``.
     """
 
     def __init__(
