@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -217,7 +218,10 @@ def _failure(item: Run, result: dict[str, Any]) -> str | None:
         is_reserved = is_setting(item.world, name) and not may_be_measure(name)
         if is_reserved or name in LABELS or name in item.settings:
             return f"the measure {name!r} has the name of a setting; rename it"
-    return result.get("error")
+    if "error" not in result:
+        return None
+    # An object's address differs between processes, and would make equal failures look distinct.
+    return re.sub(r" at 0x[0-9a-fA-F]+(?=[>,;])", "", result["error"])
 
 
 def _hide_traceback(interrupt: KeyboardInterrupt) -> None:

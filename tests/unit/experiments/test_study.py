@@ -109,9 +109,10 @@ def test_invalid_mapping_is_refused_before_any_run(scenario, message):
     assert not Path("results").exists()
 
 
-def test_equal_failures_are_reported_once():
-    with pytest.raises(gb.UsageError, match="2 runs are missing"):
-        play("1 / 0", seeds=2)
+def test_failures_that_differ_only_in_an_address_are_reported_once():
+    body = "raise ValueError([object() for _ in range(9)][cluster.seed])"
+    with pytest.raises(gb.UsageError, match=r"(?s)2 runs are missing.*<object object>"):
+        play(body, seeds=2)
 
 
 def test_setting_is_refused_unless_some_run_uses_it():
