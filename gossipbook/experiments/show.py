@@ -26,6 +26,7 @@ from gossipbook.experiments.summary import (
 )
 
 DEFAULT_COLUMNS, DEFAULT_PANELS = 4, 2
+LEAST_COLUMN_WIDTH = 12
 SHOW_TYPES: dict[str, tuple[type, ...]] = {
     **dict.fromkeys(("x", "log", "title", "note"), (str,)),
     **dict.fromkeys(("y", "by"), (list, tuple, str)),
@@ -210,8 +211,8 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
         numeric = [name for name in view.table if is_numeric(group, name)]
         summaries += [view.summarize(group, name) for name in numeric]
         lines.append([*map(Caption.format_value, map(view.caption, keys), key), *cells, runs])
-    widths = [max(12, *map(len, column)) for column in zip(*lines, strict=True)]
     names = [*(view.caption(name).axis for name in (*keys, *view.table)), "runs"]
+    widths = [_column_width(name, cells) for name, *cells in zip(names, *lines, strict=True)]
     heads = [wrap(name, width) for name, width in zip(names, widths, strict=True)]
     depth = max(map(len, heads))
     heads = [[""] * (depth - len(head)) + head for head in heads]
@@ -222,6 +223,11 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
     if others:
         print(f"x: {ours} divided by {', then by '.join(others)}; median of the seeds' ratios")
     print(flush=True)
+
+
+def _column_width(header: str, cells: Sequence[str]) -> int:
+    """Return a width that fits every cell, and every word of the header."""
+    return max(LEAST_COLUMN_WIDTH, *map(len, cells), *map(len, header.split()))
 
 
 def _cell(view: View, name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:

@@ -164,3 +164,9 @@ def test_named_cases_stand_for_their_settings() -> None:
     assert [case for (case,), _ in grouped(rows, ["case"])] == ["calm", "lossy", "big"]
     view = view_of([run | {"follow": count} for run in rows for count in (1, 2)], {})
     assert (view.x, view.by) == ("follow", ["case"])
+
+
+def test_header_is_not_broken_within_a_word(capsys) -> None:
+    rows = [row(params__pushes=count, residue_after_push=1) for count in (1, 2)]
+    print_table(view_of(rows, {}), rows)
+    assert cells(capsys, 3)[0] == ["params.pushes", "residue_after_push", "runs"]
