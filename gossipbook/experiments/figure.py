@@ -35,6 +35,7 @@ GREY: Any = {"color": "0.3", "linewidth": 0.8, "marker": ""}
 GRID_COLUMNS = 2
 GRID_PANEL_IN = 1.3
 """The height of the data in a panel of a grid."""
+NOTE_MARGIN_IN = 0.1
 SHIFT_PT, ALL_SHIFTS_PT = 4, 16
 """The distance between the error bars of two lines, and the most between the first and the last."""
 
@@ -88,8 +89,10 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
             panel.set_xlabel("")
         height_in += _add_legend(panel, shown, width_in) + _x_axis_in(panel)
     note = _footnote(rows, summaries)
-    note = fill(f"Bars: means. Total: {note}" if view.stack else note, round(21 * width_in))
-    texts = [figure.supxlabel(note, x=0.99, ha="right", fontsize=6, color="0.4")]
+    note = fill(f"Bars: means. Total: {note}" if view.stack else note, round(20 * width_in))
+    texts = [
+        figure.supxlabel(note, x=1 - NOTE_MARGIN_IN / width_in, ha="right", fontsize=6, color="0.4")
+    ]
     if heading := _paragraphs([view.title, _fixed_settings(view, rows)], 14 * width_in):
         texts.append(figure.suptitle(heading, fontsize=7.5))
     figure.set_figheight(height_in + sum(_height_in([text]) for text in texts))

@@ -256,3 +256,13 @@ def test_figure_needs_no_installed_and_no_type_3_font_however_it_is_saved(save, 
 
 def test_figure_has_an_image_for_notebooks() -> None:
     assert drawn(ROWS, {"y": "all_s"})._repr_png_().startswith(b"\x89PNG")
+
+
+@pytest.mark.parametrize("width_in", [2.5, 3.5, 7])
+def test_footnote_keeps_clear_of_both_edges(width_in: float) -> None:
+    rows = [run | {"hops": inf, "met": True} for run in ROWS]
+    figure = save_figure(view_of(rows, {"y": ["hops", "met"]}), rows, None, width_in=width_in)
+    figure.draw_without_rendering()
+    (footnote,) = figure.texts
+    left_in, right_in = footnote.get_window_extent().intervalx / figure.dpi
+    assert left_in > 0.08 and right_in < width_in - 0.08
