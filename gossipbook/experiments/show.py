@@ -64,7 +64,9 @@ class View:
 
     def summarize(self, rows: Sequence[Row], name: str) -> Summary | None:
         """Summarize a measure over runs with equal settings."""
-        return summarize(rows, name, mean=self.mean)
+        if name in self.shares:
+            return summarize(rows, name, "share")
+        return summarize(rows, name, "mean" if self.mean else "median")
 
     def caption(self, name: str) -> Caption:
         """Return the label and unit of a setting or measure, preferring a custom label."""

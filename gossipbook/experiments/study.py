@@ -107,11 +107,19 @@ class Results:
         known = [name for name in measures_of(self._rows) if is_numeric(self._rows, name)]
         if measure not in known:
             raise ScenarioError(f"no numeric measure {measure!r}; use one of {', '.join(known)}")
-        statistic = "mean" if mean else statistic_of(self._rows, measure)
-        fields = statistic, "low", "high", "confidence", "runs", "samples", "censored"
+        statistic = statistic_of(self._rows, measure, mean=mean)
+        fields = (
+            "mean" if mean else statistic,
+            "low",
+            "high",
+            "confidence",
+            "runs",
+            "samples",
+            "censored",
+        )
         varied, lines = varied_settings(self._rows), []
         for key, group in grouped(self._rows, varied):
-            values = summarize(group, measure, mean=mean) or (None, None, None, None, 0, 0, 0)
+            values = summarize(group, measure, statistic) or (None, None, None, None, 0, 0, 0)
             settings = dict(zip(varied, key, strict=True))
             lines.append(settings | dict(zip(fields, values, strict=False)))
         return lines

@@ -29,19 +29,23 @@ class Summary(NamedTuple):
     statistic: str
 
 
-def summarize(rows: Sequence[dict[str, Any]], name: str, *, mean: bool = False) -> Summary | None:
+def summarize(
+    rows: Sequence[dict[str, Any]], name: str, statistic: str = "median"
+) -> Summary | None:
     """Summarize a measure over runs with equal settings. Return None if it has no sample."""
     runs = [samples for row in rows if (samples := pooled([row], name))]
     if not runs:
         return None
-    statistic = statistic_of(rows, name, mean=mean)
     values = [median(samples) if statistic == "median" else fmean(samples) for samples in runs]
     counts = len(runs), sum(map(len, runs)), sum(samples.count(inf) for samples in runs)
     return Summary(*OVER_SEEDS[statistic](values), *counts, statistic)
 
 
 def statistic_of(rows: Sequence[dict[str, Any]], name: str, *, mean: bool = False) -> str:
-    """Return "share" for a measure of truth values, and otherwise "mean" or "median"."""
+    """Return "share" for a measure of truth values, and otherwise "mean" or "median".
+
+    Pass all rows of the study, so that all its summaries of the measure are comparable.
+    """
     if set(map(type, pooled(rows, name))) == {bool}:
         return "share"
     return "mean" if mean else "median"

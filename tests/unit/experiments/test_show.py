@@ -170,3 +170,9 @@ def test_header_is_not_broken_within_a_word(capsys) -> None:
     rows = [row(params__pushes=count, residue_after_push=1) for count in (1, 2)]
     print_table(view_of(rows, {}), rows)
     assert cells(capsys, 3)[0] == ["params.pushes", "residue_after_push", "runs"]
+
+
+def test_measure_with_numbers_and_truth_values_has_medians_in_every_group() -> None:
+    rows = [row(peers=2, found=[True, True, False]), row(peers=3, found=[4])]
+    view = view_of(rows, {"x": "peers", "y": ["found"]})
+    assert [view.summarize([run], "found").value for run in rows] == [1, 4]

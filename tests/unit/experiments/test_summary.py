@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from gossipbook.experiments.intervals import interval_rank
-from gossipbook.experiments.summary import Summary, describe_intervals, summarize
+from gossipbook.experiments.summary import Summary, describe_intervals, statistic_of, summarize
 
 
 @pytest.mark.parametrize(
@@ -36,13 +36,14 @@ def test_interval_covers_the_true_median_as_often_as_it_states(seeds, observed_s
 def test_each_run_has_one_vote_and_censored_samples_count():
     rows = [{"s": [1] * 9}, {"s": [2, 3, inf]}, {"s": inf}, {"s": None}, {}]
     assert summarize(rows, "s") == Summary(3, 1, inf, 0.75, 3, 13, 2, "median")
-    assert summarize(rows, "s", mean=True) == Summary(inf, inf, inf, 0.95, 3, 13, 2, "mean")
-    assert summarize([{"s": [1, 1, 7]}, {"s": 5}], "s", mean=True).value == 4
-    assert summarize([{"s": [True, False, False, False]}, {"s": True}], "s").value == 0.625
+    assert summarize(rows, "s", "mean") == Summary(inf, inf, inf, 0.95, 3, 13, 2, "mean")
+    assert summarize([{"s": [1, 1, 7]}, {"s": 5}], "s", "mean").value == 4
+    assert summarize([{"s": [True, False, False, False]}, {"s": True}], "s", "share").value == 0.625
 
 
 def over_seeds(values, **options):
-    return summarize([{"x": value} for value in values], "x", **options)
+    rows = [{"x": value} for value in values]
+    return summarize(rows, "x", statistic_of(rows, "x", **options))
 
 
 @pytest.mark.parametrize(
