@@ -23,7 +23,9 @@ class Caption(NamedTuple):
     def format_value(self, value: Any) -> str:
         """Format a value for a table, a tick or a legend."""
         if isinstance(value, list | tuple):
-            return " to ".join(dict.fromkeys(map(self.format_value, value)))
+            items = [self.format_value(item) for item in value]
+            is_range = len(value) == 2 and all(type(item) in (int, float) for item in value)
+            return " to ".join(dict.fromkeys(items)) if is_range else f"[{', '.join(items)}]"
         if isinstance(value, bool) or not isinstance(value, int | float):
             return str(value)
         if isinf(value):

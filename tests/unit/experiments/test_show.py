@@ -176,3 +176,11 @@ def test_measure_with_numbers_and_truth_values_has_medians_in_every_group() -> N
     rows = [row(peers=2, found=[True, True, False]), row(peers=3, found=[4])]
     view = view_of(rows, {"x": "peers", "y": ["found"]})
     assert [view.summarize([run], "found").value for run in rows] == [1, 4]
+
+
+def test_only_a_pair_of_numbers_is_printed_as_a_range(capsys) -> None:
+    sizes = [1, 1], [1, 2], [1, 1, 2], [1, 2, 2], ["a", "b"]
+    rows = [row(params__sizes=value, hops=1) for value in sizes]
+    print_table(view_of(rows, {}), rows)
+    labels = {" ".join(line[:-2]) for line in cells(capsys, 5)}
+    assert labels == {"1", "1 to 2", "[1, 1, 2]", "[1, 2, 2]", "[a, b]"}
