@@ -152,7 +152,20 @@ def parse_change(text: str) -> tuple[str, list[Any]]:
     try:
         return name, json.loads(f"[{values}]")
     except json.JSONDecodeError:
-        return name, values.split(",")
+        words = values.split(",")
+    if name.startswith(PARAMS):
+        return name, [_parse_parameter(name, word) for word in words]
+    return name, words
+
+
+def _parse_parameter(name: str, word: str) -> Any:
+    """Parse one value of a parameter. No later check knows its type, and "False" would be true."""
+    if word in ("True", "False"):
+        raise ScenarioError(f"--set {name}={word}: write {word.lower()}")
+    try:
+        return json.loads(word)
+    except json.JSONDecodeError:
+        return word
 
 
 def import_world(name: str) -> Any:

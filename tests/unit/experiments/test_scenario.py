@@ -72,6 +72,7 @@ def test_set_option_replaces_the_sweep_and_drops_conflicting_cases(path: Path) -
         ("link.loss=0,0.1", ("link.loss", [0, 0.1])),
         ("link.latency_ms=[1,2],[3,4]", ("link.latency_ms", [[1, 2], [3, 4]])),
         ("at.1.store=lost,kept", ("at.1.store", ["lost", "kept"])),
+        ("params.limit=0,false,auto", ("params.limit", [0, False, "auto"])),
     ],
 )
 def test_set_option_values_are_parsed_as_json_or_strings(text: str, change: object) -> None:
@@ -112,6 +113,8 @@ def test_misspelled_scenario_or_set_option_gets_a_suggestion() -> None:
         load("spraed")
     with pytest.raises(ScenarioError, match="NAME=VALUE"):
         parse_change("peers")
+    with pytest.raises(ScenarioError, match="write false"):
+        parse_change("params.constrained=False")
     with pytest.raises(ScenarioError, match="did you mean peers"):
         load("spread").with_values([("pers", [3])])
 
