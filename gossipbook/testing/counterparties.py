@@ -149,7 +149,10 @@ class Counterparties:
                 host = self._host_of(peer)
                 host.clock_lag_s = HEAD_START_S
                 self._cluster.timeline.add("races a command of a program", host.index)
-                self._races[:1] = [replace(race, times=race.times - 1)] if race.times > 1 else []
+                if race.times > 1:
+                    self._races[0] = replace(race, times=race.times - 1)
+                else:
+                    del self._races[0]
                 return
 
     async def _retry(self) -> None:
@@ -197,7 +200,8 @@ class Counterparties:
 
     def _ready(self, first: int) -> Iterator[Peer]:
         """Yield the counterparties that would sign at once, beginning with number ``first``."""
-        members, programs = self._cluster.members, self._program_peers
+        members = self._cluster.members
+        programs = self._program_peers
         for peer in _rotated([peer for peer in self._cluster.peers if peer not in programs], first):
             is_free = peer in members and peer not in self._busy and self._host_of(peer).is_awake
             if is_free and peer.can_submit:

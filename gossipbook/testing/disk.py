@@ -50,7 +50,8 @@ class Disk:
 
     def wipe(self) -> None:
         """Replace the store, which is closed, with an empty one."""
-        self._store, self._commits = self._new_store(), []
+        self._store = self._new_store()
+        self._commits = []
 
     async def restore_backup(self, genesis: Genesis, peer_id: PeerId) -> None:
         """Replace the closed store with a backup that has only the first half of the writes."""

@@ -43,8 +43,13 @@ def as_example(timeline: Timeline) -> Iterator[bool]:
         yield True
     for index, counts in sorted(timeline.counts.items()):
         for name, count in (("fills", counts.fills), ("rollbacks", counts.rollbacks)):
-            amount = "none" if count == 0 else "1 to 9" if count < 10 else "10 or more"
-            event(f"{name} of the program at peer {index}", amount)
+            event(f"{name} of the program at peer {index}", _describe_count(count))
+
+
+def _describe_count(count: int) -> str:
+    if count == 0:
+        return "none"
+    return "1 to 9" if count < 10 else "10 or more"
 
 
 @lru_cache(maxsize=1)
@@ -59,7 +64,8 @@ def _suspend_tracer() -> ExitStack:
     """
     resume = ExitStack()
     if sys.version_info >= (3, 12):
-        monitoring, line = sys.monitoring, sys.monitoring.events.LINE
+        monitoring = sys.monitoring
+        line = sys.monitoring.events.LINE
         for tool in range(monitoring.PROFILER_ID + 1, monitoring.OPTIMIZER_ID):  # the unassigned
             if monitoring.get_tool(tool) is None:
                 continue

@@ -28,7 +28,8 @@ class Suspension:
         driver.now = lambda: now  # type: ignore[method-assign]  # a test may read the peer
 
     def end(self) -> None:
-        driver, slept_us = self._driver, round(trio.current_time() * 1e6) - self._since_us
+        driver = self._driver
+        slept_us = round(trio.current_time() * 1e6) - self._since_us
         del driver.now
         driver.slept_us += slept_us
         driver._timer.set(min(self._timer_s, driver._timer.at_s) + slept_us / 1e6)

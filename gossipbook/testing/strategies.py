@@ -210,11 +210,14 @@ def schedules(
         builder = _Builder(network)
         if orders:  # not optional, so that even the simplest schedule trades
             builder.add_trading([draw(trades)])
-        if openings and (opening := draw(_maybe(st.sampled_from(openings), 1, 5))):
-            builder.add_opening(*opening)
+        if openings:
+            opening = draw(_maybe(st.sampled_from(openings), chances=1, out_of=5))
+            if opening:
+                builder.add_opening(*opening)
         for drawn in filter(None, episodes):
             builder.add_episode(drawn)
-        link, store_delay = draw(st.sampled_from(_LINKS)), draw(st.sampled_from(_STORE_DELAYS_S))
+        link = draw(st.sampled_from(_LINKS))
+        store_delay = draw(st.sampled_from(_STORE_DELAYS_S))
         steps = tuple(builder.steps)
         return Schedule(
             peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs, public
@@ -250,6 +253,7 @@ class _Listing(NamedTuple):
 
     symbol: str
     divisors: tuple[int, int]
+    """The divisors of the tick size and of the lot size."""
 
 
 class _Sleeping(NamedTuple):
@@ -325,7 +329,8 @@ class _Network:
                 single = st.builds(LinkQuality, st.sampled_from(DISTANT_LINKS))
             case "partition":
                 # An even split stalls finality on both sides, but leaves each peer some links.
-                side = self._groups(*[self.peers // 2] * self.peers, *range(1, self.peers))
+                halves = [self.peers // 2] * self.peers  # about half of all draws
+                side = self._groups(*halves, *range(1, self.peers))
                 single = st.builds(Partition, side, st.sampled_from((False, False, True)))
             case "loss":
                 single = st.builds(LinkQuality, st.sampled_from(_LOSSY_LINKS))
@@ -366,7 +371,8 @@ def _episodes(
         chosen = [network.faults(kind) for kind in weighted if kind in kinds]
         return _pick(chosen) if chosen else st.just([])
 
-    inner_faults, outer_faults = faults_of(_INNER_KINDS), _usually(faults_of(_OUTER_KINDS))
+    inner_faults = faults_of(_INNER_KINDS)
+    outer_faults = _usually(faults_of(_OUTER_KINDS))
     if set(kinds) & set(_EVENTS):
         conditions = _maybe(faults_of(_CONDITIONS), 1, max(2, 1 + len(kinds) // 4))
     else:
@@ -489,7 +495,8 @@ class _Builder:
     def _pause(self, pause: _Pause) -> None:
         self.add_trading(pause.trading)
         milliseconds = pause.milliseconds
-        if self.steps and isinstance(previous := self.steps[-1], RunFor):
+        previous = self.steps[-1] if self.steps else None
+        if isinstance(previous, RunFor):
             self.steps[-1] = RunFor(previous.milliseconds + milliseconds)
         elif milliseconds:
             self.steps.append(RunFor(milliseconds))
@@ -547,7 +554,8 @@ class _Builder:
         return MarketListing(market)
 
     def _allows(self, fault: Fault) -> bool:
-        state, public = self._state, self._network.dialable
+        state = self._state
+        public = self._network.dialable
         if public and fault == KeyLoss(public[0]):
             return False
         if public and isinstance(fault, Undialable) and fault.peer not in public:

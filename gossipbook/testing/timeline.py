@@ -14,7 +14,8 @@ import trio
 
 from gossipbook.testing.activity import Activity
 
-HEAD_LINES, TAIL_LINES = 100, 200
+HEAD_LINES = 100
+TAIL_LINES = 200
 """The number of lines shown from the start and from the end of a long timeline."""
 
 MIDDLE_LINES = 500

@@ -88,7 +88,8 @@ class OrderTrace:
         for event in update.undone:
             if event in self._tentative:
                 self._roll_back(event, update)
-        if update.forgotten is not None and (skipped := update.forgotten.trades):
+        if update.forgotten is not None and update.forgotten.trades:
+            skipped = update.forgotten.trades
             self._markets_with_gaps.add(update.market)
             self._timeline.add(
                 f"state sync skips trades {skipped[0]} to {skipped[-1]} of {update.market}; any "

@@ -44,7 +44,8 @@ def interrupting_spins() -> Iterator[None]:
     if sys.platform == "win32" or threading.current_thread() is not threading.main_thread():
         yield
         return
-    watchdog, ended = _Watchdog(), threading.Event()
+    watchdog = _Watchdog()
+    ended = threading.Event()
     previous = signal.signal(signal.SIGVTALRM, watchdog.on_sample)
     watcher = threading.Thread(target=watchdog.watch, args=[ended], daemon=True)
     watcher.start()
@@ -59,7 +60,8 @@ def interrupting_spins() -> Iterator[None]:
 
 class _Watchdog:
     def __init__(self) -> None:
-        self._clock, self._main_thread = current_clock(), threading.get_ident()
+        self._clock = current_clock()
+        self._main_thread = threading.get_ident()
         self._seen_s: float | None = None  # the virtual time at the latest look
         self._is_sampling = False
         self._looks = Counter[int]()  # by program, during this stall
@@ -74,13 +76,15 @@ class _Watchdog:
                 signal.pthread_kill(self._main_thread, signal.SIGVTALRM)
             else:
                 _sample_every(0)
-                self._seen_s, self._looks = now_s, Counter()
+                self._seen_s = now_s
+                self._looks = Counter()
 
     def on_sample(self, _: int, innermost: FrameType | None) -> None:
         """Charge the latest look to the running program, if there is one."""
         if not self._is_sampling or self._seen_s != self._clock.current_time():
             return
-        index, frames = current_program.get(), [frame for frame, _ in walk_stack(innermost)]
+        index = current_program.get()
+        frames = [frame for frame, _ in walk_stack(innermost)]
         if not DEBUGGERS.isdisjoint(map(package_of, frames)) or _is_in_trace_function():
             self._stop_sampling()
             self._seen_s = None  # the stall begins anew
