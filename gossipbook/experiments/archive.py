@@ -24,8 +24,10 @@ from gossipbook.experiments.scenario import ROOT, WORLDS, Scenario, ScenarioErro
 from gossipbook.experiments.worlds._settings import PYTHON_FILE
 
 RUNNER = "gossipbook/experiments/"
+"""The folder of the runner. Only its harnesses, in ``worlds``, are archived."""
 
 Files = dict[str, bytes]
+"""The contents of files, by their paths in an archive."""
 
 
 class Code(NamedTuple):
@@ -37,20 +39,20 @@ class Code(NamedTuple):
 
 
 def archive_codes(scenario: Scenario, against: Iterable[str], *, results: Path) -> list[Code]:
-    """Return an archive with this package, and one for each commit. Their names are distinct."""
-    own = _own_files(scenario, results)
+    """Return an archive with this package, and one for each commit, all with distinct names."""
+    user_files = _user_files(scenario, results)
     others = {}
     for commit in against:
-        code = archive_code(commit, own)
+        code = archive_code(commit, user_files)
         others[code.commit] = code
-    ours = archive_code(None, own)
+    ours = archive_code(None, user_files)
     if ours.commit in others:
         ours = ours._replace(commit="checkout")
     return [ours, *others.values()]
 
 
-def archive_code(commit: str | None = None, own: Files | None = None) -> Code:
-    """Archive this package or that of ``commit``, with the user's ``own`` files."""
+def archive_code(commit: str | None = None, user_files: Files | None = None) -> Code:
+    """Archive this package or that of ``commit``, with the user's files."""
     if commit is None:
         name = _git("describe", "--always", "--dirty", "--exclude=*").decode().strip()
         package = _files(ROOT, "gossipbook")
@@ -58,7 +60,7 @@ def archive_code(commit: str | None = None, own: Files | None = None) -> Code:
         name, package = _package_of(commit)
     # Of the runner, only the harnesses affect a row, and they are always today's.
     library = {path: data for path, data in package.items() if not path.startswith(RUNNER)}
-    files = (own or {}) | library | _harnesses()
+    files = (user_files or {}) | library | _harnesses()
     digest = sha256(repr(sorted(files.items())).encode()).hexdigest()[:12]
     return Code(name or __version__, digest, _zipped(files))
 
@@ -77,7 +79,7 @@ def _harnesses() -> Files:
     return files
 
 
-def _own_files(scenario: Scenario, results: Path) -> Files:
+def _user_files(scenario: Scenario, results: Path) -> Files:
     """Return the scenario's Python file, its ``inputs``, and the modules that its settings name."""
     files = {}
     if scenario.own:
@@ -98,8 +100,9 @@ def _own_files(scenario: Scenario, results: Path) -> Files:
 
 
 def _input_files(folder: Path, pattern: str) -> Files:
-    is_inside = Path(pattern).parts and not os.path.isabs(pattern) and ".." not in pattern
-    files = _files(folder, pattern) if is_inside else {}
+    is_empty = not Path(pattern).parts
+    leaves_folder = os.path.isabs(pattern) or ".." in pattern
+    files = {} if is_empty or leaves_folder else _files(folder, pattern)
     if not files:
         raise ScenarioError(
             f"inputs: {pattern!r} matches no file in {folder.resolve()}; "
@@ -121,9 +124,10 @@ def _named_modules(scenario: Scenario) -> set[str]:
 
 def _package_files(package: Path, *, study: Path, results: Path) -> Files:
     """Return the files to archive of a package that has one of the user's functions."""
-    place, study, results = package.resolve(), study.resolve(), results.resolve()
-    is_beside_study = package.parent.resolve() == study
-    if is_beside_study or study.is_relative_to(place) or results.is_relative_to(place):
+    is_beside_study = package.parent.resolve() == study.resolve()
+    contains_study = study.resolve().is_relative_to(package.resolve())
+    contains_results = results.resolve().is_relative_to(package.resolve())
+    if is_beside_study or contains_study or contains_results:
         # The user works here, so other files may be outputs. `inputs` names those that are not.
         return _files(package.parent, f"{package.name}/**/*.py")
     if any(path.name.endswith(tuple(EXTENSION_SUFFIXES)) for path in package.rglob("*")):
@@ -132,13 +136,15 @@ def _package_files(package: Path, *, study: Path, results: Path) -> Files:
 
 
 def _package_of(commit: str) -> tuple[str, Files]:
+    """Return a commit's short hash, and the files of its package."""
     name = _git("rev-parse", "--short", "--verify", f"{commit}^{{commit}}").decode().strip()
     if not name:
         raise ScenarioError(
             f"--against {commit}: no such commit; run this in a checkout of gossipbook, "
             "and see `git log`"
         )
-    if not (package := _git("archive", "--format=zip", name, "gossipbook")):
+    package = _git("archive", "--format=zip", name, "gossipbook")
+    if not package:
         raise ScenarioError(
             f"--against {commit}: this commit has no gossipbook package; use a later commit"
         )

@@ -25,8 +25,10 @@ LOG_RATIO = 30
 SMALL_EFFECT = 0.25
 """An axis starts at 0 unless the data would fill less than this share of it."""
 MOST_TICKS = 7
-MOST_LINES, SLANTED_LETTERS = 4, 24
-"""The limits of a category's name, wrapped or slanted."""
+MOST_LINES = 4
+"""The limit of a category's name if it is wrapped."""
+SLANTED_LETTERS = 24
+"""The limit of a category's name if it is slanted."""
 UNIT_NAMES = {"s": "seconds", "ms": "milliseconds", "%": "per cent"}
 
 
@@ -50,12 +52,13 @@ def _scaled_places(values: Sequence[Any]) -> dict[Any, float]:
             places[value] = mean(ends)
     if len(set(places.values())) < len(values):
         return {}
-    return dict(sorted(places.items(), key=lambda item: item[1]))
+    return {value: places[value] for value in sorted(places, key=lambda value: places[value])}
 
 
 def set_setting_axis(panel: Any, view: View, places: dict[Any, float], width_in: float) -> None:
     """Scale the x axis, with a tick at each value if their labels fit."""
-    setting, numbers = view.caption(view.x), list(places.values())
+    setting = view.caption(view.x)
+    numbers = list(places.values())
     labels = list(map(setting.format_value, places))
     if not is_to_scale(places):
         if "x" in view.log:
@@ -64,7 +67,7 @@ def set_setting_axis(panel: Any, view: View, places: dict[Any, float], width_in:
         label_categories(panel, [[label] for label in labels], width_in)
         return
     panel.set_xmargin(0.07)  # room for shifted error bars
-    is_wide = 0 < LOG_RATIO * numbers[0] <= numbers[-1]
+    is_wide = min(numbers) > 0 and max(numbers) >= LOG_RATIO * min(numbers)
     is_log = "x" in view.log or (is_wide and view.log != "")
     set_scale(panel, "x", numbers, log=is_log, unit=setting.unit)
     if len(numbers) <= MOST_TICKS and _labels_fit(panel, numbers, labels, width_in):
@@ -89,7 +92,8 @@ def label_categories(panel: Any, categories: list[list[str]], width_in: float) -
     """
     letters = max(1, int((width_in - AXIS_WIDTH_IN) / len(categories) / LETTER_IN))
     own = [_wrapped(names[-1], letters) for names in categories]
-    whole, places = [", ".join(names) for names in categories], range(len(categories))
+    whole = [", ".join(names) for names in categories]
+    places = range(len(categories))
     if all(len(lines) <= MOST_LINES and len(max(lines, key=len)) <= letters for lines in own):
         ticks = _nested_labels(categories, own)
         panel.set_xticks(list(ticks), ["\n".join(lines) for lines in ticks.values()])
@@ -154,8 +158,9 @@ def include_zero(panel: Any, names: Sequence[str]) -> None:
     0, since it is judged by its ratio to the measurement.
     """
     low, high = panel.dataLim.intervaly
-    is_small = 0 < high - low < SMALL_EFFECT * max(high, -low) and set(names).isdisjoint(MODELS)
-    if is_small or panel.get_yscale() != "linear":
+    is_small_effect = 0 < high - low < SMALL_EFFECT * max(high, -low)
+    has_model = any(name in MODELS for name in names)
+    if (is_small_effect and not has_model) or panel.get_yscale() != "linear":
         return
     if low > high or low == high == 0:  # nothing but zeros and infinite values
         panel.set_ylim(0, 1)
@@ -180,11 +185,14 @@ def scale_unit(view: View, names: Sequence[str]) -> str:
 def measures_label(view: View, names: Sequence[str]) -> str:
     """Return the label of an axis of measures: the unit that they share, or else their names."""
     measured = [name for name in names if name not in MODELS] or names
-    if len(measured) == 1:  # beside a model, a custom label is the one for the legend
-        is_compared = len(names) > 1 and caption(measured[0]).unit
-        return (caption if is_compared else view.caption)(measured[0]).axis
+    if len(measured) == 1:
+        built_in = caption(measured[0])
+        if len(names) > 1 and built_in.unit:  # beside a model, a custom label is for the legend
+            return built_in.axis
+        return view.caption(measured[0]).axis
     captions = [view.caption(name) for name in measured]
-    if len({item.unit for item in captions}) == 1 and (unit := captions[0].unit):
+    unit = captions[0].unit
+    if unit and all(item.unit == unit for item in captions):
         return UNIT_NAMES.get(unit, unit)
     # On an axis with other units, a share is a fraction.
     captions = [

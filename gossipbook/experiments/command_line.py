@@ -33,6 +33,7 @@ from gossipbook.util.terminal import escape_controls, escaping_output
 
 PROGRAM = "gossipbook.experiments"
 RESULTS = scenario.ROOT / "bench" / "results"
+LONGEST_FIGURE_NAME = 120
 
 
 def main(arguments: list[str] | None = None, *, program: str = PROGRAM) -> None:
@@ -44,7 +45,8 @@ def main(arguments: list[str] | None = None, *, program: str = PROGRAM) -> None:
                 raise ScenarioError("--only and --json apply without a command; remove them")
             if not (vars(options).get("scenario") or scenario.names()):
                 raise ScenarioError("only a checkout has built-in scenarios; use `run FILE.toml`")
-            sys.exit(not options.act(options))
+            succeeded = options.act(options)
+            sys.exit(not succeeded)
     except ModuleNotFoundError as error:  # matplotlib, or distributed
         sys.exit(f"{program}: {error}; install gossipbook with the extras experiments and dask")
     except BrokenPipeError:  # the reader of the pipe, such as `head`, has exited
@@ -90,7 +92,8 @@ def _show_panels(selected: scenario.Scenario, rows: list[Row], options: argparse
     for case, (view, own_rows) in panel_views(selected.panels, rows).items():
         print(view.title or case)
         print_table(view, own_rows)
-        parts += [(view, own_rows)] if view.y else []
+        if view.y:
+            parts.append((view, own_rows))
     if options.save is not None and parts:
         save_grid(selected.show.get("title", ""), parts, options.save, width_in=options.width)
         print(f"figure: {options.save}", flush=True)
@@ -153,13 +156,16 @@ def print_list(options: argparse.Namespace) -> bool:
 
 def run_all(options: argparse.Namespace) -> bool:
     """Run every scenario in sequence. Return whether all runs succeeded."""
-    succeeded, results = True, {}
-    for name in options.only or scenario.names():
+    succeeded = True
+    results = {}
+    names = options.only or scenario.names()
+    for name in names:
         print(f"{'=' * 78}\n{name}: {scenario.load(name).about}\n{'=' * 78}", flush=True)
-        command = ["run", name, *["--small"] * options.small]
-        run_options = parser().parse_args(command)
+        run_options = parser().parse_args(["run", name])
+        run_options.small = options.small
         run_options.jobs = options.jobs
-        succeeded &= run(run_options)
+        if not run(run_options):
+            succeeded = False
         results[name] = stored_rows(run_options).latest(lists=True)
     if options.json is not None:
         options.json.write_text(json.dumps(without_infinity(results), indent=2) + "\n")
@@ -179,11 +185,13 @@ def _figure_name(options: argparse.Namespace, name: str) -> str:
     """Return the figure's file name. The name includes the command-line options, so that figures
     drawn with different options do not overwrite each other.
     """
-    changes = [*options.set, *(f"against {commit}" for commit in options.against)]
-    changes += [f"{key} {getattr(options, key)}" for key in ("seeds", "x", "y", "by")]
-    changes = [name, *(change for change in changes if not change.endswith(" None"))]
-    text = "-".join([*changes, *["small"] * options.small])
-    return re.sub(r"[^\w.=,-]+", "-", text)[:120] + ".png"
+    parts = [name, *options.set, *(f"against {commit}" for commit in options.against)]
+    values = {key: getattr(options, key) for key in ("seeds", "x", "y", "by")}
+    parts += [f"{key} {value}" for key, value in values.items() if value is not None]
+    if options.small:
+        parts.append("small")
+    stem = re.sub(r"[^\w.=,-]+", "-", "-".join(parts))
+    return f"{stem[:LONGEST_FIGURE_NAME]}.png"
 
 
 def parser(program: str = PROGRAM) -> argparse.ArgumentParser:

@@ -47,7 +47,9 @@ def execute_runs(
     """
     if not runs:
         return
-    started_s, finished, waiting = monotonic(), 0, deque(runs)
+    started_s = monotonic()
+    finished = 0
+    waiting = deque(runs)
     pending: dict[Future[Result], Run] = {}
     with _threads(jobs) if dask is None else _cluster(dask, jobs) as workers:
         while waiting or pending:
@@ -91,7 +93,8 @@ def _result_of(future: Future[Result]) -> Result:
 @contextmanager
 def _threads(jobs: int) -> Iterator[_Workers]:
     """Yield local threads. On exit, end their runs and wait for that."""
-    pool, cancelled = ThreadPoolExecutor(jobs), Event()
+    pool = ThreadPoolExecutor(jobs)
+    cancelled = Event()
 
     def submit(archive: bytes, digest: str, request: str) -> Future[Result]:
         return pool.submit(launch.measure, archive, digest, request, is_cancelled=cancelled.is_set)
@@ -127,7 +130,8 @@ def _cluster(address: str, jobs: int) -> Iterator[_Workers]:
             "as tcp://HOST:PORT or client.scheduler.address"
         ) from None
     with closing(client):
-        if not (threads := sum(client.nthreads().values())):
+        threads = sum(client.nthreads().values())
+        if not threads:
             raise ScenarioError(
                 f"the cluster at {address} has no workers; start one with `dask worker {address}`"
             )

@@ -22,7 +22,7 @@ from textwrap import fill
 from typing import Any, NamedTuple
 
 from gossipbook.experiments import axes
-from gossipbook.experiments.measures import MODELS, REFERENCES, Caption
+from gossipbook.experiments.measures import MODELS, REFERENCES
 from gossipbook.experiments.rows import MISSING, Row
 from gossipbook.experiments.scenario import ScenarioError
 from gossipbook.experiments.show import View, grouped, is_list, setting_of
@@ -36,8 +36,10 @@ GRID_COLUMNS = 2
 GRID_PANEL_IN = 1.3
 """The height of the data in a panel of a grid."""
 NOTE_MARGIN_IN = 0.1
-SHIFT_PT, ALL_SHIFTS_PT = 4, 16
-"""The distance between the error bars of two lines, and the most between the first and the last."""
+SHIFT_PT = 4
+"""The distance between the error bars of two lines."""
+ALL_SHIFTS_PT = 16
+"""The largest distance between the error bars of the first line and of the last."""
 
 
 class Line(NamedTuple):
@@ -78,7 +80,8 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
     """Return a matplotlib figure with one panel for each ``y``, stacked vertically."""
     from gossipbook.experiments.print_figure import new_figure
 
-    count, summaries = len(view.y), []
+    count = len(view.y)
+    summaries = []
     height_in = 0.1 + (1.9 if count == 1 else 1.45) * count
     figure = new_figure(width_in, height_in)
     panels = figure.subplots(count, squeeze=False, sharex=bool(view.x) and count > 1)
@@ -89,7 +92,9 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
             panel.set_xlabel("")
         height_in += _add_legend(panel, shown, width_in) + _x_axis_in(panel)
     note = _footnote(rows, summaries)
-    note = fill(f"Bars: means. Total: {note}" if view.stack else note, round(20 * width_in))
+    if view.stack:
+        note = f"Bars: means. Total: {note}"
+    note = fill(note, round(20 * width_in))
     texts = [
         figure.supxlabel(note, x=1 - NOTE_MARGIN_IN / width_in, ha="right", fontsize=6, color="0.4")
     ]
@@ -103,12 +108,14 @@ def draw_grid(title: str, parts: Sequence[Part], *, width_in: float) -> Any:
     """Return a matplotlib figure with a titled panel for each part, two in a row."""
     from gossipbook.experiments.print_figure import new_figure
 
-    lines, whole_in = ceil(len(parts) / GRID_COLUMNS), GRID_COLUMNS * width_in
-    figure = new_figure(whole_in, GRID_PANEL_IN * lines)
+    grid_rows = ceil(len(parts) / GRID_COLUMNS)
+    whole_in = GRID_COLUMNS * width_in
+    figure = new_figure(whole_in, GRID_PANEL_IN * grid_rows)
     figure.get_layout_engine().set(hspace=0.06, wspace=0.05)
-    summaries, tallest_in = [], 0.0
+    summaries = []
+    tallest_in = 0.0
     for number, (view, rows) in enumerate(parts, 1):
-        panel = figure.add_subplot(lines, GRID_COLUMNS, number)
+        panel = figure.add_subplot(grid_rows, GRID_COLUMNS, number)
         summaries += _draw(panel, view, view.y[0], rows, width_in)
         added_in = _add_heading(panel, view.title, _fixed_settings(view, rows), width_in)
         added_in += _add_inner_legend(panel, width_in) + _x_axis_in(panel)
@@ -119,7 +126,8 @@ def draw_grid(title: str, parts: Sequence[Part], *, width_in: float) -> Any:
         figure.suptitle(fill(title, round(10 * whole_in)), fontsize=11, fontweight="bold"),
         figure.supxlabel(_paragraphs(notes, 19 * whole_in), fontsize=6.5, color="0.3"),
     ]
-    figure.set_figheight((tallest_in + 0.3) * lines + sum(_height_in([text]) for text in texts))
+    texts_in = sum(_height_in([text]) for text in texts)
+    figure.set_figheight((tallest_in + 0.3) * grid_rows + texts_in)
     return figure
 
 
@@ -199,17 +207,18 @@ def _add_legend(panel: Any, shown: set[str], width_in: float) -> float:
     wrapped = [fill(label, round(14 * width_in)) for label in new]
     for columns in (3, 2, 1):
         legend = panel.legend(new.values(), wrapped, ncols=columns, columnspacing=1, **place)
-        size_in = legend.get_window_extent().size / panel.figure.dpi
-        if size_in[0] <= width_in - axes.AXIS_WIDTH_IN:
+        legend_width_in = legend.get_window_extent().width / panel.figure.dpi
+        if legend_width_in <= width_in - axes.AXIS_WIDTH_IN:
             break
-    return float(size_in[1])
+    return float(_height_in([legend]))
 
 
 def _draw(
     panel: Any, view: View, names: list[str], rows: Sequence[Row], width_in: float
 ) -> list[Summary]:
     """Draw one panel with its axes, and return the summaries that it shows."""
-    label, unit = axes.measures_label(view, names), axes.scale_unit(view, names)
+    label = axes.measures_label(view, names)
+    unit = axes.scale_unit(view, names)
     lines = _lines(view, names, rows)
     if not view.x:
         summaries = [_draw_distribution(panel, view, line) for line in lines]
@@ -248,7 +257,8 @@ def _lines(view: View, names: list[str], rows: Sequence[Row]) -> list[Line]:
     """
     from matplotlib import rcParams
 
-    groups, styles = grouped(rows, view.by), list(rcParams["axes.prop_cycle"])
+    groups = grouped(rows, view.by)
+    styles = list(rcParams["axes.prop_cycle"])
     names = sorted(names, key=lambda name: name in MODELS)
     count = len(groups) * len([name for name in names if name not in MODELS])
     step_pt = min(SHIFT_PT, ALL_SHIFTS_PT / max(1, count - 1))
@@ -259,8 +269,10 @@ def _lines(view: View, names: list[str], rows: Sequence[Row]) -> list[Line]:
         style = styles[number % len(styles)] | {"label": ", ".join(parts)}
         if number >= len(styles):
             style |= {"fillstyle": "none", "linestyle": "-."}
-        if measured := [row for row in group if pooled([row], name)]:
-            lines.append(Line(name, measured, style, step_pt * (number - (count - 1) / 2)))
+        measured = [row for row in group if pooled([row], name)]
+        if measured:
+            shift_pt = step_pt * (number - (count - 1) / 2)  # centred on the exact place
+            lines.append(Line(name, measured, style, shift_pt))
     return lines
 
 
@@ -285,12 +297,14 @@ def _draw_summaries(
 ) -> None:
     """Draw each value with its interval, which ends in an arrow if it has no upper bound."""
     marks = panel.plot(list(points), [summary.value for summary in points.values()], **style)
-    thin, upper_edge = {"color": style["color"], "linewidth": 0.7}, panel.get_xaxis_transform()
+    thin = {"color": style["color"], "linewidth": 0.7}
+    upper_edge = panel.get_xaxis_transform()
     for x, summary in points.items():
         marks += panel.plot([x, x], [summary.low, summary.high], "_-", **thin)
-        if summary.high == inf:
-            marks += panel.plot([x], [1], "^", transform=upper_edge, clip_on=False, **thin)
-        if summary.high == inf > summary.low:
+        if summary.high != inf:
+            continue
+        marks += panel.plot([x], [1], "^", transform=upper_edge, clip_on=False, **thin)
+        if summary.low != inf:
             panel.annotate(
                 "",
                 (x, summary.low),
@@ -312,10 +326,13 @@ def _shifted(panel: Any, transform: Any, *, x_pt: float = 0, y_pt: float = 0) ->
 
 def _draw_series(panel: Any, view: View, line: Line) -> list[Summary]:
     """Draw the summaries of a time series, with a band of their intervals."""
-    name, times = line.name, line.rows[0][view.x]
+    name = line.name
+    times = line.rows[0][view.x]
     instants = zip(*(row[name] for row in line.rows), strict=True)
     summaries = [view.summarize([{name: value} for value in values], name) for values in instants]
-    values, lows, highs = zip(*((item or [nan] * 3)[:3] for item in summaries), strict=True)
+    values = [summary.value if summary else nan for summary in summaries]
+    lows = [summary.low if summary else nan for summary in summaries]
+    highs = [summary.high if summary else nan for summary in summaries]
     panel.plot(times, values, **line.style | {"marker": ""})
     panel.fill_between(times, lows, highs, facecolor=line.style["color"], alpha=0.25)
     return list(filter(None, summaries))
@@ -331,11 +348,13 @@ def _mark_events(panel: Any, events: list[dict[str, Any]]) -> None:
 
 def _draw_distribution(panel: Any, view: View, line: Line) -> Summary:
     """Draw the cumulative distribution of all samples. Censored ones keep it below 100 %."""
-    values, summary = sorted(pooled(line.rows, line.name)), view.summarize(line.rows, line.name)
+    values = sorted(pooled(line.rows, line.name))
+    summary = view.summarize(line.rows, line.name)
     assert summary is not None
     shares = [place / len(values) for place in range(len(values) + 1)]
     panel.step([values[0], *values], shares, where="post", **line.style | {"marker": ""})
-    (interval,) = panel.plot(summary[:3], [0.5] * 3, "|-", color=line.style["color"], linewidth=0.7)
+    marks = summary.value, summary.low, summary.high
+    (interval,) = panel.plot(marks, [0.5] * 3, "|-", color=line.style["color"], linewidth=0.7)
     interval.set_transform(_shifted(panel, panel.transData, y_pt=line.shift_pt))
     return summary
 
@@ -346,7 +365,8 @@ def _draw_stack(
     """Draw a stacked bar of means for each group of runs, and the summary of their totals."""
     keys = [*view.by, view.x]
     groups = grouped([row for row in rows if MISSING not in row], keys)
-    places, floors = range(len(groups)), [0.0] * len(groups)
+    places = range(len(groups))
+    floors = [0.0] * len(groups)
     for name in names:
         heights = [mean(pooled(group, name) or [0]) for _, group in groups]
         panel.bar(places, heights, 0.65, floors, label=view.caption(name).label)
@@ -357,7 +377,7 @@ def _draw_stack(
         sums = [{"sum": sum(mean(pooled([row], name)) for name in names)} for row in complete]
         if summary := view.summarize(sums, "sum"):
             totals[place] = summary
-    labels = [list(map(Caption.format_value, map(view.caption, keys), key)) for key, _ in groups]
+    labels = [view.format_settings(keys, values) for values, _ in groups]
     axes.label_categories(panel, labels, width_in)
     _draw_summaries(panel, totals, {"color": "black", "linestyle": "", "marker": "."})
     return list(totals.values())
@@ -370,9 +390,13 @@ def _draw_references(
     fan-out that occurs in ``rows``.
     """
     sizes = [smallest * (largest / smallest) ** (step / 50) for step in range(51)]
-    fanouts, dashes = sorted(set(pooled(rows, "fanout")) - {0}), cycle(("--", ":", "-."))
+    fanouts = sorted(set(pooled(rows, "fanout")) - {0})
+    dashes = cycle(("--", ":", "-."))
     for name in view.lines:
-        labels = {fanout: f"{name}, fan-out {fanout}" for fanout in fanouts}
-        for fanout, label in (labels if name == "push model" else {1: name}).items():
+        if name == "push model":
+            labels = {fanout: f"{name}, fan-out {fanout}" for fanout in fanouts}
+        else:
+            labels = {1: name}  # the other models ignore the fan-out
+        for fanout, label in labels.items():
             rounds = [REFERENCES[name](size, fanout) for size in sizes]
             panel.plot(sizes, rounds, next(dashes), label=label, **GREY)

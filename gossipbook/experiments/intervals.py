@@ -36,9 +36,9 @@ def estimate_mean(values: Sequence[float]) -> Estimate:
     mean = fmean(values)
     if len(values) == 1:
         return Estimate(mean, mean, mean, 0.0)
-    margin = (
-        _student_t(len(values) - 1) * stdev(values) / sqrt(len(values)) if isfinite(mean) else 0
-    )
+    if not isfinite(mean):
+        return Estimate(mean, mean, mean, WANTED_CONFIDENCE)
+    margin = _student_t(len(values) - 1) * stdev(values) / sqrt(len(values))
     return Estimate(mean, mean - margin, mean + margin, WANTED_CONFIDENCE)
 
 
@@ -49,7 +49,8 @@ def estimate_share(shares: Sequence[float]) -> Estimate:
     if not set(shares) <= {0, 1}:
         mean = estimate_mean(shares)
         return mean._replace(low=max(0.0, mean.low), high=min(1.0, mean.high))
-    count, hits = len(shares), shares.count(1)
+    count = len(shares)
+    hits = shares.count(1)
     low, high = _lowest_share(hits, count), 1 - _lowest_share(count - hits, count)
     return Estimate(hits / count, low, high, WANTED_CONFIDENCE)
 
@@ -58,10 +59,15 @@ def interval_rank(count: int) -> tuple[int, float]:
     """Return the rank from either end that bounds the narrowest interval with 95 % confidence, and
     its exact confidence. With fewer than six values, even their whole range has less.
     """
-    rank, misses = 1, 2  # of the 2 ** count ways in which the values fall around the true median
-    while 1 - (more := misses + 2 * comb(count, rank)) / 2**count >= WANTED_CONFIDENCE:
-        rank, misses = rank + 1, more
-    return rank, 1 - misses / 2**count
+    outcomes = 2**count  # each value falls above or below the true median
+    rank = 1
+    misses = 2  # the outcomes in which the interval misses it: all are above, or all below
+    while True:
+        misses_if_narrower = misses + 2 * comb(count, rank)
+        if 1 - misses_if_narrower / outcomes < WANTED_CONFIDENCE:
+            return rank, 1 - misses / outcomes
+        rank += 1
+        misses = misses_if_narrower
 
 
 @cache

@@ -18,7 +18,8 @@ from gossipbook.experiments.worlds._settings import DEFAULTS, PARAMS
 
 WORLD = "simulated"
 """The harness that takes the user's functions."""
-MOST_PEERS, MOST_REAL_PEERS = 100_000, 1_000
+MOST_PEERS = 100_000
+MOST_REAL_PEERS = 1_000
 
 FOR_PROGRAMS = (
     *("case", "peers", "witnesses", "warm_s", "disk_ms", "gossip.*", "genesis", "params.*"),
@@ -47,14 +48,16 @@ def check_values(scenario: Scenario) -> list[str]:
     """
     if scenario.world != WORLD:
         return []
-    usual, warnings = defaults(WORLD), {}
+    usual = defaults(WORLD)
+    warnings = {}
     for settings in scenario.combinations():
         _check_peers(settings)
         given = [name for name, value in settings.items() if value != usual.get(name, "default")]
         _check_load(settings, given)
         for key, patterns in REPLACED.items():
             if _has_function(settings, key):
-                for name in [name for name in given if _matches(name, patterns)]:
+                replaced = [name for name in given if _matches(name, patterns)]
+                for name in replaced:
                     warnings[key, name] = f"warning: {key} = {settings[key]!r} replaces {name}"
     return list(warnings.values())
 
@@ -64,9 +67,11 @@ def _check_peers(settings: Settings) -> None:
     for name, value in settings.items():
         if name.endswith(".do") and value == "join":
             count = settings.get(name.removesuffix("do") + "count", 1)
-            peers += count if isinstance(count, int) else 0  # else the event reports it
+            if isinstance(count, int):  # else the event reports it
+                peers += count
     has_programs = _has_function(settings, "load.programs")
-    if peers > (most := MOST_REAL_PEERS if has_programs else MOST_PEERS):
+    most = MOST_REAL_PEERS if has_programs else MOST_PEERS
+    if peers > most:
         load = "with load.programs " if has_programs else ""
         raise ScenarioError(f"{peers:,} peers; a run {load}has at most {most:,}, so lower `peers`")
 
@@ -129,9 +134,10 @@ def unused_settings(
     for name, value in scenario.given:
         ignored = [name in names for settings, names in unused if settings.get(name) == value]
         if ignored and all(ignored):
-            cause, remedy = "no run used", "enable what it affects"
             if name.startswith(PARAMS):
                 cause, remedy = "no function takes", "name it after a function's usual arguments"
+            else:
+                cause, remedy = "no run used", "enable what it affects"
             problems[name] = f"{cause} {name} = {value!r}; remove it, or {remedy}"
     return list(problems.values())
 

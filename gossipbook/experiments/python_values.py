@@ -36,7 +36,7 @@ class Converter:
             prefix = "" if key in ("", "sweep", "cases", "panels", "small") else f"{key}."
             items = plain(list(value.items()))
             return {str(name): self.to_toml(f"{prefix}{name}", item) for name, item in items}
-        if isinstance(value, range) and value[MOST_RUNS:]:
+        if isinstance(value, range) and value[MOST_RUNS:]:  # len() overflows for a huge range
             raise UsageError(f"{key} = {value!r}; give at most {MOST_RUNS:,} values")
         if isinstance(value, list | tuple | range):
             return [self.to_toml(key, item) for item in value]

@@ -30,7 +30,10 @@ MISSING = "run.missing"
 """The field that marks a run without a result."""
 NAMESAKES = "run.namesakes"
 """The field that lists a row's measures that are named like a setting, if it has any."""
-UNUSED, UNARCHIVED = "run.unused", "run.unarchived"
+UNUSED = "run.unused"
+"""The detail that lists the settings which a run has not read."""
+UNARCHIVED = "run.unarchived"
+"""The detail that lists the files and functions which a run has used from outside its archive."""
 
 
 class Run(NamedTuple):
@@ -64,14 +67,18 @@ class Rows:
         self._query_path = path.with_suffix(".question.json")
         self.details = {line["run"]: line for line in _lines(self._details_path)}
         self.by_run: dict[str, Row] = {row["run"]: row for row in _lines(path)}
-        has_query = self._query_path.exists() and self._query_path.read_text().endswith("]")
-        self._query = json.loads(self._query_path.read_text()) if has_query else []
+        self._query = _read_query(self._query_path)
 
     def reusable(self, run: Run) -> Run:
         """Return the run, or a repetition if its stored row depends on something unarchived."""
-        while run.id in self.by_run and self.details.get(run.id, {}).get(UNARCHIVED, True):
+        while run.id in self.by_run and not self._used_only_archive(run):
             run = run._replace(repetition=run.repetition + 1)
         return run
+
+    def _used_only_archive(self, run: Run) -> bool:
+        """Return whether a stored run is known to have used nothing outside its archive."""
+        details = self.details.get(run.id, {})
+        return UNARCHIVED in details and not details[UNARCHIVED]
 
     def add(self, run: Run, result: dict[str, Any]) -> None:
         """Persist a run's result. The details come first, so they exist whenever the row does."""
@@ -79,13 +86,15 @@ class Rows:
         details = {"run": run.id, UNUSED: result["unused"], UNARCHIVED: result["unarchived"]}
         for name, value in result["measures"].items():
             row[name] = median_or_none(value) if isinstance(value, list) else value
-            if censored := pooled([{name: value}], name).count(inf):
+            censored = pooled([{name: value}], name).count(inf)
+            if censored:
                 row[CENSORED + name] = censored
             if censored or isinstance(value, list):
                 details[name] = value
         _append(self._details_path, details)
         _append(self.path, without_infinity(row))
-        self.details[run.id], self.by_run[run.id] = details, without_infinity(row)
+        self.details[run.id] = details
+        self.by_run[run.id] = without_infinity(row)
 
     def record_query(self, runs: Iterable[Run]) -> None:
         """Record which runs the current command selects, for ``latest``."""
@@ -119,9 +128,19 @@ def without_infinity(value: Any) -> Any:
     return json.loads(json.dumps(value), parse_constant=lambda _: None)
 
 
+def _read_query(path: Path) -> list[Any]:
+    """Return the recorded runs, or none if the file is absent or its write was interrupted."""
+    if not path.exists():
+        return []
+    text = path.read_text()
+    return list(json.loads(text)) if text.endswith("]") else []
+
+
 def _lines(path: Path) -> Iterator[Row]:
     """Yield the rows of a file, skipping lines that an interrupted write left incomplete."""
-    for line in path.read_text().splitlines() if path.exists() else ():
+    if not path.exists():
+        return
+    for line in path.read_text().splitlines():
         with suppress(json.JSONDecodeError):
             yield json.loads(line)
 
@@ -129,6 +148,8 @@ def _lines(path: Path) -> Iterator[Row]:
 def _append(path: Path, row: Row) -> None:
     """Append a row on a new line, even if the file ends in an incomplete line."""
     with path.open("ab+") as file:
-        if file.tell() and file.seek(-1, os.SEEK_END) and file.read() != b"\n":
-            file.write(b"\n")
+        if file.tell() > 0:
+            file.seek(-1, os.SEEK_END)
+            if file.read() != b"\n":
+                file.write(b"\n")
         file.write(json.dumps(row).encode() + b"\n")

@@ -89,7 +89,8 @@ class Scenario:
             for case in self.cases
             for values in product(*self.sweep.values())
         )
-        return list({str(sorted(settings.items())): settings for settings in combinations}.values())
+        distinct = {str(sorted(settings.items())): settings for settings in combinations}
+        return list(distinct.values())
 
     def with_seeds(self, seeds: int) -> Scenario:
         """Return a copy that runs seeds 1 to ``seeds``."""
@@ -105,8 +106,10 @@ class Scenario:
         new: dict[str, list[Any]] = {}
         for name, values in changes:
             new.setdefault(name, []).extend(_checked(self.world, name, value) for value in values)
-        cases, notices = self.cases, list(self.notices)
-        if shared := ", ".join(name for name in new if any(name in case for case in cases)):
+        cases = self.cases
+        notices = list(self.notices)
+        shared = ", ".join(name for name in new if any(name in case for case in cases))
+        if shared:
             if any("case" in case for case in cases):
                 notices.append(f"the sweep overrides {shared} in every case")
             else:
@@ -187,22 +190,25 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
         shared = _merged(document, {"show": {"title": ""}})  # that title is the whole figure's
         parts = [_read(path, _merged(shared, panel), small=small) for panel in panels]
         return _with_panels(_read(path, document, small=small), parts)
-    if (group := document.pop("group", "")) not in GROUPS:
+    group = document.pop("group", "")
+    if group not in GROUPS:
         raise ScenarioError(f"group = {group!r}; use one of {', '.join(filter(None, GROUPS))}")
-    parallel, inputs = document.pop("parallel", False), document.pop("inputs", [])
-    about, world = document.pop("about", ""), document.pop("world", "simulated")
-    seeds, show = document.pop("seeds", 3), document.pop("show", {})
-    cases, sweep = document.pop("cases", [{}]), flat(document.pop("sweep", {}))
+    parallel = document.pop("parallel", False)
+    inputs = document.pop("inputs", [])
+    about = document.pop("about", "")
+    world = document.pop("world", "simulated")
+    seeds = document.pop("seeds", 3)
+    show = document.pop("show", {})
+    cases = document.pop("cases", [{}])
+    sweep = flat(document.pop("sweep", {}))
     own = path.parent / document.pop("python") if "python" in document else None
     if own is not None and not own.is_file():
         raise ScenarioError(f"python = {own.name!r}: no such file in the scenario's directory")
     for name, values in sweep.items():
         if not isinstance(values, list) or not values:
             raise ScenarioError(f"sweep: {name} = {values!r}; give a list of values")
-    given, *cases = (
-        {name: _checked(world, name, value) for name, value in flat(table).items()}
-        for table in (document, *cases)
-    )
+    given = _checked_table(world, document)  # all other keys have been removed
+    cases = [_checked_table(world, case) for case in cases]
     settings = defaults(world) | given
     scenario = Scenario(path.stem, about, world, settings, cases, show=show, own=own)
     scenario = replace(scenario, group=group, parallel=parallel, folder=path.parent, inputs=inputs)
@@ -238,12 +244,16 @@ def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
             raise ScenarioError(f"{name} = {value!r}; give a table")
         if name == "parallel" and not isinstance(value, bool):
             raise ScenarioError(f"{name} = {value!r}; give true or false")
-        is_tables = isinstance(value, list) and all(isinstance(item, dict) for item in value)
-        if name == "inputs" and not (isinstance(value, list) and set(map(type, value)) <= {str}):
+        if name == "inputs" and not _is_list_of(str, value):
             raise ScenarioError(f'{name} = {value!r}; give a list such as ["data/*.csv"]')
-        if (name in ("cases", "panels") and not is_tables) or (name, value) == ("cases", []):
+        lacks_cases = name == "cases" and value == []
+        if lacks_cases or (name in ("cases", "panels") and not _is_list_of(dict, value)):
             raise ScenarioError(f"{name} = {value!r}; give a list of tables")
     return document
+
+
+def _is_list_of(kind: type, value: Any) -> bool:
+    return isinstance(value, list) and all(isinstance(item, kind) for item in value)
 
 
 def flat(tables: Mapping[str, Any]) -> Settings:
@@ -266,8 +276,10 @@ def known_settings(world: str) -> Settings:
     for name, value in import_world(world).SETTINGS.items():
         if is_dataclass(value):
             settings |= {f"{name}.{member.name}": ... for member in fields(value)}
+        elif value == [{}]:  # a list of tables
+            settings[name] = ...
         else:
-            settings |= {name: ...} if value == [{}] else flat({name: value})
+            settings |= flat({name: value})
     return settings
 
 
@@ -278,8 +290,10 @@ def defaults(world: str) -> Settings:
 
 def is_setting(world: str, name: str) -> bool:
     """Return whether ``name`` is a setting of this harness, as opposed to a measure."""
-    pattern = f"{PARAMS}NAME" if name.startswith(PARAMS) else re.sub(r"\.\d+\..+", "", name)
-    return pattern in known_settings(world)
+    if name.startswith(PARAMS):
+        return f"{PARAMS}NAME" in known_settings(world)
+    without_table_key = re.sub(r"\.\d+\..+", "", name)  # "at.0.do" is declared as "at"
+    return without_table_key in known_settings(world)
 
 
 def may_be_measure(name: str) -> bool:
@@ -287,6 +301,10 @@ def may_be_measure(name: str) -> bool:
     Scenarios from before 0.7 had these names to themselves.
     """
     return name in ("genesis", "load.programs") or name.startswith(PARAMS)
+
+
+def _checked_table(world: str, table: Mapping[str, Any]) -> Settings:
+    return {name: _checked(world, name, value) for name, value in flat(table).items()}
 
 
 def _checked(world: str, name: str, value: Any) -> Any:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from math import inf
 from statistics import median
 from textwrap import wrap
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipbook.experiments.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
 from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, NAMESAKES, Row
@@ -25,7 +25,8 @@ from gossipbook.experiments.summary import (
     summarize,
 )
 
-DEFAULT_COLUMNS, DEFAULT_PANELS = 4, 2
+DEFAULT_COLUMNS = 4
+DEFAULT_PANELS = 2
 LEAST_COLUMN_WIDTH = 12
 SHOW_TYPES: dict[str, tuple[type, ...]] = {
     **dict.fromkeys(("x", "log", "title", "note"), (str,)),
@@ -75,6 +76,13 @@ class View:
             return Caption(label or name, "%")
         return Caption(label, unit) if label else caption(name)
 
+    def format_settings(self, names: Sequence[str], values: Sequence[Any]) -> list[str]:
+        """Format the value of each of these settings."""
+        return [
+            self.caption(name).format_value(value)
+            for name, value in zip(names, values, strict=True)
+        ]
+
     def unit_of(self, measure: str) -> str:
         """Return the unit that decides how a measure is scaled. A custom label has no say."""
         return "%" if measure in self.shares else caption(measure).unit
@@ -84,20 +92,16 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     """Build the view that ``wanted`` describes, choosing defaults from the settings that vary."""
     if not rows:
         raise ScenarioError("no results to show yet; use `run` first")
-    for key, value in wanted.items():
-        if key not in SHOW_TYPES:
-            raise ScenarioError(f"show: unknown key {key!r}; use one of {list(SHOW_TYPES)}")
-        if not isinstance(value, SHOW_TYPES[key]):
-            raise ScenarioError(f"show: {key} = {value!r}; give a {SHOW_TYPES[key][0].__name__}")
-    settings, varied = _settings(rows), varied_settings(rows)
-    if unknown := [name for name in wanted.get("lines", []) if name not in REFERENCES]:
-        raise ScenarioError(f"show: unknown line {unknown[0]!r}; use one of {list(REFERENCES)}")
+    _check_show(wanted)
+    settings = _settings(rows)
+    varied = varied_settings(rows)
     if not wanted.get("y"):
         wanted = _completed(wanted, rows, varied)
     y = [wanted["y"]] if isinstance(wanted["y"], str) else wanted["y"]
     panels = [panel if isinstance(panel, list) else [panel] for panel in y]
     shown = [name for panel in panels for name in panel]
-    x, by = wanted.get("x", ""), wanted.get("by", [])
+    x = wanted.get("x", "")
+    by = wanted.get("by", [])
     by = [by] if isinstance(by, str) else by
     own_columns = [name for name in wanted.get("table", []) if name not in CAPTIONS]
     for name in (*by, *wanted.get("fixed", [])):
@@ -107,24 +111,52 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
         raise ScenarioError(f"no run has {missing[0]!r}; --y can be {', '.join(measures_of(rows))}")
     if x and x not in settings and not is_list(rows, x):
         raise ScenarioError(f"{x!r} is no setting; --x can be {', '.join(varied or settings)}")
-    if is_list(rows, x) and not all(_is_series(rows, x, name) for name in shown):
-        x = ""
-    if not is_list(rows, x):
-        if is_list(rows, shown[0]) and "x" not in wanted:
-            x = ""
-        elif x not in varied:
-            x = _default_x(rows, varied) or x or ("peers" if "peers" in settings else "commit")
-    by = [name for name in by if name in varied and name != x]
-    for name in varied:  # group by every other setting that distinguishes runs
-        known, more = [x, *by], [x, *by, name]
-        if name not in known and len(grouped(rows, more)) > len(grouped(rows, known)):
-            by.append(name)
+    x = _choose_x(rows, wanted.get("x"), shown, varied)
+    by = _choose_by(rows, x, by, varied)
     panels = [[name for name in panel if _has_numbers(rows, name)] for panel in panels]
     panels = [panel for panel in panels if panel]
     labels = flat(wanted.get("labels", {}))
     chosen = {"table": shown, **wanted, "x": x, "y": panels, "by": by, "labels": labels}
     shares = [name for name in measures_of(rows) if statistic_of(rows, name) == "share"]
     return View(**chosen, shares=shares)
+
+
+def _check_show(wanted: dict[str, Any]) -> None:
+    """Raise ScenarioError for what is wrong in a ``show``, whatever the rows are."""
+    for key, value in wanted.items():
+        if key not in SHOW_TYPES:
+            raise ScenarioError(f"show: unknown key {key!r}; use one of {list(SHOW_TYPES)}")
+        if not isinstance(value, SHOW_TYPES[key]):
+            raise ScenarioError(f"show: {key} = {value!r}; give a {SHOW_TYPES[key][0].__name__}")
+    for name in wanted.get("lines", []):
+        if name not in REFERENCES:
+            raise ScenarioError(f"show: unknown line {name!r}; use one of {list(REFERENCES)}")
+
+
+def _choose_x(rows: Sequence[Row], x: str | None, shown: list[str], varied: list[str]) -> str:
+    """Return the x axis, or "" for distributions. ``x`` is the user's choice, if there is one."""
+    if x is None and is_list(rows, shown[0]):
+        return ""
+    if x and is_list(rows, x):
+        if all(_is_series(rows, x, name) for name in shown):
+            return x
+        x = None
+    if x and x in varied:
+        return x
+    last_resort = "peers" if "peers" in _settings(rows) else "commit"
+    return _default_x(rows, varied) or x or last_resort
+
+
+def _choose_by(rows: Sequence[Row], x: str, wanted: list[str], varied: list[str]) -> list[str]:
+    """Return the settings that get a line per value: the wanted ones that vary, and then every
+    other one that distinguishes runs.
+    """
+    by = [name for name in wanted if name in varied and name != x]
+    for name in varied:
+        known = [x, *by]
+        if name not in known and len(grouped(rows, [*known, name])) > len(grouped(rows, known)):
+            by.append(name)
+    return by
 
 
 def _default_x(rows: Sequence[Row], varied: list[str]) -> str:
@@ -134,7 +166,8 @@ def _default_x(rows: Sequence[Row], varied: list[str]) -> str:
         varied = [name for name in varied if len(grouped(rows, ["case", name])) > cases]
         varied = [name for name in varied if name != "commit"] or ["case"]
     numbers = [name for name in varied if is_number(rows[0].get(name))]
-    return next(iter([*numbers, *varied]), "")
+    candidates = numbers or varied
+    return candidates[0] if candidates else ""
 
 
 def overridden(wanted: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
@@ -204,15 +237,18 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
     If several commits are compared, the first commit's cells also show the ratio to each other
     commit, such as "x0.80".
     """
-    keys = [*view.by, *([view.x] if view.x and not is_list(rows, view.x) else [])]
-    lines, summaries = [], []
+    keys = list(view.by)
+    if view.x and not is_list(rows, view.x):
+        keys.append(view.x)
+    lines = []
+    summaries = []
     for key, asked in grouped(rows, keys):
         group = [row for row in asked if MISSING not in row]
         cells = [_cell(view, name, group, rows) for name in view.table]
         runs = str(len(group)) if group == asked else f"{len(group)} of {len(asked)}"
         numeric = [name for name in view.table if is_numeric(group, name)]
         summaries += [view.summarize(group, name) for name in numeric]
-        lines.append([*map(Caption.format_value, map(view.caption, keys), key), *cells, runs])
+        lines.append([*view.format_settings(keys, key), *cells, runs])
     names = [*(view.caption(name).axis for name in (*keys, *view.table)), "runs"]
     widths = [_column_width(name, cells) for name, *cells in zip(names, *lines, strict=True)]
     heads = [wrap(name, width) for name, width in zip(names, widths, strict=True)]
@@ -238,7 +274,8 @@ def _cell(view: View, name: str, group: Sequence[Row], rows: Sequence[Row]) -> s
         return values.pop() if len(values) == 1 else "differ"
     if (summary := view.summarize(group, name)) is None:
         return "-"
-    middle, low, high = map(Caption(name, view.unit_of(name)).format_value, summary[:3])
+    format_value = Caption(name, view.unit_of(name)).format_value
+    middle, low, high = map(format_value, (summary.value, summary.low, summary.high))
     text = middle if low == high else f"{middle} ({low}-{high})"
     if summary.censored:
         text += f" [{summary.censored:,} of {summary.samples:,} never]"
@@ -266,11 +303,8 @@ def _ratio(view: View, name: str, group: Sequence[Row], rows: Sequence[Row], com
 
     theirs = {key(row): measured(row) for row in rows if row["commit"] == commit}
     pairs = [(measured(row), theirs.get(key(row))) for row in group]
-    # Include a seed in which only the other commit measured 0: skipping it would hide a regression.
     ratios = [
-        1.0 if value == other else value / other if other else inf
-        for value, other in pairs
-        if value is not None and other is not None
+        _quotient(value, other) for value, other in pairs if value is not None and other is not None
     ]
     if not ratios:
         return "x-"
@@ -278,8 +312,23 @@ def _ratio(view: View, name: str, group: Sequence[Row], rows: Sequence[Row], com
     return f"x{ratio:.2g}" if 0 < ratio < 0.1 else f"x{ratio:.2f}"
 
 
+def _quotient(value: float, other: float) -> float:
+    if value == other:  # also if both are 0 or infinite
+        return 1.0
+    if other == 0:  # skipping this seed would hide a regression
+        return inf
+    return value / other
+
+
 def _commits(rows: Iterable[Row]) -> list[str]:
     return list(dict.fromkeys(row["commit"] for row in rows))
+
+
+class _Rank(NamedTuple):
+    """The sort key of a setting's value. Numbers come before categories."""
+
+    is_category: bool
+    position: tuple[float, ...]
 
 
 def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, ...], list[Row]]]:
@@ -291,12 +340,14 @@ def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, 
         groups.setdefault(tuple(setting_of(row, name) for name in names), []).append(row)
     given = {name: list(dict.fromkeys(setting_of(row, name) for row in rows)) for name in names}
 
-    def rank(name: str, row: Row) -> tuple[int, tuple[float, ...]]:
-        value = setting_of(row, name)
+    def rank(name: str, value: Any) -> _Rank:
         numbers = value if isinstance(value, tuple) else (value,)  # a tuple is a range
-        return (0, numbers) if all(map(is_number, numbers)) else (1, (given[name].index(value),))
+        if all(map(is_number, numbers)):
+            return _Rank(is_category=False, position=numbers)
+        return _Rank(is_category=True, position=(given[name].index(value),))
 
-    return sorted(groups.items(), key=lambda item: [rank(name, item[1][0]) for name in names])
+    keys = sorted(groups, key=lambda values: list(map(rank, names, values)))
+    return [(values, groups[values]) for values in keys]
 
 
 def setting_of(row: Row, name: str) -> Any:

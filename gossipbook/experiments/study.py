@@ -34,7 +34,7 @@ from gossipbook.experiments.show import (
     varied_settings,
     view_of,
 )
-from gossipbook.experiments.summary import median_or_none, statistic_of, summarize
+from gossipbook.experiments.summary import Summary, median_or_none, statistic_of, summarize
 from gossipbook.util.plain import plain_arguments
 
 if TYPE_CHECKING:
@@ -79,7 +79,8 @@ class Results:
     """The results of `run`. A time until something that never happened is ``math.inf``."""
 
     def __init__(self, scenario: Scenario, stored: Rows) -> None:
-        self._scenario, self._rows = scenario, stored.latest(lists=True)
+        self._scenario = scenario
+        self._rows = stored.latest(lists=True)
 
     @property
     def rows(self) -> list[dict[str, Any]]:
@@ -108,20 +109,13 @@ class Results:
         if measure not in known:
             raise ScenarioError(f"no numeric measure {measure!r}; use one of {', '.join(known)}")
         statistic = statistic_of(self._rows, measure, mean=mean)
-        fields = (
-            "mean" if mean else statistic,
-            "low",
-            "high",
-            "confidence",
-            "runs",
-            "samples",
-            "censored",
-        )
-        varied, lines = varied_settings(self._rows), []
+        value_name = "mean" if mean else statistic
+        varied = varied_settings(self._rows)
+        lines = []
         for key, group in grouped(self._rows, varied):
-            values = summarize(group, measure, statistic) or (None, None, None, None, 0, 0, 0)
+            summary = summarize(group, measure, statistic)
             settings = dict(zip(varied, key, strict=True))
-            lines.append(settings | dict(zip(fields, values, strict=False)))
+            lines.append(settings | _summary_fields(summary, value_name))
         return lines
 
     @plain_arguments
@@ -130,17 +124,30 @@ class Results:
 
         The keywords, such as ``x``, ``y`` and ``by``, override the scenario's ``show``.
         """
-        file, usual = None if path is None else Path(path), self._scenario.show
+        file = None if path is None else Path(path)
+        usual = self._scenario.show
         figure: Figure
         if self._scenario.panels and not show:
             parts = panel_views(self._scenario.panels, self._rows).values()
             drawn = [(view, rows) for view, rows in parts if view.y]
             figure = save_grid(usual.get("title", ""), drawn, file, width_in=COLUMN_WIDTH_IN)
-        elif (view := view_of(self._rows, overridden(usual, show))).y:
-            figure = save_figure(view, self._rows, file, width_in=COLUMN_WIDTH_IN)
-        else:
+            return figure
+        view = view_of(self._rows, overridden(usual, show))
+        if not view.y:
             raise ScenarioError("these runs have no values to draw; choose other measures with y")
+        figure = save_figure(view, self._rows, file, width_in=COLUMN_WIDTH_IN)
         return figure
+
+
+def _summary_fields(summary: Summary | None, value_name: str) -> dict[str, Any]:
+    """Return the fields that `Results.summary` has for a group of runs."""
+    if summary is None:
+        unknown = dict.fromkeys((value_name, "low", "high", "confidence"))
+        return unknown | {"runs": 0, "samples": 0, "censored": 0}
+    fields = summary._asdict()
+    del fields["statistic"]
+    value = fields.pop("value")
+    return {value_name: value, **fields}
 
 
 def complete(
@@ -160,8 +167,10 @@ def complete(
         for seed in range(1, scenario.seeds + 1)
         for code in codes
     ]
-    distinct = {item.id: item for item in reversed(runs)}
-    todo = [item for item in runs if distinct[item.id] is item and item.id not in rows.by_run]
+    distinct: dict[str, Run] = {}
+    for item in runs:  # commits with the same package have the same runs
+        distinct.setdefault(item.id, item)
+    todo = [item for run_id, item in distinct.items() if run_id not in rows.by_run]
     context = {"path": import_path(scenario), "pickles": scenario.pickles}
     if todo:
         check_functions(scenario, codes[0], context=context, dask=dask)
@@ -174,9 +183,11 @@ def complete(
             _report(
                 f"{code.commit} has the same package as the checkout, so both use the same runs"
             )
-    if failures := _execute_and_store(scenario, todo, rows, context=context, jobs=jobs, dask=dask):
+    failures = _execute_and_store(scenario, todo, rows, context=context, jobs=jobs, dask=dask)
+    if failures:
         return [f"{count} runs are missing: {failure}" for failure, count in failures.items()]
-    if unarchived := sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]}):
+    unarchived = sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]})
+    if unarchived:
         _report(
             f"runs that used {', '.join(unarchived)} will not be reused; import each function from "
             "a module, list other files in `inputs`, and open them by that relative path"

@@ -37,8 +37,13 @@ def summarize(
     if not runs:
         return None
     values = [median(samples) if statistic == "median" else fmean(samples) for samples in runs]
-    counts = len(runs), sum(map(len, runs)), sum(samples.count(inf) for samples in runs)
-    return Summary(*OVER_SEEDS[statistic](values), *counts, statistic)
+    return Summary(
+        **OVER_SEEDS[statistic](values)._asdict(),
+        runs=len(runs),
+        samples=sum(map(len, runs)),
+        censored=sum(samples.count(inf) for samples in runs),
+        statistic=statistic,
+    )
 
 
 def statistic_of(rows: Sequence[dict[str, Any]], name: str, *, mean: bool = False) -> str:
@@ -60,10 +65,11 @@ def describe_intervals(summaries: Iterable[Summary | None]) -> str:
 
 
 def _describe(statistic: str, confidences: list[float]) -> str:
-    percents = sorted(round(100 * confidence) for confidence in confidences if confidence)
+    percents = [round(100 * confidence) for confidence in confidences if confidence]
     if not percents:
         return f"{statistic}s of one run, without a confidence interval"
-    level = " to ".join(map(str, dict.fromkeys([percents[0], percents[-1]])))
+    lowest, highest = min(percents), max(percents)
+    level = str(lowest) if lowest == highest else f"{lowest} to {highest}"
     over_seeds = "median" if statistic == "median" else "mean"
     return f"{over_seeds} of the seeds' {statistic}s, with its {level} % confidence interval"
 

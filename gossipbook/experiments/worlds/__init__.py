@@ -8,6 +8,7 @@ unavailable.
 """
 
 from collections.abc import Sequence
+from math import ceil
 from typing import Any
 
 Measures = dict[str, Any]
@@ -40,4 +41,5 @@ def tables(settings: dict[str, Any], name: str) -> list[dict[str, Any]]:
 
 def percentile(values: Sequence[float], percent: int) -> float:
     """Return the given percentile by the nearest-rank method."""
-    return sorted(values)[max(-(-len(values) * percent // 100), 1) - 1]
+    rank = max(1, ceil(len(values) * percent / 100))
+    return sorted(values)[rank - 1]

@@ -26,6 +26,8 @@ from gossipbook.experiments.worlds import MissingFeature, Unsupported, module_of
 from gossipbook.experiments.worlds._settings import RunSettings
 
 SYSTEM_FOLDERS = "/proc", "/sys", "/etc", "/usr/share", "/usr/lib"
+CODE_FOLDER = Path(__file__).parents[3]
+"""The folder that contains the package: the unpacked archive."""
 LIBRARY_FOLDERS = {"site-packages", "dist-packages"}
 
 
@@ -66,9 +68,14 @@ def _module_files() -> list[str]:
     """Return the files from which gossipbook's modules were imported."""
     files = []
     for name, module in sys.modules.copy().items():
-        if name.partition(".")[0] == "gossipbook" and (file := getattr(module, "__file__", None)):
+        file = getattr(module, "__file__", None) if _is_ours(name) else None
+        if file:
             files.append(file)
     return files
+
+
+def _is_ours(module_name: str) -> bool:
+    return module_name.partition(".")[0] == "gossipbook"
 
 
 def execute(request: dict[str, Any]) -> dict[str, Any]:
@@ -98,19 +105,27 @@ class Reads:
     def __init__(self) -> None:
         self._is_input: dict[str, bool] = {}  # false if the process wrote the file first
         libraries = sysconfig.get_path("stdlib"), *site.getsitepackages(), site.USER_SITE or "."
-        archived = ".", str(Path(__file__).parents[3])
+        archived = ".", str(CODE_FOLDER)
         self._known = [
             Path(folder).resolve() for folder in (*archived, *libraries, *SYSTEM_FOLDERS)
         ]
 
     def on_audit_event(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event in ("open", "sqlite3.connect") and not isinstance(arguments[0], int):
-            path = os.path.abspath(os.fsdecode(arguments[0]))
-            if path.endswith(".pyc"):
-                with suppress(ValueError):  # not in a cache
-                    path = source_from_cache(path)
-            is_write = event == "open" and arguments[2] & (os.O_WRONLY | os.O_TRUNC)
-            self._is_input.setdefault(path, not is_write)
+        if event == "open":
+            file, _, flags = arguments
+            self._record(file, is_write=bool(flags & (os.O_WRONLY | os.O_TRUNC)))
+        elif event == "sqlite3.connect":
+            (database,) = arguments
+            self._record(database, is_write=False)
+
+    def _record(self, file: Any, *, is_write: bool) -> None:
+        if isinstance(file, int):  # a descriptor, which is open already
+            return
+        path = os.path.abspath(os.fsdecode(file))
+        if path.endswith(".pyc"):
+            with suppress(ValueError):  # not in a cache
+                path = source_from_cache(path)
+        self._is_input.setdefault(path, not is_write)
 
     def unarchived(self) -> list[str]:
         """Return the files outside the run's archive, the installed libraries and the system."""
@@ -159,8 +174,8 @@ def _failure(error: BaseException) -> dict[str, str]:
     cause = error
     while isinstance(cause, BaseExceptionGroup):  # raised by a nursery
         cause = cause.exceptions[0]
-    is_ours = isinstance(cause, ImportError) and str(cause.name).split(".")[0] == "gossipbook"
-    if is_ours or isinstance(cause, MissingFeature):
+    lacks_module = isinstance(cause, ImportError) and _is_ours(str(cause.name))
+    if lacks_module or isinstance(cause, MissingFeature):
         return {"lacks": str(cause)}
     if isinstance(cause, ModuleNotFoundError):
         remedy = "install it there, or list its file in `inputs`"

@@ -41,7 +41,8 @@ def make_cluster(
         batches = ceil(len(symbols) * settings["resting"] / RESTING_BATCH)
         markets = closing(markets, settings["warm_s"] + (batches + 2) * FILL_GAP_S)
     genesis = gb.Genesis("bench convergence", markets, members)
-    link, overlay = links(settings), overlay_options(settings, seed)
+    link = links(settings)
+    overlay = overlay_options(settings, seed)
     try:
         cluster = gb.sim.Cluster(
             genesis,
@@ -95,8 +96,8 @@ def _count_rollbacks(cluster: Any) -> None:
 
 def gossip_config(settings: RunSettings) -> GossipConfig:
     """Return the protocol's settings."""
-    given = {name[7:]: settings[name] for name in settings if name.startswith("gossip.")}
-    return GossipConfig(**given)
+    names = [name for name in settings if name.startswith("gossip.")]
+    return GossipConfig(**{name.removeprefix("gossip."): settings[name] for name in names})
 
 
 def store_delay(settings: RunSettings) -> tuple[float, float]:
@@ -159,7 +160,8 @@ def links(settings: RunSettings) -> Any:
         return gb.Link(latency, loss=loss, duplication=duplication, bandwidth=bandwidth)
 
     default = make_link(settings["link.latency_ms"])
-    if (regions := settings["regions"]) == 1:
+    regions = settings["regions"]
+    if regions == 1:
         return default
     far = make_link([delay_ms + settings["apart_ms"] for delay_ms in settings["link.latency_ms"]])
     pairs = {frozenset((first, second)): far for first in range(regions) for second in range(first)}

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from math import ceil, inf
-from typing import Any, get_type_hints
+from typing import Any, NamedTuple, get_type_hints
 
 import gossipbook as gb
 from gossipbook.experiments.worlds import tables
@@ -25,14 +25,19 @@ from gossipbook.randomness import SeededRandom
 def split(
     cluster: Any, drawn: list[int], *, parts: int = 2, bridge: int = 0, one_way: bool = False
 ) -> None:
-    """Partition the network into ``parts`` equal groups; ``bridge`` peers stay linked to all."""
-    rest, size = sorted(set(range(len(cluster.peers))) - set(drawn)), len(drawn) // (parts - 1)
+    """Partition the network into ``parts`` equal groups; ``bridge`` peers stay linked to all.
+
+    ``drawn`` has the peers of all groups but the last, which gets the rest.
+    """
+    rest = sorted(set(range(len(cluster.peers))) - set(drawn))
+    size = len(drawn) // (parts - 1)
     if bridge >= len(rest):
         raise gb.UsageError(
             f"at: bridge = {bridge} leaves a part empty; give less than {len(rest)}"
         )
     groups = [set(drawn[at : at + size]) for at in range(0, len(drawn), size)]
-    groups += [set(rest)] if parts > 2 or bridge else []  # a two-way partition needs only one group
+    if parts > 2 or bridge:  # a two-way partition needs only one group
+        groups.append(set(rest))
     cluster.partition(*(group | set(rest[:bridge]) for group in groups), one_way=one_way)
 
 
@@ -94,7 +99,8 @@ def slow(
     share: float | None = None,
 ) -> None:
     """Add ``ms`` of latency to all links of some peers."""
-    slowed, usual = set(_sample_live_peers(cluster, random, count, share)), cluster.link
+    slowed = set(_sample_live_peers(cluster, random, count, share))
+    usual = cluster.link
 
     def link(sender: int, receiver: int) -> gb.Link:
         before: gb.Link = usual(sender, receiver) if callable(usual) else usual
@@ -145,15 +151,20 @@ def churn(
     end_s = cluster.now + seconds
 
     def schedule_crash() -> None:
-        gap_s = random.below(2_000_001) / 1_000_000 / (share_per_s * len(cluster.peers))
+        crashes_per_s = share_per_s * len(cluster.peers)
+        gap_s = random.below(2_000_001) / 1_000_000 / crashes_per_s  # up to twice the mean
         if cluster.now + gap_s < end_s:
             cluster.call_at(gap_s, crash_one)
+
+    def restart_if_down(index: int) -> None:
+        if not cluster.peers[index].alive:
+            cluster.restart(index)
 
     def crash_one() -> None:
         if sum(peer.alive for peer in cluster.peers) > 1:
             (index,) = _sample_live_peers(cluster, random)
             cluster.crash(index)
-            cluster.call_at(down_s, lambda: cluster.peers[index].alive or cluster.restart(index))
+            cluster.call_at(down_s, partial(restart_if_down, index))
         schedule_crash()
 
     if share_per_s:
@@ -166,9 +177,16 @@ EVENTS: dict[str, Function] = {
 }
 
 
+class Moment(NamedTuple):
+    """An action, and its time in seconds from the start of the experiment."""
+
+    at_s: float
+    action: Callable[[], object]
+
+
 def timed_actions(
     settings: RunSettings, cluster: Any, random: SeededRandom, *, stop_s: float | None
-) -> list[tuple[float, Callable[[], object]]]:
+) -> list[Moment]:
     """Validate the events in ``at``, and return each occurrence with its time."""
     numbers = sorted({int(key.split(".")[1]) for key in settings if key.startswith("at.")})
     actions = []
@@ -177,7 +195,7 @@ def timed_actions(
         if function is None or not isinstance(event.get("s"), int | float) or event["s"] < 0:
             raise gb.UsageError(f"at: {event}; give an event as `do`, and `s` seconds from 0")
         action = _bind(function, event, cluster, random)
-        actions += [(at_s, action) for at_s in _times_of(event, stop_s)]
+        actions += [Moment(at_s, action) for at_s in _times_of(event, stop_s)]
     return actions
 
 
@@ -190,7 +208,8 @@ def _times_of(event: dict[str, Any], stop_s: float | None) -> list[float]:
             "at: every_s needs a load, whose end it stops at; use load.seconds without follow and "
             "play, or list each occurrence as an event"
         )
-    first_s, every_s = event["s"], event["every_s"]
+    first_s = event["s"]
+    every_s = event["every_s"]
     if not isinstance(every_s, int | float) or every_s <= 0:
         raise gb.UsageError(f"at: every_s = {every_s!r}; give a positive number of seconds")
     repeats = max(1, ceil((stop_s - first_s) / every_s))
@@ -216,7 +235,8 @@ def _bind(
                 raise gb.UsageError(f"at: {name} = {value}; give 0 or more")
     randomness: Any = random.child(f"{event}")
     if inspect.unwrap(function) is split:  # draws from the RNG of the orders, before any order does
-        parts, peers = options.get("parts", 2), len(cluster.peers)
+        parts = options.get("parts", 2)
+        peers = len(cluster.peers)
         if not 2 <= parts <= peers:
             raise gb.UsageError(f"at: split into {parts} parts; give a number from 2 to `peers`")
         randomness = random.sample(range(peers), peers // parts * (parts - 1))

@@ -32,7 +32,8 @@ class Flow:
         self._cluster = cluster
         self._random = random
         self._authors = min(settings["load.authors"], settings["peers"])
-        self._batch, self._waits = settings["load.batch"], settings["load.waits"]
+        self._batch = settings["load.batch"]
+        self._authors_wait = settings["load.waits"]
         self._per_s = settings["load.orders_per_s"] / self._batch
         self._prices = settings["load.prices"]
         self._pauses_us = self._uniform_pauses_us()
@@ -44,10 +45,12 @@ class Flow:
 
     def start(self) -> None:
         """Submit a batch of orders now, and schedule the next batch."""
-        if self.traffic or not self._per_s:
+        has_stopped = bool(self.traffic)
+        if has_stopped or not self._per_s:
             return
         author = self._random.below(self._authors)
-        if not (self._waits and author in self._latest and not self._latest[author].done):
+        has_pending_submit = author in self._latest and not self._latest[author].done
+        if not (self._authors_wait and has_pending_submit):
             self._submit(author)
         self._cluster.call_at(next(self._pauses_us) / 1_000_000, self.start)
 
@@ -65,7 +68,8 @@ class Flow:
         """Yield the pauses between submissions of a Poisson process. The number of submissions per
         period is fixed, so that even a short run has the requested rate.
         """
-        period_us, latest_us = round(1_000_000 * POISSON_SUBMITS / self._per_s), 0
+        period_us = round(1_000_000 * POISSON_SUBMITS / self._per_s)
+        latest_us = 0
         while True:
             for at_us in sorted(self._random.below(period_us) for _ in range(POISSON_SUBMITS)):
                 yield at_us - latest_us
@@ -74,15 +78,17 @@ class Flow:
 
     def count_from_now(self) -> None:
         """Start counting traffic."""
-        self._before = self._count(), len(self.submits), self._cluster.now_us
+        self._counts_before = self._count()
+        self._submits_before = len(self.submits)
+        self._began_us = self._cluster.now_us
 
     def stop(self) -> None:
         """Stop the load, and compute the traffic measures."""
-        before, submits, began_us = self._before
-        counted = {name: count - before[name] for name, count in self._count().items()}
-        sent_bytes, peers = counted.pop("sent"), len(self._cluster.peers)
-        orders = (len(self.submits) - submits) * self._batch
-        passed_s = (self._cluster.now_us - began_us) / 1_000_000
+        counted = {name: count - self._counts_before[name] for name, count in self._count().items()}
+        sent_bytes = counted.pop("sent")
+        peers = len(self._cluster.peers)
+        orders = (len(self.submits) - self._submits_before) * self._batch
+        passed_s = (self._cluster.now_us - self._began_us) / 1_000_000
         self.traffic = {
             "orders": orders,
             "messages": counted.pop("messages"),

@@ -29,7 +29,8 @@ class AdaptedPeer:
     """What events and watchers read of a ``SimulatedPeer``, for the latest ``Peer`` of an index."""
 
     def __init__(self, index: int) -> None:
-        self.index, self.alive = index, True
+        self.index = index
+        self.alive = True
         self.peer: gb.Peer
         self.updates: list[gb.Update] = []
         self.changed = trio.Event()
@@ -49,7 +50,8 @@ class AdaptedCluster:
     """What events and watchers use of a ``Cluster``. Events can be bound before ``attach``."""
 
     def __init__(self, peers: int, link: Any) -> None:
-        self.peers, self.link = [AdaptedPeer(index) for index in range(peers)], link
+        self.peers = [AdaptedPeer(index) for index in range(peers)]
+        self.link = link
         self.submits: list[Submit] = []
         self.commands: set[gb.OrderId] = set()
         """The commands whose submit has returned."""
@@ -60,8 +62,10 @@ class AdaptedCluster:
 
     def attach(self, live: LiveCluster, nursery: trio.Nursery, kinds: list[Any]) -> None:
         """Begin to act on an open cluster, and to watch it."""
-        self._live, self._nursery = live, nursery
-        self.partition, self.heal = live.partition, live.heal
+        self._live = live
+        self._nursery = nursery
+        self.partition = live.partition
+        self.heal = live.heal
         self.set_clock_offset = live.set_clock_offset
         self.watchers = [kind(self, self.submits, 0.0) for kind in kinds]
         for adapted, peer in zip(self.peers, live.peers, strict=True):
@@ -107,13 +111,16 @@ class AdaptedCluster:
         self._have_faults_ended = True
         self.heal()
         while self._timers:
-            self._timers.popitem()[1]()
+            _, action = self._timers.popitem()
+            action()
         for adapted in self.peers:
             await adapted.changed.wait()
 
     def _change(self, index: int, change: Callable[[int], Awaitable[None]], *, alive: bool) -> None:
-        adapted, changed = self.peers[index], trio.Event()
-        earlier, adapted.changed, adapted.alive = adapted.changed, changed, alive
+        adapted = self.peers[index]
+        adapted.alive = alive
+        earlier = adapted.changed
+        changed = adapted.changed = trio.Event()
 
         async def carry_out() -> None:
             await earlier.wait()
@@ -133,8 +140,9 @@ class AdaptedCluster:
 
     def _watch(self, adapted: AdaptedPeer, peer: gb.Peer) -> None:
         """Observe a peer that has started, and whose program has yet to run."""
-        adapted.peer, submit = peer, peer.submit
+        adapted.peer = peer
         peer.replica.traced = True  # so that it counts busted trades
+        submit = peer.submit
 
         @wraps(submit)
         async def recorded(*arguments: Any, **options: Any) -> Any:

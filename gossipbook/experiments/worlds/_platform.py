@@ -75,6 +75,7 @@ def signature_check_us() -> float:
     """Measure the CPU time of one signature check, from the fastest of five repetitions."""
     if tick_s(process_time) > FINE_TICK_S:
         return ABSENT
-    message, keypair = bytes(150), Keypair.generate()
+    message = bytes(150)
+    keypair = Keypair.generate()
     check = partial(verify, keypair.peer_id, message, keypair.sign(message))
     return 1e6 * min(repeat(check, timer=process_time, repeat=5, number=200)) / 200

@@ -21,7 +21,7 @@ from trio.testing import wait_all_tasks_blocked
 import gossipbook as gb
 from gossipbook.experiments.worlds import Measures
 from gossipbook.experiments.worlds._cluster import DEADLINE_S, gossip_config, links, store_delay
-from gossipbook.experiments.worlds._events import EVENTS, timed_actions
+from gossipbook.experiments.worlds._events import EVENTS, Moment, timed_actions
 from gossipbook.experiments.worlds._live import AdaptedCluster, by_address
 from gossipbook.experiments.worlds._settings import RunSettings, checked_measures
 from gossipbook.experiments.worlds._watching import WATCHERS, book_measures, require_peers
@@ -40,13 +40,15 @@ class ProgramLoad:
     """One run. The constructor reads and validates the settings, but calls no user's function."""
 
     def __init__(self, settings: RunSettings, seed: int) -> None:
-        genesis, programs = settings.function("genesis"), settings.function("load.programs")
+        genesis = settings.function("genesis")
+        programs = settings.function("load.programs")
         if not (genesis and programs and settings["load.seconds"]):
             raise gb.UsageError("load.programs needs genesis and load.seconds; set both")
         _check_support(settings)
         if iscoroutinefunction(unwrap(programs)):
             raise _not_programs("is async", settings["peers"])
-        self._make_genesis, self._make_programs = genesis, programs
+        self._make_genesis = genesis
+        self._make_programs = programs
         self._own_measures = settings.function("measures", may_be_async=True)
         self._watchers = [WATCHERS[name] for name in settings["watch"]]
         self._cluster = AdaptedCluster(settings["peers"], links(settings))
@@ -59,13 +61,16 @@ class ProgramLoad:
             seed=seed,
             config=gossip_config(settings),
         )
-        stop_s, random = settings["load.seconds"], SeededRandom(seed).child("orders")
+        stop_s = settings["load.seconds"]
+        random = SeededRandom(seed).child("orders")
         self._moments = timed_actions(settings, self._cluster, random, stop_s=stop_s)
-        self._moments.append((stop_s, self._stop_programs))
-        self._moments.sort(key=lambda moment: moment[0])
-        self._end_s = max(stop_s + settings["load.rest_s"], self._moments[-1][0])
-        self._warm_s, self._seed = settings["warm_s"], seed
-        self._started, self._has_stopped = trio.Event(), False
+        self._moments.append(Moment(stop_s, self._stop_programs))
+        self._moments.sort(key=lambda moment: moment.at_s)
+        self._end_s = max(stop_s + settings["load.rest_s"], self._moments[-1].at_s)
+        self._warm_s = settings["warm_s"]
+        self._seed = seed
+        self._started = trio.Event()
+        self._has_stopped = False
         self._measures: Measures = {}
 
     def run(self) -> Measures:
@@ -83,14 +88,17 @@ class ProgramLoad:
         return self._measures
 
     async def _main(self) -> None:
-        created_s, peers = process_time(), len(self._cluster.peers)
+        created_s = process_time()
+        peers = len(self._cluster.peers)
         # Called here, where `random` is seeded, so that the programs do not repeat their draws.
-        genesis, programs = self._make_genesis(peers), self._make_programs(peers)
+        genesis = self._make_genesis(peers)
+        programs = self._make_programs(peers)
         _check_results(genesis, programs, peers)
         gated = {index: partial(self._during_load, programs[index]) for index in programs}
         with interrupting_spins():
             async with self._open(genesis, programs=gated) as live, trio.open_nursery() as nursery:
-                self._live, self._nursery = live, nursery
+                self._live = live
+                self._nursery = nursery
                 self._cluster.attach(live, nursery, self._watchers)
                 await self._warm_up(genesis)
                 started_s = process_time()
@@ -105,7 +113,8 @@ class ProgramLoad:
         await self._started.wait()
         if self._has_stopped:
             return
-        if not isawaitable(running := program(peer)):
+        running = program(peer)
+        if not isawaitable(running):
             raise gb.UsageError(
                 f"load.programs: {program!r} is not async; define it with `async def program(peer)`"
             )
@@ -137,7 +146,8 @@ class ProgramLoad:
         self._nursery.start_soon(self._live.stop_programs)
 
     async def _converge(self) -> Measures:
-        live, ended_s = self._live, trio.current_time()
+        live = self._live
+        ended_s = trio.current_time()
         await self._cluster.end_faults()  # first, since a program's cleanup may wait for finality
         await live.stop_programs()
         require_peers(live.members)
@@ -170,7 +180,8 @@ def _check_support(settings: RunSettings) -> None:
         raise gb.UsageError('play and load.programs exclude each other; set one to "default"')
     supported = [EVENTS[name] for name in LIVE_EVENTS]
     for key in settings.event_keys():
-        if (event := settings.function(key, EVENTS)) and unwrap(event) not in supported:
+        event = settings.function(key, EVENTS)
+        if event and unwrap(event) not in supported:
             raise gb.UsageError(
                 f"at: {settings[key]} needs simulated peers; with load.programs, use the built-in "
                 + ", ".join(LIVE_EVENTS)

@@ -44,7 +44,8 @@ class RunSettings(dict[str, Any]):
         super().__init__(values)
         self.unused = set(values) - {"case"}
         self.unpickled: set[str] = set()
-        self._seed, self._pickles = seed, pickles or {}
+        self._seed = seed
+        self._pickles = pickles or {}
         self._is_seeded = False
 
     def __getitem__(self, name: str) -> Any:
@@ -64,12 +65,13 @@ class RunSettings(dict[str, Any]):
         is called.
         """
         name = self.get(key, UNASKED.get(key, "default"))
-        if name in DEFAULTS or (key not in self and not callable(self._python_file.get(name))):
+        if name in DEFAULTS or not (key in self or self._is_in_python_file(name)):
             self.unused.discard(key)
             return None
         function = self._find(key, name, built_in)
         params = self._params_of(key, function)
-        bound, used = partial(function, **params), {key, *(PARAMS + param for param in params)}
+        bound = partial(function, **params)
+        used = {key, *(PARAMS + param for param in params)}
 
         @wraps(function)
         def call(*arguments: Any, **options: Any) -> Any:
@@ -91,9 +93,10 @@ class RunSettings(dict[str, Any]):
         """Raise UsageError if a setting's function would not accept its arguments. Otherwise, count
         the setting and those parameters as used.
         """
-        if (call := self.function(key, built_in)) is None:
+        call = self.function(key, built_in)
+        if call is None:
             return
-        function = inspect.unwrap(call, stop=lambda wrapper: wrapper is not call)
+        function = vars(call)["__wrapped__"]  # with the user's own decorators
         params = self._params_of(key, function)
         try:
             inspect.signature(function, follow_wrapped=False).bind(*ARGUMENTS[key], **params)
@@ -103,6 +106,9 @@ class RunSettings(dict[str, Any]):
                 f"({', '.join(ARGUMENTS[key])}), and each further parameter NAME from params.NAME"
             ) from None
         self.unused -= {key, *(PARAMS + param for param in params)}
+
+    def _is_in_python_file(self, name: str) -> bool:
+        return callable(self._python_file.get(name))
 
     def _params_of(self, key: str, function: Function) -> dict[str, Any]:
         """Return the parameters that the function of a setting names after its usual arguments."""

@@ -43,9 +43,9 @@ def random_graph(peers: int, degree: int, random: SeededRandom) -> Pairs:
     tree = ((order[random.below(place)], order[place]) for place in range(1, peers))
     pairs = {(min(pair), max(pair)) for pair in tree}
     while len(pairs) < peers * degree // 2:
-        pair = random.below(peers), random.below(peers)
-        if pair[0] != pair[1]:
-            pairs.add((min(pair), max(pair)))
+        first, second = random.below(peers), random.below(peers)
+        if first != second:
+            pairs.add((min(first, second), max(first, second)))
     return sorted(pairs)
 
 

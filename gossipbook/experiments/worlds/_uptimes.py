@@ -4,11 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipbook.experiments.worlds._waits import after_each_call
 
 STARTS_AND_STOPS = "join", "leave", "crash", "restart", "restart_with_new_key"
+
+
+class _Uptime(NamedTuple):
+    peer: int
+    start_us: int
+    stop_us: int
 
 
 class Uptimes:
@@ -17,9 +23,10 @@ class Uptimes:
     """
 
     def __init__(self, cluster: Any, on_change: Callable[[Any], None] = lambda peer: None) -> None:
-        self._cluster, self._on_change = cluster, on_change
+        self._cluster = cluster
+        self._on_change = on_change
         self._started_us = {peer.index: cluster.now_us for peer in cluster.peers if peer.alive}
-        self._ended: list[tuple[int, int, int]] = []  # peer, start, stop
+        self._ended: list[_Uptime] = []
         for name in STARTS_AND_STOPS:
             if hasattr(cluster, name):  # real peers have fewer events
                 after_each_call(cluster, name, self._record)
@@ -36,10 +43,11 @@ class Uptimes:
     def _record(self, *_: Any, **__: Any) -> None:
         now_us = self._cluster.now_us
         for peer in self._cluster.peers:
-            if peer.alive == (peer.index in self._started_us):
+            was_alive = peer.index in self._started_us
+            if peer.alive == was_alive:
                 continue
             if peer.alive:
                 self._started_us[peer.index] = now_us
             else:
-                self._ended.append((peer.index, self._started_us.pop(peer.index), now_us))
+                self._ended.append(_Uptime(peer.index, self._started_us.pop(peer.index), now_us))
             self._on_change(peer)

@@ -146,7 +146,8 @@ class Deliveries(Watcher):
     """
 
     def __post_init__(self) -> None:
-        self.uptimes, self.event_us = Uptimes(self.cluster), self.cluster.now_us
+        self.uptimes = Uptimes(self.cluster)
+        self.event_us = self.cluster.now_us
 
     def after_event(self) -> None:
         self.event_us = self.cluster.now_us
@@ -154,7 +155,10 @@ class Deliveries(Watcher):
     def measures(self) -> Measures:
         names = "half_s", "most_s", "all_s", "hops", "delivery_s"
         times: dict[str, list[float]] = {name: [] for name in names}
-        expected, late, late_us, is_late = 0, 0, 0, False
+        # These cover only the orders since the latest event.
+        deliveries = late_deliveries = 0
+        last_late_us = self.event_us
+        is_last_order_late = False
         for at_us, author, pending in self.submits:
             stops_us = self.uptimes.stops_us(at_us)
             up_s = {peer: (stop_us - at_us) / 1_000_000 for peer, stop_us in stops_us.items()}
@@ -167,14 +171,17 @@ class Deliveries(Watcher):
             for name, percent in (("half_s", 50), ("most_s", 90), ("all_s", 100)):
                 times[name].append(percentile(list(delays_s.values()), percent))
             if at_us >= self.event_us:
-                missing = sum(time_s > IN_TIME_S for time_s in others_s)
-                expected, late, is_late = expected + len(others_s), late + missing, missing > 0
-                late_us = at_us - self.event_us if is_late else late_us
-        repaired_s = inf if is_late else late_us / 1_000_000
+                late = sum(time_s > IN_TIME_S for time_s in others_s)
+                deliveries += len(others_s)
+                late_deliveries += late
+                is_last_order_late = late > 0
+                if is_last_order_late:
+                    last_late_us = at_us
+        repaired_s = inf if is_last_order_late else (last_late_us - self.event_us) / 1_000_000
         return times | {
             "worst_s": max(times["all_s"], default=None),
-            "late_share": share(late, expected),
-            "repaired_s": repaired_s if expected else None,
+            "late_share": share(late_deliveries, deliveries),
+            "repaired_s": repaired_s if deliveries else None,
             "left_out": len(self.submits) - len(times["all_s"]),
         }
 
@@ -184,12 +191,21 @@ class Deliveries(Watcher):
         """Return an order's delay at each peer, which is infinite unless the order arrived within
         the peer's time in ``up_s``, and the most hops to any peer that it reached.
         """
-        delays_s, hops = {peer: inf for peer, time_s in up_s.items() if time_s > IN_TIME_S}, 0
-        for arrival in self.cluster.arrivals(pending.receipts[0]) if pending.receipts else ():
+        delays_s = {peer: inf for peer, time_s in up_s.items() if time_s > IN_TIME_S}
+        hops = 0
+        if not pending.receipts:
+            return delays_s, hops
+        for arrival in self.cluster.arrivals(pending.receipts[0]):
             delay_s = (round(1_000_000 * arrival.at_s) - at_us) / 1_000_000
-            if delay_s <= up_s.get(arrival.peer, -1):
-                delays_s[arrival.peer], hops = delay_s, max(hops, arrival.hops)
+            if arrival.peer in up_s and delay_s <= up_s[arrival.peer]:
+                delays_s[arrival.peer] = delay_s
+                hops = max(hops, arrival.hops)
         return delays_s, hops
+
+
+class _Corruption(NamedTuple):
+    peer: int
+    at_us: int
 
 
 class Repairs(Watcher):
@@ -200,12 +216,13 @@ class Repairs(Watcher):
 
     def __post_init__(self) -> None:
         self._read = {peer.index: len(peer.events) for peer in self.cluster.peers}
-        self._detections, self._repairs = Waits(self.cluster), Waits(self.cluster)
+        self._detections = Waits(self.cluster)
+        self._repairs = Waits(self.cluster)
         after_each_call(self.cluster, "corrupt", self._on_corrupt)
 
     def _on_corrupt(self, change: object, index: int, *_: Any, **__: Any) -> None:
         if change:
-            self._detections.start((index, self.cluster.now_us))
+            self._detections.start(_Corruption(index, self.cluster.now_us))
 
     def after_step(self, cluster: Any) -> None:
         for peer in cluster.peers:
@@ -219,7 +236,7 @@ class Repairs(Watcher):
             self._detections.finish(corruption)
             self._repairs.start(corruption)
         for corruption in list(self._repairs.started_us):
-            if status == "healed" and corruption[0] == index:
+            if status == "healed" and corruption.peer == index:
                 self._repairs.finish(corruption)
 
     def measures(self) -> Measures:
@@ -227,8 +244,16 @@ class Repairs(Watcher):
         return {
             "corruption_detected_s": sorted(self._detections.samples()),
             "corruption_repaired_s": sorted(self._repairs.samples()),
-            "unrepaired": len({index for index, _ in unrepaired}),
+            "unrepaired": len({corruption.peer for corruption in unrepaired}),
         }
+
+
+class _DeadLink(NamedTuple):
+    """A link that a live peer still has to a peer that has stopped."""
+
+    live_peer: int
+    dead_peer_id: gb.PeerId
+    link: Any
 
 
 class Links(Watcher):
@@ -236,32 +261,34 @@ class Links(Watcher):
 
     def __post_init__(self) -> None:
         self._read = {peer.index: len(peer.events) for peer in self.cluster.peers}
-        self._waits = Waits(self.cluster)  # by the waiting peer, the dead peer's id and the link
+        self._waits = Waits(self.cluster)  # by _DeadLink
         self._false_alarms = 0
         Uptimes(self.cluster, self._on_change)
 
     def _on_change(self, changed: Any) -> None:
         if changed.alive:
             return
-        for wait in [wait for wait in self._waits.started_us if wait[0] == changed.index]:
-            self._waits.abandon(wait)
+        for dead in list(self._waits.started_us):
+            if dead.live_peer == changed.index:
+                self._waits.abandon(dead)
         for peer in self.cluster.peers:
             for link, other in self.cluster.links_of(peer.index):
                 if other == changed.index:
-                    self._waits.start((peer.index, changed.peer_id, link))
+                    self._waits.start(_DeadLink(peer.index, changed.peer_id, link))
 
     def sample(self, second: float) -> None:
-        dead_links = {wait[:2] for wait in self._waits.started_us}
+        dead_links = {(dead.live_peer, dead.dead_peer_id) for dead in self._waits.started_us}
         alive = {peer.peer_id for peer in self.cluster.peers if peer.alive}
         for peer in self.cluster.peers:
             for event in peer.events[self._read.get(peer.index, 0) :]:
                 if isinstance(event, gb.PeerDown) and "silent" in event.reason:
                     was_dead = (peer.index, event.peer_id) in dead_links
-                    self._false_alarms += event.peer_id in alive and not was_dead
+                    if event.peer_id in alive and not was_dead:
+                        self._false_alarms += 1
             self._read[peer.index] = len(peer.events)
-        for index, dead, link in list(self._waits.started_us):
-            if link not in self.cluster.peers[index].connections:
-                self._waits.finish((index, dead, link))
+        for dead in list(self._waits.started_us):
+            if dead.link not in self.cluster.peers[dead.live_peer].connections:
+                self._waits.finish(dead)
 
     def measures(self) -> Measures:
         return {"detected_s": self._waits.samples(), "false_alarms": self._false_alarms}
@@ -319,7 +346,9 @@ class Trades(Watcher):
     """
 
     read: dict[int, int] = field(default_factory=dict)
+    """The number of updates that have been read, by peer."""
     emitted_us: dict[tuple[int, gb.Trade], int] = field(default_factory=dict)
+    """The time at which a peer emitted a trade that it has not rolled back, by peer and trade."""
     emitted: int = 0
     ages_s: list[float] = field(default_factory=list)
 
@@ -371,7 +400,8 @@ class Finality(Watcher):
                 self._record_final(peer)
 
     def _record_final(self, peer: Any) -> None:
-        waiting, log = self._waiting[peer.index], peer.replica.logs.get(peer.peer_id)
+        waiting = self._waiting[peer.index]
+        log = peer.replica.logs.get(peer.peer_id)
         for position in list(waiting):
             receipts = self.submits[position].pending.receipts
             if receipts and receipts[0].command_id.seq < log.sealed_length:
@@ -383,7 +413,8 @@ class Finality(Watcher):
 
     def measures(self) -> Measures:
         self._start_waits()
-        final_s, waiting = self._waits.samples(), len(self._waits.started_us)
+        final_s = self._waits.samples()
+        waiting = len(self._waits.started_us)
         drained_us = inf if waiting else self._last_final_us
         return {
             "final_s": final_s,
@@ -403,7 +434,8 @@ class Work(Watcher):
     def __post_init__(self) -> None:
         self._vote_checks: Counter[bytes] = Counter()  # by signature
         self._found: Measures = {}
-        self._entry_checks, self._began_s = self._entries_received(), process_time()
+        self._entry_checks = self._entries_received()
+        self._began_s = process_time()
 
     @contextmanager
     def installed(self) -> Iterator[None]:
@@ -422,7 +454,8 @@ class Work(Watcher):
     def sample(self, second: float) -> None:
         if self._found or second < self.stopped_s:
             return
-        spent_s, peers = process_time() - self._began_s, len(self.cluster.correct_peers)
+        spent_s = process_time() - self._began_s
+        peers = len(self.cluster.correct_peers)
         checks = self._vote_checks.total() + self._entries_received() - self._entry_checks
         shared = max(0, checks - len(self._vote_checks) - len(self.submits))
         spent_s += shared * signature_check_us() / 1e6
@@ -449,7 +482,8 @@ class Pauses(Watcher):
     def __post_init__(self) -> None:
         self._longest_s = self._longest_own_s = self._collector_s = 0.0
         self._began_s = process_time()
-        self._checkpoints, self._is_timing = {self._latest_checkpoint()}, True
+        self._checkpoints = {self._latest_checkpoint()}
+        self._is_timing = True
 
     @contextmanager
     def installed(self) -> Iterator[None]:
@@ -461,7 +495,10 @@ class Pauses(Watcher):
             self._is_timing = False  # later steps would include the harness's own work
 
     def _record_collection(self, phase: str, _: object) -> None:
-        self._collector_s += process_time() if phase == "stop" else -process_time()
+        if phase == "start":
+            self._collector_s -= process_time()
+        else:
+            self._collector_s += process_time()
 
     def after_step(self, cluster: Any) -> None:
         if not self._is_timing:
@@ -470,7 +507,8 @@ class Pauses(Watcher):
         self._longest_s = max(self._longest_s, step_s)
         self._longest_own_s = max(self._longest_own_s, step_s - self._collector_s)
         self._checkpoints.add(self._latest_checkpoint())
-        self._began_s, self._collector_s = process_time(), 0.0
+        self._began_s = process_time()
+        self._collector_s = 0.0
 
     def measures(self) -> Measures:
         return {
@@ -491,10 +529,14 @@ class Priority(Watcher):
     def measures(self) -> Measures:
         entries = self.cluster.correct_peers[0].replica.merged_entries()
         ranks = {(entry.author, entry.seq): rank for rank, entry in enumerate(entries)}
-        receipts = (receipt for submit in self.submits for receipt in submit.pending.receipts or ())
-        keys = ((receipt.command_id.author, receipt.command_id.seq) for receipt in receipts)
-        pairs = pairwise(key for key in keys if key in ranks)
-        swapped = [ranks[first] > ranks[then] for first, then in pairs if first[0] != then[0]]
+        written = [submit.pending for submit in self.submits if submit.pending.receipts]
+        commands = [receipt.command_id for pending in written for receipt in pending.receipts]
+        merged = [command for command in commands if (command.author, command.seq) in ranks]
+        swapped = [
+            ranks[earlier.author, earlier.seq] > ranks[later.author, later.seq]
+            for earlier, later in pairwise(merged)
+            if earlier.author != later.author
+        ]
         return {"priority_lost": share(sum(swapped), len(swapped))}
 
 

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from math import ceil, inf
@@ -17,7 +17,7 @@ import gossipbook as gb
 from gossipbook import GossipConfig
 from gossipbook.experiments.worlds import Measures
 from gossipbook.experiments.worlds._cluster import DEADLINE_S, make_cluster
-from gossipbook.experiments.worlds._events import timed_actions
+from gossipbook.experiments.worlds._events import Moment, timed_actions
 from gossipbook.experiments.worlds._flow import Flow, random_order
 from gossipbook.experiments.worlds._platform import resident_bytes
 from gossipbook.experiments.worlds._settings import ARGUMENTS, PARAMS, RunSettings, checked_measures
@@ -98,8 +98,8 @@ def run(settings: RunSettings, seed: int) -> Measures:
         cluster, measures = run_load(settings, seed)
         if settings["follow"]:
             _, followed = follow_orders(settings, seed)
-            if both := sorted(measures.keys() & followed.keys() - {"trace"}):
-                raise gb.UsageError(f"follow and watch both measure {both[0]}; use one of them")
+            if both := (measures.keys() & followed.keys()) - {"trace"}:
+                raise gb.UsageError(f"follow and watch both measure {min(both)}; use one of them")
             measures |= followed
     else:
         cluster, measures = follow_orders(settings, seed)
@@ -151,7 +151,8 @@ def events_scheduled(settings: RunSettings, cluster: Any, random: SeededRandom) 
     """Schedule the events for an experiment of unknown length, and fail if it ends before one.
     Yield the time of the last event, in microseconds.
     """
-    actions, began_s = timed_actions(settings, cluster, random, stop_s=None), cluster.now
+    actions = timed_actions(settings, cluster, random, stop_s=None)
+    began_s = cluster.now
     for at_s, action in actions:
         cluster.call_at(at_s, action)
     yield cluster.now_us + round(1_000_000 * max((at_s for at_s, _ in actions), default=0))
@@ -165,7 +166,9 @@ def events_scheduled(settings: RunSettings, cluster: Any, random: SeededRandom) 
 def follow_orders(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     """Measure the propagation of single orders from random authors, with a pause after each."""
     cluster, random = make_cluster(settings, seed, tracked=True)
-    deliveries, waits, live_counts = Deliveries(cluster, [], 0.0), Waits(cluster), []
+    deliveries = Deliveries(cluster, [], 0.0)
+    waits = Waits(cluster)
+    live_counts = []
     with events_scheduled(settings, cluster, random) as last_event_us:
         deliveries.event_us = last_event_us
         cluster.run_for(0)  # events at `s = 0` come first, so that the first author is a survivor
@@ -190,9 +193,11 @@ def _in_rounds(measures: Measures, settings: RunSettings, cluster: Any, live: fl
         return dict.fromkeys([*(f"{name}_rounds" for name in names), "push_model_s"])
     round_s = mean(settings["link.latency_ms"]) / 1_000
     pushes = cluster.config.fanout * (1 - settings["link.loss"]) * live / len(cluster.peers)
-    return {
-        f"{name}_rounds": [time_s / round_s for time_s in measures[f"{name}_s"]] for name in names
-    } | {"push_model_s": round_s * push_rounds(live, pushes) if pushes else None}
+    in_rounds: Measures = {}
+    for name in names:
+        in_rounds[f"{name}_rounds"] = [time_s / round_s for time_s in measures[f"{name}_s"]]
+    in_rounds["push_model_s"] = round_s * push_rounds(live, pushes) if pushes else None
+    return in_rounds
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Submit:
@@ -208,14 +213,17 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Sub
             return False
         # One peer that lacks the order ends the search, which keeps the check of a step cheap.
         command = submit.pending.receipts[0].command_id
-        while lacking and not _is_waiting_for(command, *lacking[-1]):
+        while lacking:
+            peer, incarnation = lacking[-1]
+            if _is_waiting_for(command, peer, incarnation):
+                return False
             lacking.pop()
-        if lacking:
-            return False
-        return len({peer.root for peer, number in incarnations if peer.incarnation == number}) == 1
+        roots = {peer.root for peer, incarnation in incarnations if peer.incarnation == incarnation}
+        return len(roots) == 1
 
     lacking = list(incarnations)
-    deadline_s = cluster.now + (LATER_DEADLINE_S if waits.started_us else DEADLINE_S)
+    has_failed_before = bool(waits.started_us)
+    deadline_s = cluster.now + (LATER_DEADLINE_S if has_failed_before else DEADLINE_S)
     waits.start(submit.at_us)
     while cluster.now < deadline_s and submit.pending.error is None:
         if not cluster.peers[author].alive:
@@ -235,16 +243,21 @@ def _is_waiting_for(command: gb.OrderId, peer: Any, incarnation: int) -> bool:
 
 def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     """Run the load and the scenario's events; measure the cost and the time to converge."""
-    empty_bytes, created_s = resident_bytes(), process_time()
+    empty_bytes = resident_bytes()
+    created_s = process_time()
     names = settings["watch"]
     if unknown := set(names) - WATCHERS.keys():
         raise gb.UsageError(
             f"watch: unknown watcher {min(unknown)!r}; use one of {', '.join(WATCHERS)}"
         )
-    tracked, watched = "deliveries" in names, "trades" in names
-    cluster, random = make_cluster(settings, seed, tracked=tracked, watched=watched)
-    warm_bytes, started_s, began_us = resident_bytes(), process_time(), cluster.now_us
-    lead_s, peers = settings["load.lead_s"], settings["peers"]
+    cluster, random = make_cluster(
+        settings, seed, tracked="deliveries" in names, watched="trades" in names
+    )
+    warm_bytes = resident_bytes()
+    started_s = process_time()
+    began_us = cluster.now_us
+    lead_s = settings["load.lead_s"]
+    peers = settings["peers"]
     stop_s = lead_s + settings["load.seconds"]
     events = timed_actions(settings, cluster, random, stop_s=stop_s)
     end_s = max([stop_s + settings["load.rest_s"], *(at_s for at_s, _ in events)])
@@ -254,25 +267,25 @@ def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
         if type(watcher).after_step is not Watcher.after_step:  # per-step hooks are slow
             cluster.on_step(watcher.after_step)
 
-    moments: list[tuple[float, Callable[[], object]]] = []  # at equal times, in this order
-    moments += [(lead_s, flow.count_from_now), (0.0, flow.start)]
-    for at_s, action in events:
-        moments += [(at_s, action), *((at_s, watcher.after_event) for watcher in watchers)]
-    moments.append((stop_s, flow.stop))
+    # Moments with equal times happen in the order of this list.
+    moments = [Moment(lead_s, flow.count_from_now), Moment(0.0, flow.start)]
+    for event in events:
+        moments.append(event)
+        moments += [Moment(event.at_s, watcher.after_event) for watcher in watchers]
+    moments.append(Moment(stop_s, flow.stop))
     if any(type(watcher).sample is not Watcher.sample for watcher in watchers):
-        every_s = settings["sample_s"]
-        seconds = [round(step * every_s, 3) for step in range(ceil(end_s / every_s))]
-        for second in [*(second for second in seconds if second < end_s), end_s]:
-            moments += [(second, partial(watcher.sample, second)) for watcher in watchers]
+        for second in _sample_times_s(settings["sample_s"], end_s):
+            moments += [Moment(second, partial(watcher.sample, second)) for watcher in watchers]
     with ExitStack() as hooks:
         for watcher in watchers:
             hooks.enter_context(watcher.installed())
-        for at_s, action in sorted(moments, key=lambda moment: moment[0]):
+        for at_s, action in sorted(moments, key=lambda moment: moment.at_s):
             cluster.run_for((began_us - cluster.now_us) / 1_000_000 + at_s)
             action()
         cluster.run_for((began_us - cluster.now_us) / 1_000_000 + end_s)
     measures = converge(cluster) | flow.traffic
-    grown_bytes, entries = resident_bytes() - warm_bytes, max(1, len(flow.submits))
+    grown_bytes = resident_bytes() - warm_bytes
+    entries = max(1, len(flow.submits))
     measures |= {
         "cpu_s": process_time() - started_s,
         "total_cpu_s": process_time() - created_s,
@@ -283,6 +296,12 @@ def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     for watcher in watchers:
         measures |= watcher.measures()
     return cluster, measures
+
+
+def _sample_times_s(every_s: float, end_s: float) -> list[float]:
+    """Return the multiples of ``every_s`` before ``end_s``, and then ``end_s``."""
+    multiples = [round(step * every_s, 3) for step in range(ceil(end_s / every_s))]
+    return [second for second in multiples if second < end_s] + [end_s]
 
 
 def converge(cluster: gb.sim.Cluster) -> Measures:
