@@ -295,7 +295,8 @@ def test_scenario_with_panels_prints_a_table_for_each_and_saves_one_figure(
         main(["run", str(path), "--save", str(tmp_path / "two.svg")])
     lines = capsys.readouterr().out.splitlines()
     assert [line for line in lines if line.isalpha()] == ["pair", "Three"]
-    assert all(f">{text}<" in (tmp_path / "two.svg").read_text() for text in ("Both", "Three"))
+    svg = (tmp_path / "two.svg").read_text()  # a comment precedes the outlines of each text
+    assert all(f"<!-- {text} -->" in svg for text in ("Both", "Three"))
 
 
 def test_run_id_depends_on_the_order_of_an_events_keys() -> None:
