@@ -34,7 +34,7 @@ def test_fault_schedules_converge_to_the_reference_books(witnesses: int) -> None
         run = play_and_check(schedule, GENESIS, cluster_seed, witnesses=witnesses)
         effects.update(count_fault_effects(run))
 
-    play_drawn(play, draws=0, count=SCHEDULES)
+    play_drawn(play, draws=1, count=SCHEDULES)
     assert effects["schedules"] >= SCHEDULES
     assert (effects["seals"] > 0) == (witnesses > 0)
     assert missing_effects(effects) == [], f"some faults had no effect: {effects}"

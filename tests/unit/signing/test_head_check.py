@@ -325,6 +325,8 @@ def test_guest_with_a_lost_store_waits_for_the_member_that_holds_its_order(can_b
     club.peers[guest].store.roll_back(0)
     club._start(club.peers[guest], [host], rejoin=True)
     club.submit_nowait(guest, trade_at(20))
-    club.run_for(4)
+    log_of_guest = club.peers[guest].replica.logs
+    club.seconds_until(lambda: club.peers[guest].peer_id in log_of_guest, at_most=2)
+    club.run_for(3.1)  # the grace period restarts with the recovered entry
     head = club.peers[host].replica.head(club.peers[guest].peer_id)
     assert (head.length, head.forked_at) == (2, None)
