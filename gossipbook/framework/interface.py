@@ -19,8 +19,8 @@ must do the following:
 8. ``ReadBlock``, ``WriteBlocks``: use the ledger's store, independently of ``Persist``, and answer
    with ``BlockRead`` and ``BlocksWritten``. A block that fails its hash check counts as missing.
 9. ``OpenTunnel``, if the transport supports it: answer with ``LinkUp`` or ``TunnelFailed``. As a
-   relay, report a waiting witness with ``TunnelRequested``, and splice the pairs that ``may_relay``
-   allows.
+   relay, report a waiting witness with ``TunnelRequested``, and splice the pairs that the protocol
+   allows (``gossip/junction.py``).
 """
 
 from typing import NamedTuple

@@ -11,7 +11,7 @@ reported length may make this peer wait. ``fetching`` records these events::
     it sends something that depends on n entries     unchanged         at least n   unchanged
     its requests keep timing out, and we hold n      at most n         n            yes
 
-The model is the ``Progress`` of etcd's raft, with its ``Match`` and ``Next``.
+The model is a follower's progress in etcd's raft, with its match index and next index.
 """
 
 from functools import lru_cache

@@ -27,6 +27,7 @@ from gossipbook.storage.sqlite.files import connect
 from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape
 from gossipbook.storage.tape_markets import TapeMarkets
 from gossipbook.util.csv_writer import CsvWriter
+from gossipbook.util.plurals import plural
 
 TRADE_COLUMNS = "time", "market", "taker", "maker", "price", "quantity", "taker_side"
 
@@ -124,7 +125,7 @@ def replay_tape(
 
 
 def _tentative_note(count: int, genesis: gb.Genesis, *, are_left_out: bool) -> str:
-    trades = f"{count:,} tentative trade{'s' * (count != 1)}"
+    trades = f"{count:,} tentative {plural('trade', count)}"
     cause = "not covered by a seal" if genesis.witnesses else "this network has no witnesses"
     if are_left_out:
         return f"left out {trades} ({cause})"
