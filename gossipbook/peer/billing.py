@@ -24,7 +24,7 @@ from gossipbook.peer.driver import Driver
 from gossipbook.peer.event_log import REPEATED_WARNING_S
 from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.approval_payload import UPGRADE_APPROVAL
+from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.own_orders import exposure_of
 
 PATIENCE_S = 10.0
@@ -151,7 +151,7 @@ class Billing:
         has_closed = 0 < self._peer.genesis.market(symbol).closes_ms <= replica.sealed.not_before_ms
         if not (has_closed or self._reaches_witness):
             if replica.head(own_id).length == self._sealed_length:
-                await self._driver.submit((), UPGRADE_APPROVAL)  # which has no effect
+                await self._driver.submit((), NO_OP_APPROVAL)
             return replica.head(own_id).length
         unsealed = self._protocol.own.unsealed_commands(or_from_seq=MAX_SEQ)
         keys = [key for key, command in unsealed if key and type(command) is not Cancellation]

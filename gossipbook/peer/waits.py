@@ -30,7 +30,7 @@ from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.waiting import Change
 from gossipbook.receipts import Receipt
-from gossipbook.replica.approval_payload import UPGRADE_APPROVAL
+from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.closes import CloseWatch
 from gossipbook.replica.own_orders import awaits_listing
 from gossipbook.replica.replica import Replica
@@ -334,4 +334,4 @@ async def _cause_seal(driver: Driver) -> None:
     if may_lack_seals(driver) or _unsealed(driver) or driver.submissions or driver.closing:
         return
     with suppress(*RETRYABLE_ERRORS, WriteUndecided):
-        await driver.submit((), UPGRADE_APPROVAL)
+        await driver.submit((), NO_OP_APPROVAL)

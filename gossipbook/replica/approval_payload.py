@@ -261,8 +261,10 @@ def _checked(key: PeerId) -> PeerId:
     return key
 
 
-UPGRADE_APPROVAL: Final = encode_upgrade(Upgrade(level=1))
-"""An approval without any effect, since level 1 needs no consent."""
+NO_OP_APPROVAL: Final = encode_upgrade(Upgrade(level=1))
+"""An approval that any member may sign to cause a seal. It requests the upgrade to level 1, which
+needs no consent, so it has no other effect.
+"""
 
 CONSENT: Final = encode_upgrade(Upgrade(level=LEVEL))
 REPEAT_REQUEST: Final = encode_statements([])

@@ -17,7 +17,7 @@ from gossipbook.cli.replay.tape import replay_tape
 from gossipbook.consensus import level_consent
 from gossipbook.encoding import encode
 from gossipbook.framework.interface import Submit
-from gossipbook.replica.approval_payload import UPGRADE_APPROVAL
+from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.sim import Cluster
 from gossipbook.storage.tape import write_tape
 
@@ -120,7 +120,7 @@ def test_level_1_refuses_the_new_changes_and_ignores_them_if_signed():
         cluster.withdraw_approvals(0, "ONE")
     approve(cluster, [0], HALT, gb.Admit(GUEST))
     early = [7, GUEST], [8, b"ONE"], [9, last.peer_id], [4, CAPPED.fields(), 1]
-    for payload in (*map(encode, early), UPGRADE_APPROVAL):
+    for payload in (*map(encode, early), NO_OP_APPROVAL):
         for index in QUORUM:
             cluster._driver.give(cluster.peers[index], Submit(-1, (), payload))
         cluster.run_for(1)

@@ -21,7 +21,7 @@ from gossipbook.ledger.tree import decode_block, pack_references, unpack_referen
 from gossipbook.log.seal import Seal
 from gossipbook.protocol.messages import Ping, encode_message
 from gossipbook.replica.approval_payload import (
-    UPGRADE_APPROVAL,
+    NO_OP_APPROVAL,
     SignedListing,
     decode_approval,
     encode_listing,
@@ -114,7 +114,7 @@ def test_approvals_round_trip() -> None:
     assert encode_listing(finer, examples.SEALED) == BLOCKS["finer-market"]
     assert decode_approval(BLOCKS["new-market"]) == SignedListing(new, None)
     assert decode_approval(BLOCKS["finer-market"]) == SignedListing(finer, 0)
-    assert BLOCKS["upgrade-request"] == UPGRADE_APPROVAL
+    assert BLOCKS["upgrade-request"] == NO_OP_APPROVAL
 
 
 def test_upgrade_seal_round_trips() -> None:
