@@ -194,7 +194,8 @@ class EngineState(Reports):
         `last` limits the result to that many of the newest orders. The cost is proportional to the
         result plus the author's resting orders.
         """
-        keys, found = self._history.command_keys, list[OrderStatus]()
+        keys = self._history.command_keys
+        found = list[OrderStatus]()
         for position in reversed(self.accounts.orders(author)):
             key = keys[position]
             if len(found) == last:
@@ -222,7 +223,9 @@ class EngineState(Reports):
         with the one that closed last. The time is the latest of any command until then, so that a
         backdated command cannot make earlier closings look old.
         """
-        history, positions, seen = self._history, self.accounts.orders(author), set[Key]()
+        history = self._history
+        positions = self.accounts.orders(author)
+        seen = set[Key]()
         if not positions:
             return
         times = [*accumulate(history.times[history.initial_count :], max)]

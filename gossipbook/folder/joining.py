@@ -100,7 +100,8 @@ class Guest:
 
     async def get_admitted(self, report: Callable[[str], None]) -> None:
         """Ask until this key is a member, and save the network."""
-        shown, pause_s = "", FIRST_PAUSE_S
+        shown = ""
+        pause_s = FIRST_PAUSE_S
         while isinstance(reply := await self._ask_patiently(), Waiting):
             self._is_key_unused = False
             if reply.reason != shown:

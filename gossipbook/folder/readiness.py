@@ -44,7 +44,8 @@ async def wait_until_ready(peer: Peer, member: Member) -> None:
     """Wait until the peer can trade. Raises NotAMember, IdentityForked and Unreachable, and
     UsageError if only a peer of another market answers.
     """
-    linked_s, logged = trio.current_time(), ""
+    linked_s = trio.current_time()
+    logged = ""
     while not await catch_up(peer, member, limit_s=LINK_S):
         if excluded := peer.running.own.guard.exclusion_error():
             raise excluded

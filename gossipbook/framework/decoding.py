@@ -17,6 +17,7 @@ MAX_HEADS = 1_024
 MAX_CUTS = 64
 
 _CUT = Struct(">Q32s32s")
+"""The fields of a ``Cut``: its number and two hashes."""
 
 
 def require(condition: bool, reason: str) -> None:

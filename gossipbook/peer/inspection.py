@@ -233,7 +233,7 @@ def placed_orders(peer: PeerView, first_seq: int = 0, end_seq: int = MAX_SEQ) ->
 def missed_orders(peer: PeerView, symbol: str | None = None) -> list[OrderId]:
     """Return the own orders that closed while this peer was offline, and have no outcome yet."""
     return [
-        OrderId(missed.market.symbol, missed.owner, order.seq, order.place)
+        OrderId(missed.market.symbol, missed.owner, order.seq, order.command_index)
         for missed in peer.replica.pruned_history.missed
         if symbol in (None, missed.market.symbol)
         for order in missed.orders

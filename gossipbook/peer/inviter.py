@@ -295,7 +295,8 @@ class Inviter:
         """Return whether another key than ``guest`` has this name, or is about to get it."""
         peer = self._peer
         names = [*peer.all_names.items()]
-        for change, _, _ in peer.membership.proposals:
+        for proposal in peer.membership.proposals:
+            change = proposal.change
             if isinstance(change, Admit) and (proposed := name_to_admit(peer, change.key)):
                 names.append((change.key, proposed))
         for kind, key, claim in statements_among(peer.running.own_approvals.unsealed()):

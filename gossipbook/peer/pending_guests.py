@@ -10,8 +10,9 @@ from gossipbook.replica.statements import Kind
 def name_to_admit(peer: PeerView, key: PeerId) -> str | None:
     """Return the name that a witness has given or proposed along with a key's admission."""
     roster = peer.replica.roster
-    if held := roster.claim(Kind.NAME, key).value:
-        return held.decode()
+    given_name = roster.claim(Kind.NAME, key).value
+    if given_name:
+        return given_name.decode()
     for change, approved_by, _ in peer.membership.proposals:
         if isinstance(change, Admit) and change.key == key:
             return roster.proposed_name(key, approved_by)
@@ -20,7 +21,8 @@ def name_to_admit(peer: PeerView, key: PeerId) -> str | None:
 
 def pending_guest(peer: PeerView, name: str) -> PeerId | None:
     """Return the key that awaits admission under this name, if any."""
-    for change, _, _ in peer.membership.proposals:
+    for proposal in peer.membership.proposals:
+        change = proposal.change
         if isinstance(change, Admit) and not peer.replica.may_write(change.key):
             proposed = name_to_admit(peer, change.key)
             if proposed and name_key(proposed) == name_key(name):

@@ -541,7 +541,8 @@ def _with_merge_keys(
     peer: PeerView, author: PeerId, first: int, end: int | None = None
 ) -> list[tuple[tuple[int, PeerId, int], Entry]]:
     """Return a log's entries from ``first`` to ``end``, each with its recomputed merge key."""
-    log, dated = peer.replica.logs[author], []
+    log = peer.replica.logs[author]
+    dated = []
     effective = log.begin_at(log.first).hlc
     for entry in log.entries:
         effective = max(entry.hlc, effective + 1)

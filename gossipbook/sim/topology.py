@@ -46,7 +46,8 @@ class Topology:
 
     def components(self, indices: Iterable[int]) -> list[list[int]]:
         """Return the connected components of the graph that only these peers form."""
-        unvisited, components = set(indices), []
+        unvisited = set(indices)
+        components = []
         for start in sorted(unvisited):
             if start not in unvisited:
                 continue

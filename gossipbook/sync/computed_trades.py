@@ -13,7 +13,9 @@ from gossipbook.ledger.tree import LedgerBlock, decode_block
 
 
 class ComputedTrades:
-    """The unconfirmed final trades from before the latest state sync that had any."""
+    """The final trades that this peer had computed before a state sync, and that no certificate had
+    confirmed. They stay until a later state sync leaves others.
+    """
 
     def __init__(self) -> None:
         self._own: list[Rows] = []
@@ -35,14 +37,14 @@ class ComputedTrades:
         try:
             return _first_difference(kept, Rows.decode(encoded_rows))
         except EncodingError:
-            return kept[0].first
+            return kept[0].first  # an unreadable block confirms none of them
 
 
-def _first_difference(kept: Iterable[Rows], other: Rows) -> int | None:
+def _first_difference(kept: Iterable[Rows], certified: Rows) -> int | None:
     for own in kept:
-        end = min(own.first + own.count, other.first + other.count)
-        for number in range(max(own.first, other.first), end):
-            if _row(own, number) != _row(other, number):
+        end = min(own.first + own.count, certified.first + certified.count)
+        for number in range(max(own.first, certified.first), end):
+            if _row(own, number) != _row(certified, number):
                 return number
     return None
 

@@ -25,14 +25,14 @@ def plain(value: Any) -> Any:
     if type(value) in _UNCHANGED:
         return value
     if isinstance(value, str):
-        return str.__str__(value)
+        return str.__str__(value)  # str(value) would give an enum member's name
     if type(value) in (list, tuple, set, frozenset):
         return type(value)(map(plain, value))
-    with suppress(AttributeError):
+    with suppress(AttributeError):  # recognizes NumPy's values without importing it
         if value.dtype.kind in _NUMPY_KINDS:
             return value.tolist()
     with suppress(TypeError):
-        return index(value)
+        return index(value)  # any other integer, such as a member of an IntEnum
     return value
 
 
@@ -47,6 +47,7 @@ def plain_arguments(function: _Function) -> _Function:
 
     @wraps(function)
     def converting(*arguments: Any, **options: Any) -> object:
-        return function(*plain(arguments), **{name: plain(options[name]) for name in options})
+        plain_options = {name: plain(value) for name, value in options.items()}
+        return function(*plain(arguments), **plain_options)
 
     return cast(_Function, converting)

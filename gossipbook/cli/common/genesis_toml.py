@@ -3,6 +3,7 @@
 Unknown keys are errors: ignoring a misspelt `tick_size` would silently define a different market.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 from difflib import get_close_matches
 from typing import Any
@@ -15,7 +16,7 @@ from gossipbook.genesis.member_names import composed, name_key, with_composed_na
 from gossipbook.identity import is_valid_peer_id
 from gossipbook.util.toml import read_table
 
-OPTIONS = "start members witnesses quorum checkpoint_every"
+OPTIONS = ("start", "members", "witnesses", "quorum", "checkpoint_every")
 
 
 def read_toml(path: str) -> gb.Genesis:
@@ -32,29 +33,29 @@ def read_toml(path: str) -> gb.Genesis:
 
 def make_genesis(table: dict[str, Any]) -> gb.Genesis:
     """Return the network that a parsed TOML file describes. Raises UsageError."""
-    if misplaced_terms := table.keys() & set(MARKET_KEYS.split()):
+    if misplaced_terms := table.keys() & set(MARKET_KEYS):
         raise gb.UsageError(
             f"{min(misplaced_terms)} belongs to a market; write it below that market's "
             "[[markets]], without a [heading] of its own"
         )
-    check_keys("the file", table, "name markets", OPTIONS)
+    check_keys("the file", table, required=("name", "markets"), optional=OPTIONS)
     markets, members = table["markets"], table.get("members")
     if not isinstance(markets, list) or not all(isinstance(market, dict) for market in markets):
         raise gb.UsageError("markets is not a list of tables; write [[markets]] above each market")
     for number, market in enumerate(markets, 1):
-        if misplaced := market.keys() & {"name", *OPTIONS.split()}:
+        if misplaced := market.keys() & {"name", *OPTIONS}:
             raise gb.UsageError(
                 f"{min(misplaced)} is below a [[markets]], so it is read as part of that market; "
                 "move it above the first [[markets]]"
             )
-        check_keys(f"market {number}", market, "symbol", MARKET_KEYS)
+        check_keys(f"market {number}", market, required=("symbol",), optional=MARKET_KEYS)
     if members in ({}, []):
         raise gb.UsageError("members is empty; add a member, or remove it to let anyone trade")
     if isinstance(members, dict):
-        for key in sorted(members.keys() & set(MARKET_KEYS.split())):
+        for key in sorted(members.keys() & set(MARKET_KEYS)):
             if not isinstance(members[key], str) or len(members[key]) != 64:
                 raise gb.UsageError(f"{key} is below [members]; move it below its [[markets]]")
-        options = members.keys() & {"name", *OPTIONS.split()}
+        options = members.keys() & {"name", *OPTIONS}
         if misplaced := [option for option in options if len(str(members[option])) != 64]:
             raise gb.UsageError(
                 f"{min(misplaced)} is below [members], where it would be the name of a member; "
@@ -96,15 +97,17 @@ def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
     return peer_id(witness)
 
 
-def check_keys(where: str, table: dict[str, Any], required: str, optional: str) -> None:
+def check_keys(
+    where: str, table: dict[str, Any], *, required: Sequence[str], optional: Sequence[str]
+) -> None:
     """Raise UsageError for an unknown key, or for a missing required one."""
-    known = f"{required} {optional}".split()
+    known = [*required, *optional]
     for key in table:
         if key not in known:
             near = get_close_matches(key, known, n=1)
             hint = f"did you mean {near[0]}?" if near else f"valid keys are {', '.join(known)}"
             raise gb.UsageError(f"{printable(key[:60])} in {where} is unknown; {hint}")
-    for key in required.split():
+    for key in required:
         if key not in table:
             raise gb.UsageError(f"{where} has no {key}; `gossipbook genesis --example` shows it")
 

@@ -37,7 +37,8 @@ def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
 
 def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
     """Describe the earlier history that an audit or a tape omits, and where that history is."""
-    first, lines = inspection.first_checkpoint(peer).number, []
+    first = inspection.first_checkpoint(peer).number
+    lines = []
     if inspection.seal_number(peer) < peer.genesis.first_seal:
         lines.append("Incomplete: the store has not yet received the first state of its network.")
     elif not is_complete(peer):

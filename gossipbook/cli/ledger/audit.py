@@ -124,7 +124,8 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
     """Verify the ledger of each market. Raises StoreError if the disk fails."""
     if not ledger.peer.genesis.witnesses:
         return LedgerAudit([], [])
-    peer, markets = ledger.peer, []
+    peer = ledger.peer
+    markets = []
     checkpoint, totals = inspection.latest_checkpoint(peer)
     ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
     for index, market in enumerate(peer.genesis.markets):

@@ -87,7 +87,8 @@ async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
     interpreter's exit.
     """
     read = partial(os.read, descriptor, MAX_LINE_BYTES)
-    rest, mark = b"", codecs.BOM_UTF8
+    rest = b""
+    mark = codecs.BOM_UTF8
     utf_16: codecs.IncrementalDecoder | None = None
     while chunk := await trio.to_thread.run_sync(read, abandon_on_cancel=True):
         if mark and chunk.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):

@@ -14,6 +14,9 @@ from gossipbook.util.plurals import plural
 MAX_LINE_BYTES = 65_536
 """The maximum length of a command from a pipe or the control socket, without its line break."""
 
+MAX_PROBLEM_CHARACTERS = 300
+"""Where a usage error is cut off, since it may quote a long argument."""
+
 LINE_TOO_LONG = (
     f"the command is too long and was not run: it has more than {MAX_LINE_BYTES:,} bytes; split it "
     "into several commands"
@@ -32,7 +35,8 @@ class Session(SessionState):
         words = as_options(join_times(line.split()))
         if not words or words[0].startswith("#"):
             return Answer([], {})
-        self.verb = ALIASES.get(words[0].lower(), words[0].lower())
+        typed_verb = words[0].lower()
+        self.verb = ALIASES.get(typed_verb, typed_verb)
         if self.verb != "join":
             reject_invitation(line, "to dial its inviter, type `join INVITATION`")
         try:
@@ -40,27 +44,30 @@ class Session(SessionState):
                 if word.startswith("--") and words.count(word) > 1:
                     raise click.UsageError(f"{word} is given twice.")
             with prompt.make_context(None, words, obj=self) as context:
-                answering = prompt.invoke(context)
+                answering = prompt.invoke(context)  # a command returns a coroutine
             lines, fields = await answering
         except click.UsageError as error:
-            help_command = f"help {self.verb}" if error.ctx and error.ctx.parent else "help"
-            problem = without_dashes(error.format_message())[:300].rstrip(".")
+            is_known_verb = error.ctx is not None and error.ctx.parent is not None
+            help_command = f"help {self.verb}" if is_known_verb else "help"
+            problem = without_dashes(error.format_message())[:MAX_PROBLEM_CHARACTERS].rstrip(".")
             raise gb.UsageError(f"{problem}; see `{help_command}`") from None
         return Answer(lines, {"command": self.verb, **fields})
 
     def complete(self, text: str) -> tuple[str, list[CompletionItem]]:
         """Return the word that is being typed, and its completions."""
         words = text.split()
-        last = words.pop() if text and not text[-1].isspace() else ""
+        is_inside_word = text != "" and not text[-1].isspace()
+        last = words.pop() if is_inside_word else ""
         *before, typed = as_options([*join_times(words), last])
-        completer = ShellComplete(prompt, {"obj": self}, "", "")
+        completer = ShellComplete(prompt, ctx_args={"obj": self}, prog_name="", complete_var="")
         return typed, completer.get_completions(before, typed.lower())
 
     def summary(self) -> str:
         """Return the toolbar text: links, entries, and the current market's best prices."""
-        peer, links = self.peer, len(self.peer.peers())
+        peer = self.peer
+        link_count = len(peer.peers())
         bid, ask = [price or "-" for price in self.best_prices(self.market)]
-        linked = f"{links} {plural('link', links)}"
+        linked = f"{link_count} {plural('link', link_count)}"
         if not peer.caught_up:
             linked += " (catching up)"
         return f"{linked} | {peer.entry_count:,} entries | {self.market} {bid} / {ask}"

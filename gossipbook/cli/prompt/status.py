@@ -88,7 +88,8 @@ def describe_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
     """Describe how complete this peer's copy of the ledger is; nothing without witnesses."""
     if not peer.finality:
         return [], None
-    backfill, texts = inspection.ledger_status(peer), []
+    backfill = inspection.ledger_status(peer)
+    texts = []
     if backfill.is_backfilling:
         texts.append("being verified, and completed from other peers")
     if backfill.missing_trades:

@@ -221,7 +221,8 @@ def _whole_units(
     decimals, finest_line = max(
         ((decimals_of(value), row.line) for row, value in values), default=(0, 0)
     )
-    unit, counts = Unit(1, decimals), {}
+    unit = Unit(1, decimals)
+    counts = {}
     for row, value in values:
         numerator, denominator = value.as_integer_ratio()
         counts[row.line] = numerator * 10**decimals // denominator

@@ -96,7 +96,8 @@ def read_file(path: str) -> list[cases.Case]:
 
     The first lines decide, so that a large file of another kind is refused before it is decoded.
     """
-    rest, lines = cases.read_lines(path), []
+    rest = cases.read_lines(path)
+    lines = []
     for line in rest:
         lines.append(line)
         if line.strip() and not is_comment(line):
@@ -180,7 +181,8 @@ def run_case(
 def _warn_of_rejections(case: cases.Case, engine: "CaseEngine") -> list[tuple[int, int, str]]:
     """Report the rejected rows on stderr, and return the line, order number and reason of each."""
     commands = [(where, step) for where, step in case.steps if isinstance(step, cases.Command)]
-    warnings, rejections = Warnings(case.where), []
+    warnings = Warnings(case.where)
+    rejections = []
     for position, reason in zip(engine.reject_seqs, engine.reject_reasons, strict=True):
         where, command = commands[position]
         line = int(where.rpartition(":")[2])

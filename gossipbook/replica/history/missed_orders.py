@@ -36,7 +36,7 @@ Position = tuple[int, int]
 Outcome = tuple[OrderState, str | None]
 
 _UNEXPLAINED: Outcome = "cancelled", None
-_LAST: Position = MAX_INTEGER, 0
+_AS_MAKER: Position = MAX_INTEGER, 0
 """The position of a maker's fill, which sorts after this peer's commands of the same time."""
 
 UNKNOWN_LOTS = -1
@@ -72,10 +72,10 @@ class Gap(NamedTuple):
 
 
 class _Order(NamedTuple):
-    """An order of this peer: command ``place`` of the entry ``seq``."""
+    """An order of this peer. The store has its fields in this order."""
 
     seq: int
-    place: int
+    command_index: int
     side: int
     price: int
     quantity: int
@@ -87,7 +87,7 @@ class _Order(NamedTuple):
 
     @property
     def position(self) -> Position:
-        return self.seq, self.place
+        return self.seq, self.command_index
 
     @property
     def is_immediate(self) -> bool:
@@ -100,7 +100,7 @@ class _Change(NamedTuple):
 
     time_ms: int
     seq: int
-    place: int
+    command_index: int
     target_seq: int
     target_index: int
     price: int = 0
@@ -116,10 +116,8 @@ class _Change(NamedTuple):
 class _Fill(NamedTuple):
     time_ms: int
     seq: int
-    place: int
-    """The index, in log entry ``seq``, of this peer's command that made the trade. If this peer's
-    order was the maker, (``seq``, ``place``) is ``_LAST`` instead.
-    """
+    command_index: int
+    """With ``seq``, the position of this peer's command that made the trade, or ``_AS_MAKER``."""
     lots: int
 
 
@@ -136,7 +134,8 @@ class MissedOrders:
     orders: list[_Order]
     changes: list[_Change]
     _fills: dict[Position, list[_Fill]] = field(default_factory=dict)
-    _read: dict[int, int] = field(default_factory=dict)  # each block's count of trades in the gap
+    _read: dict[int, int] = field(default_factory=dict)
+    """For each ledger block that was read, by its first trade: its number of trades in the gap."""
     _found_lots: int = 0
 
     @staticmethod
@@ -176,7 +175,8 @@ class MissedOrders:
 
     def note(self, rows: Rows) -> None:
         """Collect this peer's fills from a block of the ledger."""
-        first, end = max(rows.first, self.gap.first), min(rows.first + rows.count, self.gap.end)
+        first = max(rows.first, self.gap.first)
+        end = min(rows.first + rows.count, self.gap.end)
         if rows.market.symbol != self.market.symbol or first >= end or rows.first in self._read:
             return
         try:
@@ -184,17 +184,17 @@ class MissedOrders:
         except UsageError:  # the stored market is corrupt, so the outcome stays unknown
             return
         self._read[rows.first] = end - first
-        for place in rows.places_of(self.owner):
-            if not first <= rows.first + place < end:
+        for row in rows.places_of(self.owner):
+            if not first <= rows.first + row < end:
                 continue
             columns = rows.columns
-            time_ms, lots = columns.times_ms[place], columns.lots[place] * factor
-            if columns.takers[place] == self.owner:
-                command = columns.command_seqs[place], columns.command_indexes[place]
-                self._add_fill(columns.taker_order(place), _Fill(time_ms, *command, lots))
-            if columns.makers[place] == self.owner:
-                order = columns.maker_seqs[place], columns.maker_indexes[place]
-                self._add_fill(order, _Fill(time_ms, *_LAST, lots))
+            time_ms, lots = columns.times_ms[row], columns.lots[row] * factor
+            if columns.takers[row] == self.owner:
+                command = columns.command_seqs[row], columns.command_indexes[row]
+                self._add_fill(columns.taker_order(row), _Fill(time_ms, *command, lots))
+            if columns.makers[row] == self.owner:
+                order = columns.maker_seqs[row], columns.maker_indexes[row]
+                self._add_fill(order, _Fill(time_ms, *_AS_MAKER, lots))
 
     def _add_fill(self, order: Position, fill: _Fill) -> None:
         self._fills.setdefault(order, []).append(fill)
@@ -239,8 +239,10 @@ class MissedOrders:
             if possible and _least_quantity(original, changes) <= order.filled < greatest_quantity:
                 return None
         state: OrderState
-        # A replacement's place among the fills is inferred from times, and may be wrong.
-        if order.filled >= order.quantity or (changes and order.filled and not possible):
+        # A replacement's place among the fills is inferred from times, so the quantity may be
+        # wrong. If nothing else can have closed the order, its fills have.
+        is_filled_by_elimination = bool(changes) and order.filled != 0 and not possible
+        if order.filled >= order.quantity or is_filled_by_elimination:
             state, reason = "filled", None
             order = order._replace(quantity=order.filled)
         elif len(possible) == 1:
@@ -249,7 +251,7 @@ class MissedOrders:
             state, reason = _UNEXPLAINED
         to_quantity = self.market.lots_to_quantity
         return OrderStatus(
-            order_id=CommandId(self.market.symbol, self.owner, order.seq, order.place),
+            order_id=CommandId(self.market.symbol, self.owner, order.seq, order.command_index),
             state=state,
             side=SIDES[order.side],
             price=self.market.ticks_to_price(order.price) if order.price else None,
@@ -271,7 +273,7 @@ class MissedOrders:
         greatest_quantity = order.quantity
         steps: list[_Change | _Fill] = [*changes, *self._fills.get(order.position, ())]
         # The sort is stable, so a command stays before its own fills.
-        steps.sort(key=lambda step: (step.time_ms, step.seq, step.place))
+        steps.sort(key=lambda step: (step.time_ms, step.seq, step.command_index))
         for step in steps:
             if isinstance(step, _Fill):
                 order = order._replace(filled=order.filled + step.lots)
@@ -389,7 +391,7 @@ def may_be_closed(market: Market, *, from_ms: int, until_ms: int) -> bool:
 def _order_of(placement: Placement, entry: Entry, index: int) -> _Order:
     return _Order(
         seq=entry.seq,
-        place=index,
+        command_index=index,
         side=placement.side,
         price=placement.price,
         quantity=placement.quantity,
@@ -426,7 +428,7 @@ def _resting(market: MarketReplica, owner: PeerId, units: Units) -> Iterator[_Or
             if author == owner:
                 yield _Order(
                     seq=seq,
-                    place=index,
+                    command_index=index,
                     side=side,
                     price=price * units.ticks,
                     quantity=quantity * units.lots,

@@ -64,7 +64,8 @@ class Server:
 
     async def serve(self, listeners: list[socket.socket]) -> None:
         """Accept connections until ``stop`` is called, then close the listeners."""
-        loop, acceptors = asyncio.get_running_loop(), []
+        loop = asyncio.get_running_loop()
+        acceptors = []
         try:
             for listener in listeners:
                 acceptor = loop.create_server(self._connect, sock=listener, backlog=MAX_CONNECTIONS)

@@ -49,7 +49,8 @@ class Operation:
 
 def document(operations: Sequence[Operation]) -> Fields:
     """Return the OpenAPI 3.1 document of these operations."""
-    schemas, paths = _Schemas(), dict[str, Fields]()
+    schemas = _Schemas()
+    paths = dict[str, Fields]()
     for operation in operations:
         paths.setdefault(operation.path, {})[operation.method.lower()] = _describe(
             operation, schemas
