@@ -10,7 +10,7 @@ from reference.authors import GENESIS, TestAuthor, at, buy
 from gossipbook.encoding import encode
 from gossipbook.errors import BadSignature, InvalidEntry, RemoteError
 from gossipbook.genesis import Genesis, Market
-from gossipbook.identity import Keypair
+from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import (
     MAX_HEADER_BYTES,
     MAX_PAYLOAD_BYTES,
@@ -225,3 +225,19 @@ def test_run_with_changed_byte_fails_decoding_or_verification(at: int, change: i
         return
     good = [signature_is_valid(entry.author, entry.id, entry.signature) for entry in entries]
     assert not all(good)
+
+
+def test_store_can_rebuild_an_entry_with_the_released_keywords():
+    names = ((PeerId(bytes([2]) * 32), 3),)
+    entry = Entry(
+        author=PeerId(bytes([1]) * 32),
+        seq=0,
+        prev=NO_ENTRY,
+        hlc=1,
+        kind=0,
+        names=names,
+        payload=b"",
+        signature=bytes(64),
+        entry_id=bytes(32),
+    )
+    assert entry.names == names
