@@ -3,9 +3,9 @@
 from collections.abc import Callable
 
 import pytest
-from reference.authors import START_MS, TestAuthor
+from reference.authors import START_MS, TestAuthor, at
 from support.message_examples import (
-    CERTIFICATE,
+    CHANGE,
     CHECKPOINT,
     ROOT,
     SEAL,
@@ -29,8 +29,9 @@ from gossipbook.framework.interface import (
     TimerFired,
 )
 from gossipbook.log.clock import Instant
+from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.log.frontier import Head
-from gossipbook.log.seal import STATE
+from gossipbook.log.seal import FINAL, NO_SEAL, STATE, Seal, SealedLog, Vote
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.messages import (
     Chunk,
@@ -192,24 +193,54 @@ def test_certificates_from_before_trusted_checkpoint_are_not_served() -> None:
     assert trusting.receive(GetHandovers(1)) == [Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,))]
 
 
-def newcomer_with_uncertified_handover() -> Newcomer:
+def newcomer_with_uncertified_checkpoint(authors=WITNESSES, seal=SEAL) -> Newcomer:
     newcomer = Newcomer()
     replica, local_ms = newcomer.protocol.replica, newcomer.now.wall_us // 1_000
-    replica.add([entry for author in WITNESSES for entry in author.entries], local_ms=local_ms)
-    replica.seal(SEAL, CERTIFICATE)
+    replica.add([entry for author in authors for entry in author.entries], local_ms=local_ms)
+    replica.seal(seal, tuple(vote(author, FINAL, seal.id) for author in authors))
     replica.apply_pending(now_us=0, local_ms=local_ms)
     assert newcomer.protocol.checkpoints.unsigned_count == 1
     return newcomer
 
 
+def certified(certificate, *key_numbers):
+    root, keypairs = (
+        certificate.root(SEALED.network_id),
+        [TestAuthor(n).keypair for n in key_numbers],
+    )
+    votes = [
+        Vote(certificate.number, 0, STATE, root, keypair.peer_id).signed_by(
+            keypair, SEALED.network_id
+        )
+        for keypair in keypairs
+    ]
+    return certificate._replace(votes=tuple(votes))
+
+
 def test_chain_supplies_the_certificate_of_a_checkpoint_that_we_have_computed() -> None:
-    newcomer = newcomer_with_uncertified_handover()
+    newcomer = newcomer_with_uncertified_checkpoint()
     newcomer.receive(Handovers(CONTENTS, (FIRST, LATEST)))
     assert newcomer.receive(GetHandovers(0)) == [Handovers(CONTENTS, (FIRST, LATEST))]
 
 
+@pytest.mark.parametrize("has_handover", [True, False])
+def test_later_checkpoint_is_fetched_only_with_the_handover_before_it(has_handover: bool) -> None:
+    authors = TestAuthor(1, SEALED), TestAuthor(2, SEALED)
+    for author in authors:  # both admit a third witness
+        author.write(payload=CHANGE, kind=KIND_APPROVAL, hlc=at(1_500))
+    logs = [SealedLog(author.author, 1, author.entries[0].id) for author in authors]
+    seal = Seal.make(SEALED.network_id, number=1, parent=NO_SEAL, time_ms=SEAL.time_ms, logs=logs)
+    newcomer = newcomer_with_uncertified_checkpoint(authors, seal)
+    handover = newcomer.protocol.replica.checkpoints[-1].vouched
+    later = certified(LATEST._replace(number=2, witnesses=handover.witnesses), 1, 2, 3)
+    chain = (FIRST, certified(handover, 1, 2), later) if has_handover else (FIRST, later)
+    asked = newcomer.receive(Handovers(CONTENTS, chain))
+    assert (GetChunk(2, 0) in asked) == has_handover
+    assert not newcomer.drop_reason
+
+
 def test_forged_certificate_of_a_checkpoint_that_we_have_computed_is_refused() -> None:
-    newcomer = newcomer_with_uncertified_handover()
+    newcomer = newcomer_with_uncertified_checkpoint()
     newcomer.receive(Handovers(CONTENTS, (FIRST, SIGNED_BY_NON_WITNESS)))
     assert "without a quorum's signatures" in newcomer.drop_reason
     assert newcomer.protocol.checkpoints.unsigned_count == 1
