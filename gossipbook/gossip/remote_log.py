@@ -5,7 +5,7 @@ optimistic, since a push may be lost and a dependency may be a third peer's lie.
 reported length may make this peer wait. ``fetching`` records these events::
 
     event                                            reported          presumed     is_discarded
-    it announces or sends n entries                  n                 n            no
+    it announces n entries, or sends new ones to n   n                 n            no
     its frontier equals ours, where we hold n        n                 n            no
     we or the author push n entries to it            unchanged         at least n   unchanged
     it sends something that depends on n entries     unchanged         at least n   unchanged

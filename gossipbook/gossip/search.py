@@ -77,11 +77,12 @@ class Search(Component):
             self._outbox.after("dial", 0)
 
     def _close_surplus_links(self) -> None:
-        """Close the newest outbound links, down to the number that ``Dialling`` aims for."""
-        now_us, config = self._outbox.now_us, self._config
-        links = self._peering.links.values()
-        outbound = [link for link in links if link.dialled and link.is_responsive(now_us)]
-        surplus_count = len(outbound) - max(config.link_target // 2, config.links_dialled, 1)
+        """Close the newest outbound links, down to the usual number."""
+        now_us = self._outbox.now_us
+        links = [link for link in self._peering.links.values() if link.is_responsive(now_us)]
+        outbound = [link for link in links if link.dialled]
+        wanted_count = self._peering.outbound_target(inbound_count=len(links) - len(outbound))
+        surplus_count = len(outbound) - max(wanted_count, 1)
         for link in reversed(outbound):
             if surplus_count > 0 and not self._peering.is_essential(link):
                 self._peering.replace_link(link, "we have enough other links")

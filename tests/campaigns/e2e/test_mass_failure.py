@@ -68,7 +68,8 @@ async def run_peers(own, addresses):
             others = [other for other in addresses if other != address]
             bootstrap = Random(address).sample(others, 3)
             keypair = gb.Keypair.generate()
-            opening = gb.open_peer(GENESIS, keypair, listen=address, bootstrap=bootstrap)
+            transport = gb.TlsTransport(address)
+            opening = gb.open_peer(GENESIS, keypair, transport=transport, bootstrap=bootstrap)
             peer = await stack.enter_async_context(opening)
         nursery = await stack.enter_async_context(trio.open_nursery())
         nursery.start_soon(submit_when_told, peer)

@@ -120,6 +120,18 @@ def test_links_that_recover_are_kept_and_the_found_ones_are_closed():
 
 
 @pytest.mark.long
+def test_peer_with_six_inbound_links_keeps_two_outbound_ones_after_a_search():
+    around = Surrounded(linked=[])
+    inbound = range(220, 226)
+    for number in inbound:
+        around.peer.link(number, number, b"%d" % number, dialled=False)
+    around.run(3)
+    found = around.answer(around.dials)
+    around.run(12, talking=[*inbound, *found])
+    assert around.links == sorted([*inbound, *found[:2]])
+
+
+@pytest.mark.long
 def test_late_answers_leave_four_outbound_links():
     around = Surrounded()
     around.run(20)
