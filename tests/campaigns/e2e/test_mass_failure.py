@@ -48,8 +48,8 @@ def test_survivors_find_each_other_when_most_hosts_drop_every_packet():
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
             processes.append(internet.enter_context(subprocess.Popen(command, **pipes)))
             internet.callback(processes[-1].kill)
-        for process in processes:
-            assert process.stdout.readline() == b"linked\n"
+            # One after another, or the survivors would mostly link to each other.
+            assert processes[-1].stdout.readline() == b"linked\n"
         time.sleep(WARM_S)
         majority, author, *_ = processes
         doomed.run("nft --file -", stdin=BLACK_HOLE)
@@ -74,7 +74,7 @@ async def run_peers(own, addresses):
         nursery = await stack.enter_async_context(trio.open_nursery())
         nursery.start_soon(submit_when_told, peer)
         with trio.fail_after(TIMEOUT_S):
-            while len(peer.peers()) < 4:
+            while len(peer.peers()) < 2:
                 await trio.sleep(0.1)
             print("linked", flush=True)
             while not peer.book("TEA").bids:
