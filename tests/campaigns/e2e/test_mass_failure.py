@@ -1,7 +1,8 @@
 """A mass failure over real TCP: nine in ten peers are on a host that suddenly drops every packet.
 
-Each survivor is a process in a network namespace of its own. With ``-s``, the test prints how long
-the survivors take to receive an order. This file is also the program of those processes.
+The peers join one by one, and every tenth is a survivor: a process in a network namespace of its
+own. With ``-s``, the test prints how long the survivors take to receive an order. This file is also
+the program of those processes.
 """
 
 import json
@@ -19,8 +20,11 @@ import gossipbook as gb
 GENESIS = gb.Genesis("mass failure", [gb.Market("TEA")])
 PEERS, SURVIVORS = 100, 10
 FIRST_PORT = 7000
+START_S = 8
+"""The time for the processes to start, before the first peer opens."""
+JOIN_GAP_S = 0.15
 WARM_S = 8
-TIMEOUT_S = 120
+TIMEOUT_S = 90
 
 BLACK_HOLE = """
 table inet silence {
@@ -39,17 +43,19 @@ def test_survivors_find_each_other_when_most_hosts_drop_every_packet():
         pytest.skip(reason)
     with Internet() as internet:
         doomed, hosts = internet.server(), [internet.server() for _ in range(SURVIVORS)]
-        places = [doomed] * (PEERS - SURVIVORS) + hosts
+        places = [doomed] * PEERS
+        places[5 :: PEERS // SURVIVORS] = hosts
         addresses = [f"{host.public_ip}:{FIRST_PORT + at}" for at, host in enumerate(places)]
-        processes = []
+        processes, begin_s = [], time.time() + START_S
         for host in [doomed, *hosts]:
             own = [address for address in addresses if address.startswith(f"{host.public_ip}:")]
-            command = [*host.prefix, sys.executable, __file__, json.dumps([own, addresses])]
+            arguments = json.dumps([own, addresses, begin_s])
+            command = [*host.prefix, sys.executable, __file__, arguments]
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
             processes.append(internet.enter_context(subprocess.Popen(command, **pipes)))
             internet.callback(processes[-1].kill)
-            # One after another, or the survivors would mostly link to each other.
-            assert processes[-1].stdout.readline() == b"linked\n"
+        for process in processes:
+            assert process.stdout.readline() == b"linked\n"
         time.sleep(WARM_S)
         majority, author, *_ = processes
         doomed.run("nft --file -", stdin=BLACK_HOLE)
@@ -61,12 +67,13 @@ def test_survivors_find_each_other_when_most_hosts_drop_every_packet():
     assert len(delays_s) == SURVIVORS
 
 
-async def run_peers(own, addresses):
+async def run_peers(own, addresses, begin_s):
     """Run peers at these addresses, and print when the first of them has an order."""
     async with AsyncExitStack() as stack:
         for address in own:
-            others = [other for other in addresses if other != address]
-            bootstrap = Random(address).sample(others, 3)
+            earlier = addresses[: addresses.index(address)]
+            await trio.sleep(max(0, begin_s + len(earlier) * JOIN_GAP_S - time.time()))
+            bootstrap = Random(address).sample(earlier, min(3, len(earlier)))
             keypair = gb.Keypair.generate()
             transport = gb.TlsTransport(address)
             opening = gb.open_peer(GENESIS, keypair, transport=transport, bootstrap=bootstrap)
