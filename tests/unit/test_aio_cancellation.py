@@ -19,6 +19,7 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook import aio
+from gossipbook.aio import _threads
 from gossipbook.market_data import Depth
 from gossipbook.replica.listing import Listing
 
@@ -390,7 +391,7 @@ def run_workers(monkeypatch):
             worker.start()
             worker.join()
 
-    monkeypatch.setattr(aio, "threading", SimpleNamespace(Thread=hold_back))
+    monkeypatch.setattr(_threads, "threading", SimpleNamespace(Thread=hold_back))
     return run_workers
 
 

@@ -93,7 +93,8 @@ class Cuts:
 
     def kept(self, count: int = 0) -> list[Cut]:
         """Return the latest ``count`` retained cuts (all if 0), ascending."""
-        return [recorded.cut for recorded in list(self._recorded.values())[-count:]]
+        numbers = list(self._recorded)[-count:]
+        return [cut for number in numbers if (cut := self.at(number))]
 
     def at(self, number: int) -> Cut | None:
         """Return cut ``number`` with its Merkle roots; None if it is not retained."""
