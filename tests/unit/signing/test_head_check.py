@@ -330,3 +330,17 @@ def test_guest_with_a_lost_store_waits_for_the_member_that_holds_its_order(can_b
     club.run_for(3.1)  # the grace period restarts with the recovered entry
     head = club.peers[host].replica.head(club.peers[guest].peer_id)
     assert (head.length, head.forked_at) == (2, None)
+
+
+def test_submit_that_waits_for_the_clock_does_not_blame_an_earlier_write():
+    cluster = gb.sim.Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=2)
+    order = gb.LimitOrder("TEA", "buy", price=1, quantity=1)
+    cluster.set_store_failing(1, True)
+    cluster.set_clock_offset(1, 1)
+    with pytest.raises(gb.WriteRolledBack):
+        cluster.submit(1, order)
+    cluster.run_for(0.2)
+    cluster.set_store_failing(1, False)
+    cluster.set_clock_offset(1, 0)
+    with pytest.raises(gb.ClockError):
+        cluster.submit(1, order)
