@@ -141,4 +141,18 @@ def check_own_orders(peer: SimulatedPeer, replay: Replay, *, known_from: int = 0
             elif expected.expires is not None and expected.expires <= now:
                 allowed = [("cancelled", "expired")]  # the replay waits for the next command
             is_right = (status.state, status.reason) in allowed and status.filled == expected.filled
+            is_right = is_right or _is_filled_after_final_expiry(peer, status, expected)
             assert is_right, f"{peer} reports {status}, expected {expected}"
+
+
+def _is_filled_after_final_expiry(peer: SimulatedPeer, status, expected) -> bool:
+    """Return whether the statuses differ only by tentative trades with an order that has finally
+    expired. A backdated command makes those, and its own seal busts them.
+    """
+    if not (status.final and (status.state, status.reason) == ("cancelled", "expired")):
+        return False
+    trades = peer.trades(status.order_id.market)
+    doomed = [trade for trade in trades if trade.maker == status.order_id and not trade.final]
+    return (
+        bool(doomed) and status.filled + sum(trade.quantity for trade in doomed) == expected.filled
+    )
