@@ -132,6 +132,16 @@ def test_peer_with_six_inbound_links_keeps_two_outbound_ones_after_a_search():
 
 
 @pytest.mark.long
+def test_surplus_link_to_a_relay_stays_and_another_is_closed():
+    around = Surrounded()
+    around.run(20)
+    found = around.answer(around.dials[-40:])
+    around.peer.protocol._peering.relays[key(found[-1]).peer_id] = None
+    around.run(2, talking=found)
+    assert around.links == sorted([*found[:3], found[-1]])
+
+
+@pytest.mark.long
 def test_late_answers_leave_four_outbound_links():
     around = Surrounded()
     around.run(20)
