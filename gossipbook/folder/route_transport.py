@@ -3,22 +3,18 @@ without the inviter. It keeps its port, since that is where the others look for 
 """
 
 import socket
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import suppress
 
 import trio
 
-from gossipbook.errors import UsageError
-from gossipbook.genesis import Genesis
-from gossipbook.identity import Keypair
+from gossipbook.folder.fallback_transport import FallbackTransport
 from gossipbook.transport.address import HostPort, host_of
-from gossipbook.transport.tls import TlsEndpoint, TlsTransport
 
 RESOLVE_S = 2.0
 """How long the inviter's host name may delay a start. It may resolve only while she is online."""
 
 
-class RouteTransport(TlsTransport):
+class RouteTransport(FallbackTransport):
     """Listens at the local address that leads to another peer, or else at the last address. With
     ``prefers_last``, the order is reversed. If the last port is taken, it takes any. If it cannot
     listen at all, it only dials.
@@ -32,18 +28,10 @@ class RouteTransport(TlsTransport):
         self._last = last or HostPort("", 0)
         self._prefers_last = prefers_last
 
-    @asynccontextmanager
-    async def open(self, genesis: Genesis, keypair: Keypair) -> AsyncIterator[TlsEndpoint]:
+    async def _preferred_addresses(self) -> list[HostPort]:
         route = None if self._towards is None else await _local_host_towards(self._towards)
         hosts = [self._last.host, route] if self._prefers_last else [route, self._last.host]
-        choices = [HostPort(host, port) for host in hosts if host for port in (self._last.port, 0)]
-        async with AsyncExitStack() as stack:
-            for choice in *choices, None:
-                self.listen = choice
-                with suppress(UsageError):
-                    endpoint = await stack.enter_async_context(super().open(genesis, keypair))
-                    break
-            yield endpoint
+        return [HostPort(host, port) for host in hosts if host for port in (self._last.port, 0)]
 
 
 async def _local_host_towards(remote: HostPort) -> str | None:

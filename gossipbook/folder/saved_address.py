@@ -4,13 +4,13 @@ The file ``address`` has a listening address that was chosen, followed by the ad
 there is one. Without that file, ``guest-address`` has the one that a ``RouteTransport`` has found.
 """
 
-import socket
 from contextlib import suppress
 from enum import Enum, auto
 from pathlib import Path
 from typing import Literal
 
 from gossipbook.errors import UsageError
+from gossipbook.folder.fallback_transport import FallbackTransport
 from gossipbook.folder.member_folder import MemberFolder, write_atomically
 from gossipbook.folder.route_transport import RouteTransport
 from gossipbook.transport.address import HostPort, parse
@@ -48,7 +48,8 @@ def choose_transport(
     if listen is False:
         return TlsTransport()
     if listen is not None:
-        return TlsTransport(str(_with_last_port(folder, listen)), advertise=advertise)
+        preferred = _with_last_port(folder, listen)
+        return FallbackTransport(listen, advertise=advertise, preferred=preferred)
     found = _load_found(folder)
     if default is Default.ROUTE and not has_hosted:
         return RouteTransport(towards=towards, last=found)
@@ -59,8 +60,9 @@ def choose_transport(
         return RouteTransport(towards=towards, last=found, prefers_last=True)
     if default is Default.NOWHERE:
         return TlsTransport()
-    address = found or next(filter(_is_free, DEFAULTS), DEFAULTS[0])
-    return TlsTransport(str(address), advertise=advertise)
+    if found is not None:
+        return TlsTransport(str(found), advertise=advertise)
+    return FallbackTransport(str(DEFAULTS[0]), advertise=advertise, preferred=DEFAULTS)
 
 
 def save_address(folder: MemberFolder, transport: TlsTransport, peer_address: str | None) -> None:
@@ -84,13 +86,14 @@ def _write_if_changed(file: Path, line: str) -> None:
     write_atomically(file, f"{line}\n")
 
 
-def _with_last_port(folder: MemberFolder, listen: str) -> HostPort:
+def _with_last_port(folder: MemberFolder, listen: str) -> list[HostPort]:
+    """Return ``listen`` with the last start's port in place of port 0, if both exist."""
     address = parse(listen, port_zero=True)
     with suppress(UsageError):
         last = _load_chosen(folder)[0] or _load_found(folder)
-        if last and not address.port and _is_free(HostPort(address.host, last.port)):
-            return HostPort(address.host, last.port)
-    return address
+        if last and not address.port:
+            return [HostPort(address.host, last.port)]
+    return []
 
 
 def _load_chosen(folder: MemberFolder) -> tuple[HostPort | None, str | None]:
@@ -111,10 +114,3 @@ def _load_found(folder: MemberFolder) -> HostPort | None:
     with suppress(OSError, ValueError):
         return parse(folder.guest_address.read_text("utf-8").strip())
     return None
-
-
-def _is_free(address: HostPort) -> bool:
-    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
-    with suppress(OSError, TypeError), socket.create_server(address, family=family):
-        return True
-    return False
