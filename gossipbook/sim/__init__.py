@@ -8,7 +8,7 @@ Modules, in reading order::
     running peers    cluster.py, driver.py, simulated_peer.py, scheduler.py, approvals.py
     their network    network.py, connection.py, relays.py, topology.py, push_targets.py
     workloads        order_flow.py, filler.py
-    faults           faults.py, adversaries.py, corruption.py
+    faults           faults.py, adversaries.py, corruption.py, sleep_state.py
     property tests   schedule.py, strategies.py, runner.py, checkers.py
     observing a run  counters.py, arrivals.py, sent_message.py, wakings.py, explain.py
 """

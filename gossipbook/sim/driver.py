@@ -146,7 +146,7 @@ class Driver:
         else:
             peer = self._cluster.peers[index]
             is_current = peer.incarnation == incarnation and peer.protocol is not None
-            if is_current and peer.asleep_since_us is not None:
+            if is_current and peer._sleep.since_us is not None:
                 self._miss(peer, kind, payload)
             elif is_current and kind == FRAME:
                 sender, link, data = payload
@@ -206,7 +206,7 @@ class Driver:
 
     def give(self, peer: SimulatedPeer, event: interface.Input) -> None:
         """Pass one input to a running peer, and execute the outputs."""
-        if peer.asleep_since_us is None:
+        if peer._sleep.since_us is None:
             self.execute(peer, peer.running.handle(event, peer.now(self.scheduler.now_us)))
         else:
             self._miss(peer, INPUT, event)
@@ -224,7 +224,7 @@ class Driver:
             case interface.Send():
                 self._cluster._transmit(peer, output)
             case interface.SetTimer(at_us):
-                peer.timer_us = max(at_us + peer.slept_us, self.scheduler.now_us)
+                peer.timer_us = max(at_us + peer._sleep.total_us, self.scheduler.now_us)
                 self.scheduler.schedule(peer.timer_us, TIMER, peer)
             case interface.Verify():
                 self._verify(peer, output)
@@ -269,8 +269,8 @@ class Driver:
         delay_us = self._chances.of(peer.index, "disk").between(*self._store_delay_us)
         store.last_completion_us = max(store.last_completion_us, self.scheduler.now_us + delay_us)
         store.pending.append(persist)
-        if peer.wakings:
-            peer.wakings[-1].note(persist.write, peer.running)
+        if peer._sleep.wakings:
+            peer._sleep.wakings[-1].note(persist.write, peer.running)
         self.scheduler.schedule(store.last_completion_us, WRITE_DONE, peer, persist.token)
 
     def _complete_write(self, peer: SimulatedPeer) -> None:
@@ -357,15 +357,15 @@ class Driver:
 
     def sleep(self, peer: SimulatedPeer) -> None:
         """Stop a running peer's monotonic clock, and hold its events back."""
-        peer.asleep_since_us = self.scheduler.now_us
+        peer._sleep.since_us = self.scheduler.now_us
 
     def _miss(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
         if kind == FRAME and self.network.partition.cuts(_Frame(*payload).sender, peer.index):
             self._cluster.counters.messages_cut += 1
         elif kind == CLOSED:
-            peer.missed_closes.add(payload)
+            peer._sleep.missed_closes.add(payload)
         elif kind != TIMER:
-            peer.missed_events.append((kind, payload))
+            peer._sleep.missed_events.append((kind, payload))
 
     def wake(self, peer: SimulatedPeer) -> None:
         """Resume a sleeping peer. Its timer is postponed by the time that it has slept.
@@ -373,22 +373,23 @@ class Driver:
         As with TCP, a frame arrives late if its sender has kept the connection open, and the peer
         learns of a closed connection only when it sends on it, or by its own timeout.
         """
-        assert peer.asleep_since_us is not None
-        now_us = self.scheduler.now_us
-        slept_us, peer.asleep_since_us = now_us - peer.asleep_since_us, None
-        peer.slept_us += slept_us
+        sleep, now_us = peer._sleep, self.scheduler.now_us
+        assert sleep.since_us is not None
+        slept_us = now_us - sleep.since_us
+        sleep.since_us = None
+        sleep.total_us += slept_us
         seals = [seal for other in self._cluster.peers for seal in other.store.all_seals]
         at_ms = (self._cluster.epoch_us + now_us) // 1_000
-        peer.wakings.append(Waking(at_ms, slept_us, frozenset(seal.id for seal in seals)))
+        sleep.wakings.append(Waking(at_ms, slept_us, frozenset(seal.id for seal in seals)))
         if peer.timer_us >= 0:
             peer.timer_us += slept_us
             self.scheduler.schedule(peer.timer_us, TIMER, peer)
-        for kind, payload in peer.missed_events:
-            if kind == FRAME and _Frame(*payload).link in peer.missed_closes:
+        for kind, payload in sleep.missed_events:
+            if kind == FRAME and _Frame(*payload).link in sleep.missed_closes:
                 self._cluster.counters.messages_cut += 1
             else:
                 self.scheduler.schedule(now_us, kind, peer, payload)
-        peer.missed_events.clear()
+        sleep.missed_events.clear()
 
     # ================================================================ stopping peers
 
@@ -401,7 +402,7 @@ class Driver:
 
     def crash(self, peer: SimulatedPeer) -> None:
         """Stop a running peer at once, and discard its pending writes."""
-        if peer.asleep_since_us is not None:
+        if peer._sleep.since_us is not None:
             self.wake(peer)  # its missed events are then dropped with its incarnation
         self._cluster.counters.crashes += 1
         self._cluster.counters.unpersisted_entries_lost += peer.store.crash()
@@ -414,6 +415,6 @@ class Driver:
         peer.incarnation += 1
         peer.connections.clear()
         peer.slow_dials.clear()
-        peer.missed_closes.clear()
+        peer._sleep.missed_closes.clear()
         for key in [key for key in self._pending if key[0] == peer.index]:
             del self._pending[key]

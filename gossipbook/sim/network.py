@@ -30,6 +30,7 @@ from gossipbook.transport.link_model import (
     RandomStream,
     RandomStreams,
     link_between,
+    longest_trip_us,
     trip_us,
 )
 
@@ -101,7 +102,7 @@ class Network:
 
     def is_cut_either_way(self, peer: SimulatedPeer, other: SimulatedPeer) -> bool:
         """Return whether a partition or a sleep blocks at least one direction between two peers."""
-        if peer.asleep_since_us is not None or other.asleep_since_us is not None:
+        if peer._sleep.since_us is not None or other._sleep.since_us is not None:
             return True
         cuts = self.partition.cuts
         return cuts(peer.index, other.index) or cuts(other.index, peer.index)
@@ -118,7 +119,7 @@ class Network:
         for connection in peer.connections.values():
             other, model = connection.other_end(peer.index)
             if model.busy_until_us > now_us:
-                latency_us = max(link_between(self.links, peer.index, other.peer)._trips_us)
+                latency_us = longest_trip_us(link_between(self.links, peer.index, other.peer))
                 self._counters.messages_cut += self._scheduler.drop_frames(
                     other, after_us=now_us + latency_us
                 )
@@ -161,7 +162,7 @@ class Network:
             counters.messages_cut += 1
             return ()
         receiver = self._peers[other.peer]
-        if receiver.incarnation != other.incarnation or send.link in peer.missed_closes:
+        if receiver.incarnation != other.incarnation or send.link in peer._sleep.missed_closes:
             if receiver._is_awake:
                 self._send_reset(receiver, connection, at_us=arrivals[0])
             counters.messages_cut += 1
@@ -176,7 +177,7 @@ class Network:
             self._scheduler.push(arrivals[0], CLOSED, other.peer, other.incarnation, other.link)
 
     def _is_unheard(self, peer: SimulatedPeer, other: End) -> bool:
-        return peer.asleep_since_us is not None or self.partition.cuts(peer.index, other.peer)
+        return peer._sleep.since_us is not None or self.partition.cuts(peer.index, other.peer)
 
     # ---------------------------------------------------------------- dials
 

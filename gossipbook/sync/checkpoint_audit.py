@@ -11,7 +11,7 @@ after another::
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import CORRUPT_COPY, WRONG_FINAL_TRADES, Divergence
-from gossipbook.replica.checkpoint import Checkpoint, root_of
+from gossipbook.replica.checkpoint import Checkpoint, have_same_trades, is_intact, root_of
 from gossipbook.replica.recomputation import Recomputation
 from gossipbook.replica.stored import NEVER
 
@@ -64,7 +64,7 @@ class CheckpointAudit(Component):
     def _begin_after(self, confirmed: int) -> None:
         """Begin the interval after the latest intact checkpoint up to number ``confirmed``."""
         for start in reversed(self._replica.checkpoints):
-            if start.number <= confirmed and start.is_intact():
+            if start.number <= confirmed and is_intact(start):
                 if self._replay is None or self._replay.checkpoint is not start:
                     self._replay = Recomputation(self._replica, start)
                 self._replay.begin_interval()
@@ -93,7 +93,7 @@ class CheckpointAudit(Component):
             return
         self.repaired = replay.adopt()
         detail = f"checkpoint {ours.number} has been recomputed"
-        if ours.is_intact() and not ours.has_same_trades(self.repaired):
+        if is_intact(ours) and not have_same_trades(ours, self.repaired):
             detail += f"; {WRONG_FINAL_TRADES}"
         network_id = self._replica.genesis.network_id
         wrong, right = root_of(ours, network_id), root_of(self.repaired, network_id)

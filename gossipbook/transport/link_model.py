@@ -137,6 +137,11 @@ def trip_us(link: Link, random: SeededRandom | RandomStream) -> int:
     return trips_us[random.between(0, len(trips_us) - 1)]
 
 
+def longest_trip_us(link: Link) -> int:
+    """Return the upper bound of the link's one-way delay."""
+    return max(link._trips_us)
+
+
 @dataclass(frozen=True, slots=True)
 class Partition:
     """A network partition: peers reach only those with which they share a group.

@@ -61,7 +61,7 @@ def test_dates_before_waking_are_reported_unless_the_run_has_set_the_clock_back(
     sleeper.place(limit())
     judge(cluster)
     sleeper.clock_offset_us = 0
-    entry, seal = early_dates(sleeper.wakings, 500)
+    entry, seal = early_dates(sleeper._sleep.wakings, 500)
     assert entry.startswith("dated entry") and seal.startswith("dated seal")
     with pytest.raises(AssertionError, match="60000 ms before it woke"):
         judge(cluster)

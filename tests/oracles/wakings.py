@@ -14,8 +14,8 @@ _CLOCK_SETTING = re.compile(r"cluster\.set_clock_offset\(\d+, (.+)\)")
 
 def check_wakings(cluster: Cluster) -> None:
     for peer in cluster.correct_peers:
-        if peer.wakings:
-            early = [*early_dates(peer.wakings, TIE_MS + _slowest_clock_ms(cluster))]
+        if peer._sleep.wakings:
+            early = [*early_dates(peer._sleep.wakings, TIE_MS + _slowest_clock_ms(cluster))]
             assert not early, f"{peer} {early[0]}"
 
 

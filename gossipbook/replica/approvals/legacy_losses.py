@@ -8,6 +8,7 @@ the log if the witness was offline. ``signing/legacy_approvals.py`` signs them a
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.replica.approval_payload import LegacyListing, SignedListing, Withdrawal
+from gossipbook.replica.checkpoint import log_length_at
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.revisions.market_table import MAX_PENDING
 from gossipbook.util.limits import drop_oldest
@@ -33,7 +34,7 @@ class LegacyLosses:
             return
         replica = self._replica
         legacy = [checkpoint for checkpoint in replica.checkpoints if checkpoint.extension is None]
-        is_dropped = bool(legacy) and seq < legacy[-1].length_of(self._witness)
+        is_dropped = bool(legacy) and seq < log_length_at(legacy[-1], self._witness)
         self.markets.pop(payload.market, None)
         if isinstance(payload, LegacyListing):
             self.markets[payload.market] = _NOT_SIGNED
@@ -46,7 +47,7 @@ class LegacyLosses:
         taken effect, or that checkpoints now preserve.
         """
         replica, table = self._replica, self._replica.table
-        dropped_length = replica.checkpoints[-1].length_of(self._witness)
+        dropped_length = log_length_at(replica.checkpoints[-1], self._witness)
         counted = {approval.market for approval in table.approvals_of(self._witness)}
         markets = []
         for market, seq in list(self.markets.items()):

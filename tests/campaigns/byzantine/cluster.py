@@ -41,7 +41,7 @@ class ByzantineDriver(Driver):
         self._votes = OneVoteEach()
 
     def give(self, peer, event):
-        if peer.correct or peer.asleep_since_us is not None:
+        if peer.correct or peer._sleep.since_us is not None:
             self._cause = self._cause_of(peer, event)
             super().give(peer, event)
             return
@@ -181,7 +181,7 @@ class ByzantineCluster(gb.sim.Cluster):
             return
         recipient = self.peers[connection.linked_to(peer.index)]
         for delay_s, frame in self.liar.replace_frame(
-            self.liar.mistime(send.data, slept_us=recipient.slept_us),
+            self.liar.mistime(send.data, slept_us=recipient._sleep.total_us),
             recipient=recipient.index,
             link=(peer.index, send.link),
             now_s=self.now,

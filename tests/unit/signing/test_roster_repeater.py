@@ -19,7 +19,7 @@ def test_statement_is_repeated_only_if_it_precedes_the_checkpoint(length, repeti
     entries = [Mock(kind=KIND_APPROVAL, seq=0, payload=encode_statements([NAME]))]
     log = Mock(first=0, length=1, sealed_length=1, between=lambda start, end: entries[start:end])
     replica = Mock(
-        checkpoints=[Mock(number=1, length_of=lambda _: length)],
+        checkpoints=[Mock(number=1, begins={WITNESS: Mock(length=length)})],
         genesis=Mock(revisions=(), checkpoint_every=100),
         logs={WITNESS: log},
         roster=Mock(has_skipped_history=False, held_statements=lambda: [NAME], own_proposals=list),

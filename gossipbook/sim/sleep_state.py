@@ -1,0 +1,24 @@
+"""What the simulator keeps about the sleeps of a peer's host."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from gossipbook.framework.interface import LinkId
+from gossipbook.sim.wakings import Waking
+
+
+@dataclass(slots=True)
+class SleepState:
+    """The present sleep of one peer, if any, and the traces of its earlier ones."""
+
+    since_us: int | None = None
+    """When the present sleep began; None while the peer is awake."""
+    total_us: int = 0
+    """The duration of all earlier sleeps, by which the peer's monotonic clock lags."""
+    missed_events: list[tuple[int, Any]] = field(default_factory=list)
+    """The kinds and payloads of the events that are held back until the peer wakes."""
+    missed_closes: set[LinkId] = field(default_factory=set)
+    """The links that the other end closed during a sleep."""
+    wakings: list[Waking] = field(default_factory=list)
