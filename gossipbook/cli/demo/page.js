@@ -136,7 +136,7 @@ function draw() {
     node.setAttribute("aria-label", `${letters[peer] ? `Book ${letters[peer]}` : "No book"}: ${peers[peer].name}${words && ", "}${words}`);
   });
   drawBooks([0, other], letters, frame);
-  drawScore(frame);
+  drawScore([0, other], frame);
 }
 
 const ladder = (place) => {
@@ -208,9 +208,11 @@ function trade(code, unit) {
   return item;
 }
 
-function drawScore(frame) {
+function drawScore(pair, frame) {
   const counts = peers.map((peer) => valueAt(peer.counts, frame) ?? [0, 0]), [early, late] = valueAt(recording.rollbacks, frame);
-  const final = Math.max(...counts.map(([, final]) => final)), values = [Math.max(0, counts[0][0] - final), final, early];
+  // Tentative trades differ between peers, so they are counted in the books on display.
+  const tentative = Math.max(...pair.map((peer) => counts[peer]).map(([all, final]) => all - final));
+  const values = [tentative, Math.max(...counts.map(([, final]) => final)), early];
   document.querySelectorAll("#score dt + dd").forEach((cell, index) => { cell.textContent = amount(values[index], "1"); });
   $("#score").classList.toggle("broken", late > 0);
 }
