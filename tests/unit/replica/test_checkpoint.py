@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -186,6 +187,21 @@ def test_manifest_above_the_chunk_limit_is_refused() -> None:
 def test_checkpoint_with_the_wrong_number_of_markets_is_refused() -> None:
     with pytest.raises(RemoteError, match=r"wrong number of markets \(1\)"):
         Checkpoint(9, (), (STATE_PART, b"")).check(GENESIS)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"time_ms": 1 << 47},
+        {"logs": (LogSnapshot(BOB.author, LogBegin(1, NO_ENTRY, 1 << 63), False),)},
+    ],
+    ids=["seal", "log"],
+)
+def test_checkpoint_with_a_time_that_no_entry_can_have_is_refused(change: dict[str, Any]) -> None:
+    CHECKPOINT.check(GENESIS)
+    state = replace(state_of(GENESIS.members, 0), **change)
+    with pytest.raises(RemoteError, match="out of range"):
+        replace(CHECKPOINT, parts=(state.encode(), b"", b"")).check(GENESIS)
 
 
 # ------------------------------------------------------------------ certificates
