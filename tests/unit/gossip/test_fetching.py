@@ -2,7 +2,7 @@
 
 import pytest
 from reference.authors import TestAuthor
-from support.protocol_driver import Peer, outputs_of, sent_messages
+from support.protocol_driver import CONFIG, Peer, key, outputs_of, sent_messages
 
 from gossipbook.framework.interface import LinkDown, TimerFired, Verified, Verify
 from gossipbook.gossip.anti_entropy import AllHeads
@@ -37,6 +37,15 @@ def test_request_on_a_lost_link_moves_to_another_link_at_once():
     assert sent_messages(announce(peer, 1, AUTHOR, 3), GetEntries, 1) == [request]
     assert not sent_messages(announce(peer, 2, AUTHOR, 3), GetEntries)
     assert sent_messages(peer.handle(LinkDown(1)) + peer.wait(1_000), GetEntries, 2) == [request]
+
+
+@pytest.mark.parametrize("author", [AUTHOR, key(2).peer_id], ids=["not linked", "linked"])
+def test_announced_entry_is_fetched_only_after_the_next_gossip_round(author):
+    peer = Peer()
+    peer.link(1, 2, b"peer2", dialled=True)
+    outputs = peer.receive(1, News((), heads=(Head(author, 1, EntryId(b"h" * 32)),)))
+    assert not sent_messages(outputs + peer.wait(CONFIG.frame_gap_us - 1_000), GetEntries)
+    assert sent_messages(peer.wait(2_000), GetEntries) == [GetEntries(((author, 0, 1),))]
 
 
 def test_link_that_responds_faster_is_asked_for_more_entries():
