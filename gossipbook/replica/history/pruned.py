@@ -456,18 +456,27 @@ class PrunedHistory:
         price, quantity, filled, reason = (text.decode() for text in texts)
         if self.owner is None:
             raise EncodingError("cannot decode closed orders: the replica has no peer id")
+        if type(seq) is not int or type(index) is not int:
+            raise EncodingError("invalid closed order: its seq and index must be integers")
         return OrderStatus(
             order_id=CommandId(self._genesis.markets[market].symbol, self.owner, seq, index),
             state=_STATES[state % _TENTATIVE],
             side=SIDES[side],
-            price=Decimal(price) if price else None,
-            quantity=Decimal(quantity),
+            price=_amount(price) if price else None,
+            quantity=_amount(quantity),
             remaining=Decimal(0),
-            filled=Decimal(filled),
+            filled=_amount(filled),
             reason=reason or None,
             time=time_at(time_ms),
             final=state < _TENTATIVE,
         )
+
+
+def _amount(text: str) -> Decimal:
+    amount = Decimal(text)
+    if not amount.is_finite():
+        raise EncodingError(f"invalid closed order: {text!r:.40} is not an amount")
+    return amount
 
 
 def _split_items(items: list[Any]) -> tuple[list[Any], list[Any], list[bytes]]:
