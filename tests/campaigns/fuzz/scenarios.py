@@ -20,6 +20,7 @@ RANDOM_SCRIPTS = 150
 
 # Indices into the message kinds of `Grammar`.
 _COMPARE, _PING, _EVIDENCE, _GET_SEALS, _GET_HANDOVERS, _CAPABILITIES = 2, 7, 11, 15, 17, 26
+_OUTDATED_PING = (25, 3, 126)  # the kinds about links, the last of them, and its flags
 _ONE_ORDER = (0, 0, 0, 3, 4, 0)
 _TRUE_CUT, _FALSE_CUT, _NO_CUT = (0,), (1, 0, 0), (2,)  # one choice for each of four cuts
 _SECOND, _MANY = 7, 7
@@ -44,6 +45,7 @@ def random_scripts() -> Iterator[bytes]:
 def scenarios() -> Iterator[bytes]:
     """Yield the fixed scenarios."""
     yield from offences()
+    yield opening(Kind.ATTACKER) + step("send_message", *_OUTDATED_PING, *_ZERO)
     yield from unequal_histories()
     yield from histories_that_meet()
     yield from claims_of_divergence()
