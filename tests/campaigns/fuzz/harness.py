@@ -189,6 +189,8 @@ class Side(PeerView):
     """The persisted length of the own log, including entries recovered from other peers."""
     corrupted: set[int] = field(default_factory=set)
     """The seqs in ``on_disk`` whose entries were later lost to corruption."""
+    was_truncated: bool = False
+    """Whether the store was ever restored from a backup, or corrupted."""
     _links_given: int = 0
     _submits_given: int = 0
 
@@ -279,6 +281,7 @@ class Side(PeerView):
         connected = [entry for entry in self.store.entries if entry.merge_key is not None]
         self.store.entries[:] = connected
         self.store.roll_back(keep_entries)
+        self.was_truncated = True
 
     def leave_and_return(self) -> None:
         """Shut down gracefully, complete the pending writes, and restart."""

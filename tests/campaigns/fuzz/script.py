@@ -506,7 +506,7 @@ class Script:
             if not side.may_fork:
                 check_own_log(side)
         a, b = (side.replica for side in harness.sides.values())
-        if a.delivery.held_ids() == b.delivery.held_ids():
+        if a.delivery.held_ids() == b.delivery.held_ids() and not self._has_lost_a_final_seal():
             assert a.book_root() == b.book_root(), "equal logs, unequal books"
 
     def _converge(self) -> None:
@@ -516,6 +516,8 @@ class Script:
         for _ in range(MAX_ROUNDS):
             self._complete_all_io()
             if self._has_converged():
+                break
+            if harness.now_us >= until_us - EQUAL_WITHIN_US // 2 and self._has_lost_a_final_seal():
                 break
             soonest_us = min(side.timer_us for side in harness.sides.values())
             busy = any(pipe.inbound[name] for pipe in harness.pipes() for name in harness.sides)
@@ -550,6 +552,17 @@ class Script:
             return False
         return a.protocol.replica.frontier.root() == b.protocol.replica.frontier.root() and not any(
             side.submits or side.store.pending or side.loads for side in (a, b)
+        )
+
+    def _has_lost_a_final_seal(self) -> bool:
+        """Return whether a side with a damaged store knows the certificate of a seal that neither
+        side holds. It waits for that checkpoint, and without it the two witnesses have no quorum.
+        """
+        sides = self.harness.sides.values()
+        latest = max(side.replica.sealed.number for side in sides)
+        return any(
+            side.was_truncated and max(side.protocol.checkpoints.certificates) > latest
+            for side in sides
         )
 
     def _is_final(self) -> bool:
