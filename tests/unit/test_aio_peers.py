@@ -29,6 +29,14 @@ async def test_peers_are_linked_and_reach_equal_books():
     assert inspect.signature(aio.open_peers) == inspect.signature(gb.open_peers)
 
 
+@pytest.mark.long
+@asyncio_test
+async def test_witness_can_wait_for_a_listing():
+    async with aio.open_peers(GENESIS, 1, witnesses=1) as (host,):
+        await host.approve(gb.ListMarket(gb.Market("JAM")), wait=True)
+        assert (await host.genesis()).lists("JAM")
+
+
 @asyncio_test
 async def test_opening_is_cancelled_while_the_peers_cannot_link():
     with pytest.raises(TimeoutError):

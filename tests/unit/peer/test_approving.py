@@ -1,6 +1,5 @@
 """``approve`` warns of surprises, shows its listing at once, and can wait for the outcome."""
 
-import asyncio
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
@@ -11,7 +10,6 @@ from support.trio_peers import keypair, linked_peers, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook import aio
 
 KEY, OTHER = keypair(8).peer_id, keypair(9).peer_id
 TEA = gb.Market("TEA", "0.1", self_trade="cancel-resting")
@@ -269,16 +267,6 @@ async def test_quick_rounds_are_not_slowed_by_the_limit_on_requests(monkeypatch)
                 await host.approve(listing(**terms), wait=True)
                 assert host.genesis.market("TEA").is_open(host.now())
         nursery.cancel_scope.cancel()
-
-
-@pytest.mark.long
-def test_asyncio_program_can_wait_for_a_listing():
-    async def main():
-        async with aio.open_peers(gb.Genesis("club", [TEA]), 1, witnesses=1) as (host,):
-            await host.approve(listing("JAM"), wait=True)
-            return (await host.genesis()).lists("JAM")
-
-    assert asyncio.run(main())
 
 
 @virtual_time
