@@ -384,10 +384,9 @@ def test_changes_in_any_order_take_effect_despite_loss_and_crashes(seed):
         index, change = todo.pop(random.below(len(todo)))
         while not cluster.peers[index].can_submit:
             cluster.run_for(0.1)
-        if (
-            change.applied_to(cluster.peers[index].genesis)
-            not in cluster.peers[index].genesis.markets
-        ):
+        cluster.settle(index)  # a seal that has just arrived may hold the change
+        genesis = cluster.peers[index].genesis
+        if change.applied_to(genesis) not in genesis.markets:
             cluster.approve(index, change)
         cluster.run_for(random.choice([0, 0, 0.03, 0.2]))
         if random.below(5) == 0:
