@@ -43,6 +43,7 @@ def test_peers_get_the_fork_proof_and_converge_whichever_branch_arrives_first(
     judge(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_three_branches_yield_one_fork_proof(seed: int) -> None:
     cluster = cluster_of(5, seed=seed)

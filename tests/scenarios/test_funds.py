@@ -174,6 +174,7 @@ def test_clearing_funds_removes_the_limits():
     finish(cluster)
 
 
+@pytest.mark.long
 def test_halt_expires_orders_and_reopening_does_not_revive_them():
     cluster, offer = traded()
     relist(cluster, closes=gb.HALTED)
@@ -212,6 +213,7 @@ def test_open_network_cannot_list_default_funds():
 # ---------------------------------------------------------------- replacement keys
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_forked", [False, True])
 @pytest.mark.parametrize(
     ("market", "members"), [(FUNDED, IDS[:5]), (BY_KEY, IDS[:5]), (BY_KEY, None)]
@@ -238,6 +240,7 @@ def test_replacement_key_inherits_the_funds_and_gets_no_second_endowment(
     finish(cluster)
 
 
+@pytest.mark.long
 def test_endowment_survives_repeated_key_replacement_and_can_then_be_raised():
     cluster, _ = traded(
         gb.Market("X", funds={IDS[SELLER]: gb.Funds(5, 500), None: gb.Funds(5, 500)})
@@ -275,6 +278,7 @@ def test_holdings_survive_checkpoints_restarts_and_state_sync():
     assert (available(cluster, SELLER), available(cluster, BUYER)) == ((2, 700), (7, 300))
 
 
+@pytest.mark.long
 def test_holdings_survive_continuation():
     cluster, _ = traded()
     finer = gb.Market("X", "0.1", funds=gb.Funds(5, 600))

@@ -46,6 +46,7 @@ def test_work_for_a_revision_is_independent_of_the_earlier_ones(calls):
     assert ratios["revised_store"] < 4 and ratios["revised_file"] < 2
 
 
+@pytest.mark.long
 def test_large_checkpoints_of_revisions_are_stored_in_batches(monkeypatch):
     monkeypatch.setattr(checkpointer, "STORED_BYTES_PER_INTERVAL", 1)
     cluster, starts = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=1, witnesses=1), set()

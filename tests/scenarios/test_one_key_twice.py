@@ -41,6 +41,7 @@ async def start_second_process(peers: StoredPeers) -> gb.Peer:
     return second
 
 
+@pytest.mark.long
 async def test_second_process_refuses_to_sign_and_logs_the_reason(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -164,6 +164,7 @@ def test_statements_displace_no_pending_approval():
     assert [listing.market.symbol for listing in peer.listings] == ["JAM", "HAM"]
 
 
+@pytest.mark.long
 def test_linked_successor_of_the_only_witness_takes_over_the_roster():
     cluster = network(peers=2, witnesses=1)
     old = cluster.peers[0].peer_id
@@ -181,6 +182,7 @@ def test_linked_successor_of_the_only_witness_takes_over_the_roster():
     assert peer.keys_of(lost) == (found, lost)
 
 
+@pytest.mark.long
 def test_successor_of_the_only_witness_knows_whom_it_succeeds():
     cluster = network(peers=3, witnesses=1)
     prune(cluster)

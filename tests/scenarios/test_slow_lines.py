@@ -118,6 +118,7 @@ def test_latency_spike_causes_no_disconnect_or_duplicate_download():
     assert not events_of(cluster, newcomer.index, gb.PeerDown)
 
 
+@pytest.mark.long
 def test_downloaded_checkpoint_chunks_are_kept_after_a_disconnect():
     cluster = with_book(2_048)
     newcomer = join(cluster, SLOW)
@@ -294,6 +295,7 @@ def test_backfill_on_a_slow_high_latency_link_fetches_each_block_once():
 # ---------------------------------------------------------------- caught up
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Chunk, News])
 def test_new_peer_is_not_caught_up_while_its_only_neighbour_withholds_data(kind):
     cluster = with_book(1_024, every=256)
@@ -329,6 +331,7 @@ def test_peer_with_a_long_round_trip_time_stays_caught_up_and_can_sign():
     assert newcomer.statistics().gossip.fetch_timeouts == 0
 
 
+@pytest.mark.long
 def test_state_sync_progress_appears_in_the_health_report_and_the_log(caplog):
     trio.run(check_progress, caplog, clock=trio.testing.MockClock(autojump_threshold=0))
 

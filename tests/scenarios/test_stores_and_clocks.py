@@ -177,6 +177,7 @@ def test_entries_not_persisted_on_a_full_disk_are_refetched_after_restart() -> N
 # ------------------------------------------------------------------ clocks
 
 
+@pytest.mark.long
 def test_clock_offset_within_the_skew_limit_is_corrected() -> None:
     cluster = cluster_of(5)
     cluster.set_clock_offset(1, 20)
@@ -193,6 +194,7 @@ def test_clock_offset_within_the_skew_limit_is_corrected() -> None:
     judge(cluster)
 
 
+@pytest.mark.long
 def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
     cluster = cluster_of(4)
     cluster.set_clock_offset(1, 300)
@@ -212,6 +214,7 @@ def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
     judge(cluster)
 
 
+@pytest.mark.long
 def test_peer_holds_back_entries_while_its_clock_is_minutes_behind() -> None:
     cluster = cluster_of(4)
     cluster.set_clock_offset(1, -300)

@@ -113,6 +113,7 @@ def test_random_updates_match_reference_and_leave_snapshots_unchanged(steps) -> 
         assert_same(snapshot, content)
 
 
+@pytest.mark.long
 @given(contents, crowded_keys, crowded_keys)
 def test_lookups_find_what_was_set_and_nothing_else(items, key, other) -> None:
     tree = tree_of(items)

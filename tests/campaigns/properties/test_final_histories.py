@@ -35,6 +35,7 @@ def test_final_trades_form_one_history_under_any_fault_schedule(shard: int) -> N
     assert sum(counts), "nothing was final"
 
 
+@pytest.mark.long
 def test_checker_detects_divergent_histories_of_tentative_trades() -> None:
     """As a negative control, record the same reads without ``final=True``."""
     cluster = cluster_of(4, witnesses=4, seed=1)

@@ -53,6 +53,7 @@ def test_backup_has_the_books_and_trades_of_its_store(
     assert differences([*csv.DictReader(recorded["export"])], exported(backup)) == []
 
 
+@pytest.mark.long
 @virtual_time
 @each_release
 async def test_restored_backup_signs_only_once_another_peer_confirms_its_log(

@@ -54,6 +54,7 @@ async def test_network_with_stores_of_an_old_release_activates_the_upgrade(
     assert json.loads(command("audit", stores[1].store, "--json"))["sound"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("packed", sorted(HERE.glob("*/continued.db.gz")), ids=named)
 async def test_witness_of_a_continued_network_upgrades_its_archive(
     packed: Path, tmp_path: Path

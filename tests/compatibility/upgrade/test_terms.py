@@ -20,6 +20,7 @@ def test_old_release_rejects_a_genesis_with_market_terms(old: ModuleType, tmp_pa
         old.Genesis.load(tmp_path / "file")
 
 
+@pytest.mark.long
 def test_old_release_reads_a_network_file_with_terms_added_later(
     old: ModuleType, tmp_path: Path
 ) -> None:

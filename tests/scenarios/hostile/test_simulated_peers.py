@@ -271,6 +271,7 @@ def test_large_fabricated_seals_do_not_disconnect_correct_witnesses() -> None:
     harness.check_honest_peers_unaffected()
 
 
+@pytest.mark.long
 def test_vote_for_fabricated_seal_causes_no_lasting_traffic() -> None:
     harness = Harness()
     harness.byzantine.send(Votes((harness.vote(BYZANTINE, b"v" * 32),)))
@@ -287,6 +288,7 @@ def test_vote_for_fabricated_seal_causes_no_lasting_traffic() -> None:
 # ==================================================================== the ledger
 
 
+@pytest.mark.long
 def test_second_upgrade_seal_is_never_finalized() -> None:
     harness = Harness()
     adversary = FalseUpgrades(harness.cluster, BYZANTINE, interval_s=0.3)
@@ -298,6 +300,7 @@ def test_second_upgrade_seal_is_never_finalized() -> None:
     assert [seal.number for seal in upgrades] == [1]
 
 
+@pytest.mark.long
 def test_forged_ledger_blocks_are_rejected_and_do_not_stall_backfill() -> None:
     genesis = gb.Genesis("blocks", [gb.Market("ONE")], checkpoint_every=3)
     cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1)

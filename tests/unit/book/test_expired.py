@@ -15,6 +15,7 @@ COMMANDS_PER_MS = 8
 """Commands are dated slowly, so that many expiring orders are in the book at once."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(4)))
 def test_reads_at_any_time_match_the_reference_model(seed: int) -> None:
     random = SeededRandom(seed)

@@ -216,6 +216,7 @@ def test_activation_needs_a_quorum_of_ready_witnesses() -> None:
     cluster.check_settlement()
 
 
+@pytest.mark.long
 def test_leader_pauses_five_seconds_after_proposing_the_upgrade_seal() -> None:
     cluster = LateCluster()
     cluster.lost_kinds = {"Votes"}

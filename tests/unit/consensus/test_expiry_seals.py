@@ -57,6 +57,7 @@ def test_order_expiry_is_tentative_until_one_empty_seal_finalizes_it() -> None:
     assert cluster.peers[0].running.statistics.sent_count["Votes"] == votes
 
 
+@pytest.mark.long
 def test_consecutive_expiries_share_empty_seals() -> None:
     cluster = quoting(*[1 + number / 100 for number in range(100)])
     cluster.run_for(2 + MAX_BACKDATING_S + 0.5)

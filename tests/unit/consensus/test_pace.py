@@ -84,6 +84,7 @@ def test_loop_of_orders_advances_virtual_time():
     assert sum(place(cluster) for _ in range(10)) >= 10 * 0.002
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("other_is_active", "pause_s", "latency_s"),
     repeated([(True, 0, 0.002), (False, 0.1, 0.002), (False, 0, 0.005)]),

@@ -153,6 +153,7 @@ def test_unbacked_claim_of_a_member_delays_the_sole_witness_once(lie):
     club.peers[B].place(ORDER, deadline=5)
 
 
+@pytest.mark.long
 def test_report_of_a_stranger_does_not_let_the_sole_witness_vote():
     club = Club(3, witnesses=1, members=2, dialable=[A])
     club.run_for(2)
@@ -164,6 +165,7 @@ def test_report_of_a_stranger_does_not_let_the_sole_witness_vote():
     assert votes_from(club, A) == NEVER
 
 
+@pytest.mark.long
 def test_sole_witness_that_rejoins_waits_for_the_members_that_are_not_linked():
     club = Club(3, witnesses=1)
     club.run_for(2)
@@ -246,6 +248,7 @@ class TestSoleFounder:
         assert club.seconds_until(lambda: club.links_of(A), at_most=10) is None
 
 
+@pytest.mark.long
 def test_promoted_witness_does_not_judge_its_admission_by_the_corrected_clock():
     new, liar = 3, 4
     club = Club(5, witnesses=3)

@@ -63,6 +63,7 @@ def test_finality_recovers_after_one_of_five_witnesses_loses_its_store() -> None
     assert can_recover(cluster.peers[0].witnesses, 4)
 
 
+@pytest.mark.long
 def test_offline_witness_is_reported_with_time_of_disconnect() -> None:
     cluster = cluster_of(4, witnesses=4, settled_s=3)
     cluster.leave(2)

@@ -252,6 +252,7 @@ def test_extreme_funds_and_hours_survive_encoding_and_decoding(size: bytes) -> N
     assert Market.read_strictly(fields).fields() == fields
 
 
+@pytest.mark.long
 def test_size_limits_allow_largest_market_but_not_oversized_genesis() -> None:
     size, times = "9.223372036854775807", {"opens": TEN, "closes": time_at(MAX_START_MS)}
     market = Market("X" * 32, size, size, funds=dict.fromkeys(many_keys(), Funds()), **times)

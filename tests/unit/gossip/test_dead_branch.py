@@ -63,6 +63,7 @@ class DeadBranch(Club):
         return self.peers[NEWCOMER].replica.head(head.author) == head
 
 
+@pytest.mark.long
 def test_pause_doubles_up_to_a_limit_however_often_the_branch_is_announced():
     club = DeadBranch()
     club.announce_for(30)

@@ -50,6 +50,7 @@ def test_late_large_request_is_probed_with_pings_and_repeated_once_proven_lost()
     assert sent_messages(peer.wait(100_000), GetEntries)
 
 
+@pytest.mark.long
 def test_timeout_doubles_per_retry_however_many_requests_are_lost():
     steps = withhold(linked_peer(), range(10, 18), 1, 2_500)
     asked_ms = [

@@ -84,6 +84,7 @@ def test_votes_in_excess_of_quorum_are_not_verified(monkeypatch):
     assert len(checks) <= 7 * 2 * 5, "two rounds, and a quorum of five in each"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("minority", [2, 3])
 def test_witness_bridging_a_partition_forwards_entries_at_once(minority):
     """Only peer 0 is linked to both sides. If the smaller side has two witnesses, the larger side

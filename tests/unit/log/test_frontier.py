@@ -101,6 +101,7 @@ def test_random_bytes_raise_remote_error_or_round_trip(data: bytes) -> None:
     assert pack_heads(heads) == data
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from(AUTHORS), st.integers(0, 9), st.booleans())))
 def test_frontier_root_depends_on_the_heads_only(changes: list[tuple[PeerId, int, bool]]) -> None:
     frontier = Frontier()

@@ -125,6 +125,7 @@ def test_upgrade_seal_with_maximum_logs_and_proofs_fits_size_limit() -> None:
     assert Seal.decode(upgrade.encode(), NETWORK) == upgrade
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.binary(max_size=200))
 def test_random_bytes_raise_remote_error(data: bytes) -> None:

@@ -97,6 +97,7 @@ async def test_cancelling_includes_orders_resubmitted_to_a_continued_network(tmp
         assert len(await member.cancel_orders()) == 3
 
 
+@pytest.mark.long
 async def test_caught_up_peer_has_all_its_orders_in_a_continued_network(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         await member.wait_until_caught_up()

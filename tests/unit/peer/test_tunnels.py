@@ -24,6 +24,7 @@ async def start_all(group, servers, homes):
     await group.until_meshed(homes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(2)))
 async def test_witnesses_behind_nat_link_through_a_relay(seed):
     async with group_of(["server", *HOMES], seed=seed) as group:

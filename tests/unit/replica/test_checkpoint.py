@@ -159,6 +159,7 @@ VALUES = st.integers(0, 300) | st.binary(max_size=100) | st.sampled_from([bytes(
 FIELDS = st.lists(VALUES | st.lists(VALUES, max_size=3), max_size=8)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reader", READERS)
 @given(st.binary(max_size=200) | FIELDS.map(encode))
 def test_arbitrary_bytes_raise_only_remote_error(reader: str, data: bytes) -> None:

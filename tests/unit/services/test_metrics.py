@@ -366,6 +366,7 @@ def test_dashboard_uses_exactly_the_exported_metrics(exported: dict[str, str]) -
     assert drawn == set(exported)
 
 
+@pytest.mark.long
 def test_docs_list_exactly_the_exported_metrics(
     exported: dict[str, str],
 ) -> None:

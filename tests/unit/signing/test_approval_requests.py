@@ -66,6 +66,7 @@ def test_only_the_other_witnesses_are_asked_to_approve_a_change(change):
     assert (requests(first), requests(third), requests(member)) == ([], [request], [])
 
 
+@pytest.mark.long
 def test_change_is_announced_once_despite_further_approvals_and_renewals():
     cluster = cluster_of()
     approve(cluster, [0], HALT)
@@ -85,6 +86,7 @@ def test_second_halt_is_announced_too():
     assert [request.change for request in requests(cluster.peers[1])] == [HALT, REOPEN, HALT]
 
 
+@pytest.mark.long
 def test_witness_that_was_offline_is_asked_only_for_what_is_still_pending():
     cluster = cluster_of()
     cluster.crash(3)

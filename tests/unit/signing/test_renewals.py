@@ -82,6 +82,7 @@ def test_changes_in_a_row_all_take_effect(witnesses):
     assert not any(peer.listings or overruled(peer) for peer in cluster.peers)
 
 
+@pytest.mark.long
 def test_witnesses_that_approve_in_different_orders_converge():
     cluster, changes = cluster_of(3), [funding(0), funding(1), HALT]
     for index in range(3):
@@ -146,6 +147,7 @@ def test_halt_follows_a_change_of_the_opening_time():
     assert (tea(cluster).opens, tea(cluster).closes) == (None, gb.HALTED)
 
 
+@pytest.mark.long
 def test_pending_halt_is_renewed_once_after_a_change_of_the_opening_time():
     cluster = cluster_of(4)
     approve(cluster, [0], HALT)
@@ -236,6 +238,7 @@ def test_pending_listings_of_others_can_be_approved_as_they_are():
     assert raised(tea(cluster)) == [0, 1]
 
 
+@pytest.mark.long
 def test_lone_approval_is_renewed_until_its_witness_approves_another_value():
     cluster, far = cluster_of(4), listing(closes=LATER)
     approve(cluster, [0], HALT)

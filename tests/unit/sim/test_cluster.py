@@ -11,6 +11,7 @@ from gossipbook.protocol.messages import KINDS
 from gossipbook.sim.sent_message import SentMessage
 
 
+@pytest.mark.long
 def test_trace_is_determined_by_the_seed() -> None:
     def run(seed: int) -> tuple[bytes, bytes]:
         cluster = gb.sim.Cluster(GENESIS, peers=4, seed=seed, link=gb.sim.Link(loss=0.2))
@@ -300,6 +301,7 @@ def test_message_kind_is_independent_of_the_number_of_fields(
     assert SentMessage(0, 1, 0.0, (), frame).kind == kind
 
 
+@pytest.mark.long
 def test_running_the_transcript_reproduces_the_trace() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, seed=9, link=gb.sim.Link(loss=0.1))
     trade(cluster, 10, at=[0, 1, 2, 3])

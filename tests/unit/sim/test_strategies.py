@@ -94,6 +94,7 @@ def test_every_strategy_takes_a_genesis_and_the_range_of_prices_and_sizes(strate
     check()
 
 
+@pytest.mark.long
 def test_schedule_for_a_custom_genesis_can_be_played() -> None:
     @settings(few_examples, max_examples=3)
     @given(fault_schedules(GENESIS, min_orders=10))

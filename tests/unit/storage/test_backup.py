@@ -312,6 +312,7 @@ def test_ledger_older_than_its_store_is_reported():
     assert "may be older than the store" in run("audit", STORE).stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["trades", "audit"])
 def test_peer_that_trades_during_a_read_causes_no_mismatch(monkeypatch, command):
     copy_database = snapshot.copy_database

@@ -43,6 +43,7 @@ def requests(peer):
     return peer.statistics().gossip.sent_count.get("GetBlock", 0)
 
 
+@pytest.mark.long
 def test_new_peer_backfills_ledger_only_after_catching_up():
     cluster, trades = traded()
     newcomer = cluster.peers[cluster.join()]
@@ -56,6 +57,7 @@ def test_new_peer_backfills_ledger_only_after_catching_up():
     assert newcomer.ledger("ONE") == trades
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "forge",
     [
@@ -116,6 +118,7 @@ def test_ledger_read_is_not_affected_by_failed_backfill_of_same_block():
     assert newcomer.ledger("ONE") == trades
 
 
+@pytest.mark.long
 def test_backfill_completes_under_loss():
     cluster, _ = traded()
     cluster.set_link(gb.Link(loss=0.3))

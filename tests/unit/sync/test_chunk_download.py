@@ -57,6 +57,7 @@ def test_download_saturates_slow_link_with_at_most_one_second_of_queueing(links)
     assert took_s < 52 and queue_s <= 1 and requests == 50
 
 
+@pytest.mark.long
 def test_download_saturates_link_with_high_bandwidth_delay_product():
     """At full bandwidth the download takes 10 s. With a fixed window of eight chunks per round trip
     it would take 45 s.

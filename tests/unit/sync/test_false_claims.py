@@ -155,6 +155,7 @@ def test_false_seal_number_of_one_link_is_not_reported_as_the_cause_of_a_stall()
     assert club.peers[0].stall.cause == "unknown"
 
 
+@pytest.mark.long
 def test_newcomer_accepts_a_checkpoint_certificate_whose_votes_differ_in_their_view():
     club = club_without_newcomer(checkpoint_every=16)
     faulty = club.peers[3]

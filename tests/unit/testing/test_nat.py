@@ -28,6 +28,7 @@ def in_the_simulator(schedule):
     return [peer.statistics().relayed_bytes > 0 for peer in run_schedule(schedule, GENESIS).peers]
 
 
+@pytest.mark.long
 @pytest.mark.trio
 async def test_cluster_works_with_only_one_dialable_peer(autojump_clock):
     async with testing.open_cluster(GENESIS, 3, witnesses=2, dialable=[2]) as cluster:

@@ -91,6 +91,7 @@ def test_grace_lasts_until_the_latest_checkpoint_is_certified():
     )
 
 
+@pytest.mark.long
 def test_peers_converge_with_a_program_that_never_stops_trading():
     async def trader(peer):
         while True:

@@ -32,6 +32,7 @@ def idle(peer):
     return trio.sleep_forever()
 
 
+@pytest.mark.long
 @virtual_time
 async def test_timeline_shows_each_command_and_what_became_of_it():
     async with testing.open_cluster(GENESIS, 2, witnesses=1, programs={1: idle}) as cluster:

@@ -80,6 +80,7 @@ def test_audit_passes_intact_store_without_modifying_it(
     assert store.read_bytes() == before and os.listdir(store.parent) == ["peer.db"]
 
 
+@pytest.mark.long
 def test_audit_json_matches_peer_state(store: Path, written: tuple[Path, gb.Peer]) -> None:
     report = json.loads(run("audit", store, "--json").output)
     peer = written[1]
@@ -239,6 +240,7 @@ def test_audit_detects_forged_checkpoint_certificate(
     assert message in result.output
 
 
+@pytest.mark.long
 def test_tape_of_pruned_store_begins_with_checkpoint(
     pruned: tuple[Path, gb.Peer], tmp_path: Path
 ) -> None:

@@ -104,6 +104,7 @@ def test_csv_has_every_final_trade_and_changes_no_file(store: Path, trades: list
     assert contents(store.parent) == before
 
 
+@pytest.mark.long
 def test_json_lines_have_csv_fields_and_unescaped_symbol(store: Path) -> None:
     rows = [{**row, "number": int(row["number"])} for row in rows_of(run("trades", store))]
     rows[-1]["market"] = "=1+1"

@@ -118,6 +118,7 @@ def test_corrupt_ledger_block_fails_audit_but_allows_tape_export(store: Path) ->
     assert run("record", store).exit_code == 0
 
 
+@pytest.mark.long
 def test_malformed_ledger_file_fails_audit(store: Path) -> None:
     Path(f"{store}.ledger").write_bytes(b"not a database" * 100)
     status, tea, text = audited(store)

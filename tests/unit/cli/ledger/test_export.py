@@ -80,6 +80,7 @@ def test_cursor_file_continues_every_market(store, cursors, written):
     assert '[next]\n"TEA" = 5\n"IDLE" = 0\n"=1+1" = 1\n' in cursors.read_text()
 
 
+@pytest.mark.long
 def test_edited_cursor_is_used_and_a_misspelled_market_is_reported(store, cursors):
     run("trades", store, "--cursors", cursors)
     edited = cursors.read_text().replace('"TEA" = 5', "TEA = 4").replace("IDLE", "idle")

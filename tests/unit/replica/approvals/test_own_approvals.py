@@ -150,6 +150,7 @@ def test_queued_listing_is_expected_of_its_own_market_only():
     assert listings.expected("ONE", queue) == gb.Market("ONE")
 
 
+@pytest.mark.long
 def test_pruning_forgets_exactly_the_approvals_before_the_retained_log():
     cluster = cluster_of(2, every=8)
     witness = cluster.peers[0]

@@ -48,6 +48,7 @@ def two_peers() -> Any:
     return gb.open_peers(GENESIS, 2, keypairs=list(KEYS.values()))
 
 
+@pytest.mark.long
 async def test_openapi_document_and_reference_list_every_route() -> None:
     async with two_peers() as (alice, _), api_of(alice) as api:
         document = await api.ok("GET /api/openapi.json")

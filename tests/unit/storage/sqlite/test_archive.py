@@ -125,6 +125,7 @@ def test_repair_of_a_malformed_file_keeps_the_archive(store: Path, table: str) -
     assert rows_in(store) >= archived
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("columns", "page_type"), [(8, 0x0A), (5, 0x0D)])
 def test_repair_keeps_the_rows_between_two_destroyed_pages(
     store: Path, columns: int, page_type: int

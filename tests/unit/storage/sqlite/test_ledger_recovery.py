@@ -96,6 +96,7 @@ LOSSY: dict[str, Callable[[Path], object]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", repeated([*LOSSLESS, *LOSSY]))
 async def test_corrupt_ledger_is_reported_and_refetched_in_background(
     folder: Path, kind: str, caplog: pytest.LogCaptureFixture
