@@ -23,6 +23,7 @@ from gossipbook.identity import Keypair
 from gossipbook.peer.invitation import lost_key_request
 from gossipbook.storage.environment import explain
 from gossipbook.storage.sqlite.files import absolute, lock, unlock
+from gossipbook.util.clocks import is_virtual_time
 from gossipbook.util.disk import sync_descriptor, sync_folder
 
 T = TypeVar("T")
@@ -237,7 +238,12 @@ class MemberFolder:
 
 
 async def in_thread(function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
-    """Run a blocking call to its end. It does not queue behind the program's own threads."""
+    """Run a blocking call to its end. It does not queue behind the program's own threads. Under
+    virtual time, which would outrun a thread, it runs in the caller's.
+    """
+    if is_virtual_time():
+        await trio.lowlevel.checkpoint()
+        return function(*arguments)
     return await trio.to_thread.run_sync(function, *arguments, limiter=trio.CapacityLimiter(1))
 
 
