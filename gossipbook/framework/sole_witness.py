@@ -3,13 +3,15 @@
 Every entry has to pass her, and her vote alone decides. So the overlay becomes a star, and no rule
 can rely on a second witness to outvote her or to back her. The other members are often strangers,
 so no single one of them may stop her. Components ask the questions below, and do not count the
-witnesses themselves. All answers follow the present membership.
+witnesses themselves. All answers follow the present membership. For any other set of witnesses, and
+in lower layers, ``sole_witness_of`` gives the definition.
 """
 
 from dataclasses import dataclass
 
 from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.membership import sole_witness_of
 from gossipbook.replica.replica import Replica
 
 MAX_HUB_MEMBERS = 32
@@ -29,8 +31,7 @@ class SoleWitness:
     @property
     def key(self) -> PeerId | None:
         """The sole witness; None if there are none or several."""
-        witnesses = self._replica.sealed.membership.witnesses
-        return witnesses[0] if len(witnesses) == 1 else None
+        return sole_witness_of(self._replica.sealed.membership.witnesses)
 
     @property
     def is_this_peer(self) -> bool:
@@ -69,7 +70,7 @@ class SoleWitness:
         """Whether one witness decided the latest seal. It then needed no round of votes, and all
         its copies leave by her uplink.
         """
-        return len(self._replica.sealed.deciders) == 1
+        return sole_witness_of(self._replica.sealed.deciders) is not None
 
     @property
     def makes_all_seals(self) -> bool:
@@ -84,7 +85,7 @@ class SoleWitness:
         """Return whether this peer's vote alone certifies a checkpoint, as it does her handover.
         Nobody could outvote her corrupt memory, so she must audit the checkpoint first.
         """
-        return checkpoint.signers == (self._own_id,)
+        return sole_witness_of(checkpoint.signers) == self._own_id
 
     @property
     def audits_next_checkpoint(self) -> bool:

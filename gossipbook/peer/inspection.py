@@ -20,6 +20,7 @@ from gossipbook.book.outcomes import Totals
 from gossipbook.book.payload import Placement
 from gossipbook.book.snapshot import decode_market
 from gossipbook.framework.interface import PUBLIC
+from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.genesis import Funds, Genesis, Market, time_at
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.peering import NO_ROOM
@@ -94,6 +95,10 @@ def is_up_to_date(peer: Peer) -> bool:
 
 def lacks_quorum(peer: PeerView) -> bool:
     return peer.running.consensus.witness_monitor.lacks_quorum
+
+
+def is_sole_witness(peer: PeerView) -> bool:
+    return SoleWitness(peer.peer_id, peer.replica).is_this_peer
 
 
 def refusals_for_no_room(peer: PeerView) -> list[str]:

@@ -57,12 +57,12 @@ async def greet(peer: gb.Peer, *, member: Member, joins: bool, is_service: bool)
     if joins and not await catch_up(peer, member, limit_s=CATCH_UP_S):
         reason = reason_to_wait(peer, member)
         return Answer([Line(f"this peer is not up to date, and keeps trying: {reason}")], {})
-    witnesses = peer.membership.witnesses
-    if witnesses == (peer.peer_id,):
+    if inspection.is_sole_witness(peer):
         invited = invite(peer, member, is_service=is_service)
         return Answer([*map(Line, SOLE_WITNESS), *invited.lines], invited.fields)
     if joins:
         return Answer([], {})
+    witnesses = peer.membership.witnesses
     if peer.peer_id in witnesses:
         return invite(peer, member, is_service=is_service)
     names = sorted(peer.all_names.get(key, key.hex()[:8]) for key in witnesses)
