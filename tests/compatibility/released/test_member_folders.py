@@ -12,15 +12,24 @@ import pytest
 from compatibility.released.members import Members, can_isolate
 from compatibility.released.stores import HERE, named, read_json, unpack_tar
 from compatibility.released.write import LONG, clock_from
-from compatibility.released.write_folders import TERMS
+from compatibility.released.write_folders import TERMS, witnesses_at
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 
-pytestmark = pytest.mark.parametrize("packed", sorted(HERE.glob("*/folders.tar.gz")), ids=named)
+
+def each_release(archive: str) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("packed", sorted(HERE.glob(f"*/{archive}")), ids=named)
+
+
+@pytest.fixture
+def isolation() -> None:
+    if not can_isolate():
+        pytest.skip("the stored addresses need a network namespace, and so root and iproute2")
 
 
 @virtual_time
+@each_release("folders.tar.gz")
 @pytest.mark.parametrize(
     ("name", "funds"), [("ann", (11, 5_900)), ("bob", (6, 6_200)), ("José", (11, 5_900))]
 )
@@ -38,9 +47,9 @@ async def test_peer_opens_the_files_in_a_member_folder(
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("isolation")
+@each_release("folders.tar.gz")
 def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
-    if not can_isolate():
-        pytest.skip("the stored addresses need a network namespace, and so root and iproute2")
     unpack_tar(packed, tmp_path)
     invitation = read_json(packed.with_name("folders.json"))["invitation"]
     keys = {file: file.read_bytes() for file in tmp_path.glob("*/me.key")}
@@ -58,3 +67,20 @@ def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
         assert members.positions("dan") == {"ann": 1, "bob": -2, "José": 2, "dan": -1}
         assert members.positions("bob")["host"] == 1
     assert len(keys) == 4 and keys == {file: file.read_bytes() for file in keys}
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("isolation")
+@each_release("handed_over.tar.gz")
+def test_market_resumes_under_its_successor(packed: Path, tmp_path: Path) -> None:
+    unpack_tar(packed, tmp_path)
+    invitations = read_json(packed.with_name("handed_over.json"))
+    with Members(tmp_path, isolated=True) as members:
+        bob = members.run("bob", "join", invitations["bob"])
+        assert not bob.ask("status")["can_sign"], "a copy waits for a member to confirm its log"
+        members.run("ann", "start", *TERMS)
+        members.run("cat", "join", invitations["cat"])
+        members.trade("cat", "ann", final_count=3)
+        assert witnesses_at(bob) == {"bob"}
+        members.stop(*members.running)
+        assert members.positions("cat") == {"ann": -1, "bob": 1, "cat": 0}

@@ -2,12 +2,22 @@
 
 ``freeze.py`` runs it with the release's code. It needs root, for a network namespace.
 
+``folders.tar.gz`` has a market that its founder runs:
+
     ann    the founder, on the second default port; she stopped while her invitation was open
     bob    a guest who has stopped, and has his own name for Ann
     José   a guest who was killed
     dan    a guest who has only a key, because he came after Ann had stopped
 
 Bob has sold 1 to Ann and 1 to José, each at 100, and still offers 2 at 150.
+
+``handed_over.tar.gz`` has a market that Ann has handed over to Bob:
+
+    ann    the founder, now a plain member, whose folder still has a watermark
+    bob    the sole witness, whose folder has had a watermark since the hand-over
+    cat    a guest whom Bob has invited
+
+Ann has sold 1 to Bob before the hand-over, and 1 to Cat after it.
 """
 
 from __future__ import annotations
@@ -16,6 +26,8 @@ from pathlib import Path
 
 from compatibility.released.members import Members
 from compatibility.released.write import write_json, write_tar
+
+from bench.worlds._members import Member
 
 TERMS = "--market", "HONEY", "--funds", "10", "6000"
 
@@ -36,3 +48,25 @@ def write_member_folders(folder: Path, scratch: Path) -> None:
         members.fail("dan", "join", invitation)
     write_tar(folder / "folders.tar.gz", [scratch / name for name in ("ann", "bob", "José", "dan")])
     write_json(folder / "folders.json", {"invitation": invitation})
+
+
+def write_handed_over_folders(folder: Path, scratch: Path) -> None:
+    with Members(scratch, isolated=True) as members:
+        first = members.host("ann", *TERMS)
+        ann, bob = members.running["ann"], members.run("bob", "join", first)
+        members.trade("ann", "bob", final_count=1)
+        ann.ask("admit bob witness")
+        members.until(bob, lambda member: witnesses_at(member) == {"ann", "bob"})
+        for witness in ann, bob:
+            witness.ask("demote ann")
+        members.until(bob, lambda member: witnesses_at(member) == {"bob"})
+        second = bob.ask("invite")["invitation"]
+        members.run("cat", "join", second)
+        members.trade("ann", "cat", final_count=2)
+        members.stop("cat", "ann", "bob")
+    write_tar(folder / "handed_over.tar.gz", [scratch / name for name in ("ann", "bob", "cat")])
+    write_json(folder / "handed_over.json", {"bob": first, "cat": second})
+
+
+def witnesses_at(member: Member) -> set[str]:
+    return {row["name"] for row in member.ask("members")["members"] if row["decides"]}

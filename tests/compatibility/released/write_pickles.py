@@ -157,6 +157,7 @@ def schedule() -> testing.Schedule:
         testing.Leave(3),
         testing.ClockOffset(3, 1),
         testing.DiskFull(3),
+        testing.Sleep(3),
         testing.MarketListing(PENDING_MARKET),
         testing.Absence(3),
         testing.Join(),
