@@ -31,6 +31,7 @@ RELEASE_0_3 = "0339918"
 RELEASE_0_4 = "9066402d"
 RELEASE_0_5 = "fc74fae8"
 RELEASE_0_6 = "17bd2131"
+RELEASE_0_7 = "9311680d"
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}
 CHECKPOINT_EVERY = 32
@@ -237,7 +238,8 @@ async def mixed_network(
             yield network
             await network.stop(*network.running)
     assert new_bans == []
-    assert old_bans == [] or RELEASE_0_6 not in old.__name__  # a seal can overtake its refusal
+    is_refused = old.__name__.endswith((RELEASE_0_3, RELEASE_0_4, RELEASE_0_5))
+    assert old_bans == [] or is_refused  # a seal can overtake its refusal
     for name, events in network.events.items():
         for event in events:
             if isinstance(event, gb.Divergence | old.Divergence):

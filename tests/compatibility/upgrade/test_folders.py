@@ -1,16 +1,16 @@
-"""Member folders that pass between release 0.6 and this one, whose watermarks follow the roles."""
+"""Member folders that pass between a release and this version without being moved."""
 
 import os
 
 import pytest
-from compatibility.upgrade.mixed_network import RELEASE_0_6
-from support.trio_peers import until
-from unit.folder.markets import HERE, handed_over, place, trade
+import trio
+from compatibility.upgrade.mixed_network import RELEASE_0_6, RELEASE_0_7
+from unit.folder.markets import HERE, hand_over, handed_over, make_witness, place, trade
 
 import gossipbook as gb
 from gossipbook.signing.first_state import FirstState
 
-RELEASE = RELEASE_0_6
+RELEASE = RELEASE_0_7
 
 pytestmark = [pytest.mark.long, pytest.mark.trio]
 
@@ -21,15 +21,13 @@ def in_empty_directory(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("hands_over", [False, True])
-async def test_guest_who_became_a_witness_under_0_6_upgrades(old, hands_over):
+async def test_guest_who_became_a_witness_under_0_6_upgrades(package_of, hands_over):
+    """Release 0.6 wrote a watermark only for the founder."""
+    old = package_of(RELEASE_0_6)
     async with old.start_market("ann", listen=HERE) as ann:
         invitation = ann.invite()
         async with old.join_market(invitation, "bob") as bob:
-            await ann.approve(old.Admit(bob.peer_id, witness=True))
-            await until(lambda: len(bob.membership.witnesses) == 2, "bob is a witness")
-            if hands_over:
-                for witness in ann, bob:
-                    await witness.approve(old.Demote(ann.peer_id))
+            await (hand_over if hands_over else make_witness)(ann, bob, old)
             await bob.place(old.LimitOrder("DEMO", "buy", price=1, quantity=1))
             address = bob.address
     async with gb.open_folder("bob") as bob, gb.open_folder("ann") as ann:
@@ -41,7 +39,8 @@ async def test_guest_who_became_a_witness_under_0_6_upgrades(old, hands_over):
         await trade(gb.join_market(invitation, "bob"))
 
 
-async def test_successor_resumes_alone_again_after_a_day_under_0_6(old):
+async def test_successor_resumes_alone_again_after_a_day_under_0_6(package_of):
+    old = package_of(RELEASE_0_6)
     invitation, address = await handed_over()
     async with old.start_market("ann", listen=HERE), old.join_market(invitation, "bob") as bob:
         await bob.place(old.LimitOrder("DEMO", "buy", price=1, quantity=1))
@@ -49,3 +48,29 @@ async def test_successor_resumes_alone_again_after_a_day_under_0_6(old):
         await trade(gb.join_market(invitation, "bob"))
     bob = await trade(gb.open_folder("bob"))
     assert bob.address == address
+
+
+async def test_successor_of_0_7_resumes_alone_in_either_version(old):
+    async with (
+        old.start_market("ann", listen=HERE) as ann,
+        old.join_market(ann.invite(), "bob") as bob,
+    ):
+        await hand_over(ann, bob, old)
+        await bob.place(old.LimitOrder("DEMO", "buy", price=1, quantity=1))
+        address = bob.address
+    for version in gb, old, gb:
+        assert await trade_alone(version, "bob") == address
+
+
+async def test_successor_of_this_version_resumes_alone_in_either_version(old):
+    _, address = await handed_over()
+    for version in old, gb:
+        assert await trade_alone(version, "bob") == address
+
+
+async def trade_alone(version, folder):
+    """Place an order, which must become final while no other member runs. Return the address."""
+    with trio.fail_after(60):
+        async with version.open_folder(folder) as peer:
+            await peer.place(version.LimitOrder("DEMO", "buy", price=1, quantity=1))
+            return peer.address

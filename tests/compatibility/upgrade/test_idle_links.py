@@ -1,21 +1,21 @@
-"""A link rests whichever of 0.6 and this version its ends run."""
+"""A link rests whichever of 0.7 and this version its ends run."""
 
 from pathlib import Path
 from types import ModuleType
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import RELEASE_0_6, mixed_network
+from compatibility.upgrade.mixed_network import RELEASE_0_7, mixed_network
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_6
+RELEASE = RELEASE_0_7
 
 
-async def test_0_6_keeps_its_links_to_idle_peers(old: ModuleType, tmp_path: Path) -> None:
+async def test_0_7_keeps_its_links_to_idle_peers(old: ModuleType, tmp_path: Path) -> None:
     async with mixed_network(old, tmp_path, witnesses=3) as network:
         await network.start(old, "alice")
         await network.start(gb, "bob", "carol")

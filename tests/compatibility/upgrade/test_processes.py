@@ -9,7 +9,7 @@ from campaigns.e2e.club import LEDGER_PAGE, Club, open_club
 from campaigns.e2e.incidents import approve
 from campaigns.e2e.machines import TODAY, Machine, source_of
 from compatibility.released.members import Members
-from compatibility.upgrade.mixed_network import RELEASE_0_5, RELEASE_0_6
+from compatibility.upgrade.mixed_network import RELEASE_0_5, RELEASE_0_7
 from support.trio_peers import until
 from support.virtual_time import real_time
 
@@ -23,25 +23,25 @@ pytestmark = pytest.mark.long
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The source folder of the previous release."""
-    return source_of(RELEASE_0_6, tmp_path_factory.mktemp("source") / RELEASE_0_6)
+    return source_of(RELEASE_0_7, tmp_path_factory.mktemp("source") / RELEASE_0_7)
 
 
 @pytest.fixture(scope="module")
 def refused(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The source folder of the release before it, whose networks are at level 1."""
+    """The source folder of the newest release that is refused, whose networks are at level 1."""
     return source_of(RELEASE_0_5, tmp_path_factory.mktemp("source") / RELEASE_0_5)
 
 
 @real_time
-async def test_rolling_upgrade_from_0_6_keeps_trading_and_the_whole_ledger(
+async def test_rolling_upgrade_from_0_7_keeps_trading_and_the_whole_ledger(
     previous: Path, tmp_path: Path
 ) -> None:
     """Trades are final and pruned before, and each upgraded witness is needed for a quorum. The
-    first then returns to 0.6.
+    first then returns to 0.7.
     """
     async with open_club(tmp_path, previous, orders_per_s=4.0, checkpoint_every=32) as club:
         first = club.machines[0]
-        assert (await first.command("--version")).endswith(" 0.6.0")
+        assert (await first.command("--version")).endswith(" 0.7.0")
         await until_more_trades(club, first)
         await until(lambda: any(first.disk.glob("*.ledger")), "a checkpoint", within_s=60)
         await first.stop()
@@ -116,7 +116,7 @@ def test_guest_of_an_inviter_on_0_5_gets_the_remedy(refused: Path, tmp_path: Pat
 
 
 @real_time
-async def test_network_of_0_5_refuses_its_last_old_peer_and_raises_the_level_with_0_6(
+async def test_network_of_0_5_refuses_its_last_old_peer_and_raises_the_level_with_0_7(
     previous: Path, refused: Path, tmp_path: Path
 ) -> None:
     """Four of the five witnesses are upgraded at once, two of them to each later release."""

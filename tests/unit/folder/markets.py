@@ -29,16 +29,16 @@ async def trade(opening):
             return peer
 
 
-async def make_witness(giver, taker):
-    await giver.approve(gb.Admit(taker.peer_id, witness=True))
+async def make_witness(giver, taker, version=gb):
+    await giver.approve(version.Admit(taker.peer_id, witness=True))
     await until(lambda: len(taker.membership.witnesses) == 2, "there are two witnesses")
 
 
-async def hand_over(giver, taker):
-    """Make a plain member the sole witness in place of the present one."""
-    await make_witness(giver, taker)
+async def hand_over(giver, taker, version=gb):
+    """Make a plain member the sole witness in place of the present one. Both run ``version``."""
+    await make_witness(giver, taker, version)
     for witness in giver, taker:
-        await witness.approve(gb.Demote(giver.peer_id))
+        await witness.approve(version.Demote(giver.peer_id))
     for peer in giver, taker:
         await until(lambda peer=peer: peer.membership.witnesses == (taker.peer_id,), "it is done")
 
