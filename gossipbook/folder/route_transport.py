@@ -9,6 +9,7 @@ import trio
 
 from gossipbook.folder.fallback_transport import FallbackTransport
 from gossipbook.transport.address import HostPort, host_of
+from gossipbook.transport.tcp import resolve
 
 RESOLVE_S = 2.0
 """How long the inviter's host name may delay a start. It may resolve only while she is online."""
@@ -37,9 +38,8 @@ class RouteTransport(FallbackTransport):
 async def _local_host_towards(remote: HostPort) -> str | None:
     """Return our address on the route to a host, if any. IPv4 comes first, as in `start`."""
     with trio.move_on_after(RESOLVE_S), suppress(OSError, UnicodeError):
-        found = await trio.socket.getaddrinfo(*remote, type=socket.SOCK_DGRAM)
-        for family, kind, _, _, address in sorted(found):
-            with suppress(OSError), socket.socket(family, kind) as probe:
+        for family, _, _, _, address in sorted(await resolve(*remote)):
+            with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
                 probe.connect(address)  # only looks up the route; nothing is sent
                 return host_of(probe.getsockname())
     return None

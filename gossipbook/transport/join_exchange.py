@@ -29,7 +29,8 @@ from gossipbook.transport.join_frames import (
     decode_frame,
     encode_frame,
 )
-from gossipbook.transport.tls_stream import TlsStream, connect, next_frame, send_frames
+from gossipbook.transport.tcp import connect
+from gossipbook.transport.tls_stream import TlsStream, next_frame, send_frames
 
 TIMEOUT_S = 20.0
 """The guest's timeout for one exchange. It exceeds that of the inviter's side."""

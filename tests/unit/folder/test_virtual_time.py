@@ -10,9 +10,10 @@ ORDER = gb.LimitOrder("DEMO", "buy", price=1, quantity=1)
 
 @pytest.mark.long
 @pytest.mark.trio
-async def test_folders_open_and_close_without_a_thread(autojump_clock, monkeypatch):
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+async def test_folders_open_and_close_without_a_thread(autojump_clock, monkeypatch, host):
     monkeypatch.delattr(trio.to_thread, "run_sync")
-    async with gb.start_market("ann", listen="127.0.0.1:0") as ann:
+    async with gb.start_market("ann", listen=f"{host}:0") as ann:
         assert trio.current_time() == 0
         async with gb.join_market(ann.invite(), "bob") as bob:
             await bob.place(ORDER)

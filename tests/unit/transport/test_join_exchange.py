@@ -24,7 +24,8 @@ from gossipbook.transport.join_frames import (
     decode_frame,
     encode_frame,
 )
-from gossipbook.transport.tls_stream import TlsStream, connect, next_frame, send_frames
+from gossipbook.transport.tcp import connect
+from gossipbook.transport.tls_stream import TlsStream, next_frame, send_frames
 
 pytestmark = pytest.mark.trio
 
