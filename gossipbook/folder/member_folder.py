@@ -56,9 +56,9 @@ class MemberFolder:
         """
         if os.path.exists(cls(path).key):
             return cls(path)
-        alike = [
-            other for other in path.parent.glob("*") if name_key(other.name) == name_key(path.name)
-        ]
+        with cls(path).explaining_errors():
+            neighbours = list(path.parent.glob("*"))
+        alike = [other for other in neighbours if name_key(other.name) == name_key(path.name)]
         used = sorted(other for other in alike if os.path.exists(cls(other).key))
         if len(used) > 1:
             raise UsageError(f"{path} could mean {used[0]} or {used[1]}; spell it like one of them")

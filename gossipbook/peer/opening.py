@@ -37,6 +37,7 @@ from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.transport.interface import Endpoint, Transport, TunnelEndpoint
 from gossipbook.util.clocks import default_clock
 from gossipbook.util.contexts import background_tasks, single_use_context
+from gossipbook.util.descriptors import raise_file_limit
 from gossipbook.util.plain import plain_arguments
 
 
@@ -126,6 +127,7 @@ async def open_peer(
         )
     addresses = parse_addresses(transport, bootstrap)
     keep_trades_ms = _retention_ms(keep_trades)
+    raise_file_limit()
     failure: BaseException | None = None
     async with AsyncExitStack() as stack:
         opened = await stack.enter_async_context(backend.open(genesis.origin, keypair.peer_id))

@@ -1,8 +1,9 @@
-"""Detaches file descriptors in forked child processes. Otherwise a child would keep its parent's
-file locks and ports in use.
+"""The file descriptors of this process: raises their limit, and detaches them in forked children.
+Otherwise a child would keep its parent's file locks and ports in use.
 """
 
 import os
+import sys
 from contextlib import suppress
 from threading import RLock
 from typing import Protocol
@@ -18,7 +19,30 @@ FORK_GUARD = RLock()
 ``close_on_fork`` returns.
 """
 
+FILE_LIMIT = 10_240
+"""The limit on open files that a process with peers asks for: the most that every macOS grants."""
+
 _parent_only: WeakSet[_HasDescriptor] = WeakSet()
+
+
+def raise_file_limit(wanted: int = FILE_LIMIT) -> int:
+    """Raise the soft limit on open files to ``wanted``, as far as the system allows. Return how
+    many of the wanted files the process may now open.
+    """
+    if sys.platform == "win32":
+        return wanted
+    import resource
+
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY or soft >= wanted:
+        return wanted
+    limit = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+    while limit > soft:
+        with suppress(OSError, ValueError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+            return limit
+        limit //= 2  # macOS has a lower ceiling than it reports
+    return soft
 
 
 def close_on_fork(resource: _HasDescriptor) -> None:

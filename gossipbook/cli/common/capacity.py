@@ -1,12 +1,11 @@
 """The options `--max-links` and `--no-relay`, and the file descriptors that they require."""
 
 import logging
-import sys
-from contextlib import suppress
 from dataclasses import replace
 
 import gossipbook as gb
 from gossipbook.transport.admission import MAX_UNAUTHENTICATED
+from gossipbook.util.descriptors import raise_file_limit
 
 OTHER_DESCRIPTORS = 192
 """The number of file descriptors reserved for the store, services and their clients, outgoing
@@ -31,18 +30,8 @@ def config_for(max_links: int, *, relays: bool) -> gb.GossipConfig:
 
 def reserve_descriptors(config: gb.GossipConfig) -> None:
     """Raise the soft limit on open files to what a listening peer may need, or log a warning."""
-    if sys.platform == "win32":
-        return
-    import resource
-
     needed = config.crowd_limit + 2 * config.relay_tunnels + MAX_UNAUTHENTICATED + OTHER_DESCRIPTORS
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft == resource.RLIM_INFINITY or soft >= needed:
-        return
-    wanted = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
-    with suppress(OSError, ValueError):  # macOS has a lower ceiling than it reports
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-        soft = wanted
+    soft = raise_file_limit(needed)
     if soft < needed:
         log.warning(
             f"this process may open {soft:,} files, but {config.crowd_limit:,} links and "

@@ -17,6 +17,7 @@ from typing import TypeVar
 import trio
 
 from gossipbook.errors import StoreError
+from gossipbook.storage.environment import explain
 from gossipbook.util.clocks import is_virtual_time
 from gossipbook.util.descriptors import close_on_fork
 
@@ -80,7 +81,10 @@ class Worker:
             self._wakeup.close()
 
     def _start(self) -> socket.socket:
-        self._wakeup, wakeup = socket.socketpair()
+        try:
+            self._wakeup, wakeup = socket.socketpair()
+        except OSError as error:
+            raise StoreError(f"the store's thread cannot be started: {explain(error)}") from error
         close_on_fork(self._wakeup)  # the thread ends when the last copy of it is closed
         Thread(target=self._work, args=(wakeup,), name="gossipbook store", daemon=True).start()
         return self._wakeup
