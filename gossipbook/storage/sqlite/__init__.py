@@ -6,7 +6,7 @@ Modules, in reading order::
     tables, writes and reads     schema.py, database.py, reader.py
     files and consistent copies  files.py, snapshot.py, archive.py
     the ledger                   ledger_file.py
-    reading corrupt files        salvage.py, ledger_salvage.py
+    reading corrupt files        salvage.py, ledger_salvage.py, defensive_mode.py
 """
 
 from gossipbook.storage.sqlite.store import SqliteStore
