@@ -224,7 +224,14 @@ async def test_regular_file_at_socket_path_is_preserved(
     assert file.read_text() == "mine"
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs /proc/self/fd")
+@pytest.fixture(params=sorted({False, control_socket.HAS_PROC_FD}))
+def with_and_without_procfs(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(control_socket, "HAS_PROC_FD", request.param)
+
+
+@pytest.mark.usefixtures("with_and_without_procfs")
 @real_time
 async def test_store_path_may_exceed_socket_address_limit(tmp_path: Path) -> None:
     folder = tmp_path / ("long" * 30) / "folder"
@@ -235,9 +242,7 @@ async def test_store_path_may_exceed_socket_address_limit(tmp_path: Path) -> Non
         assert (await call(tmp_path / "link.db", "health")).exit_code == 0, "through a symlink"
 
 
-@pytest.mark.skipif(
-    not control_socket.HAS_PROC_FD, reason="the temporary folder may be too deep elsewhere"
-)
+@pytest.mark.usefixtures("with_and_without_procfs")
 @pytest.mark.parametrize("stem", ["a" * 76, "a" * 200, "\N{TEACUP WITHOUT HANDLE}" * 50])
 @real_time
 async def test_stores_with_long_similar_names_get_distinct_sockets(
@@ -251,14 +256,28 @@ async def test_stores_with_long_similar_names_get_distinct_sockets(
 
 
 @real_time
-async def test_overlong_socket_path_is_reported_on_systems_without_procfs(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_overlong_socket_path_is_reported_if_no_link_can_be_made(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(control_socket, "HAS_PROC_FD", False)
     store = tmp_path / ("long" * 30) / "me.db"
     store.parent.mkdir()
     async with serving(store):
+        monkeypatch.setattr(control_socket, "HAS_PROC_FD", False)
+        monkeypatch.setattr(control_socket, "LINK_FOLDER", str(tmp_path / "absent"))
         assert "is too long for a Unix socket" in (await call(store, "health")).stderr
+    async with serving(store.with_name("other.db")):
+        assert "is too long for a Unix socket" in caplog.text
+
+
+def test_longest_socket_name_fits_macos_through_a_link_that_is_then_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(control_socket, "HAS_PROC_FD", False)
+    file = tmp_path / ("a" * control_socket.MAX_NAME_BYTES)
+    file.touch()
+    with control_socket.address_of(str(file)) as address:
+        assert len(address) <= 103 and file.samefile(address)
+    assert file.exists() and not Path(address).parents[1].exists()
 
 
 @real_time
