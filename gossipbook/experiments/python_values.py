@@ -14,6 +14,11 @@ from gossipbook.util.plain import plain
 MOST_RUNS = 1_000_000
 """The limit of a study."""
 
+SCRIPT_MODULES = ("__main__", "__mp_main__")
+"""The names of the running script, which no other process can import. It has the second in a worker
+that ``multiprocessing`` has not forked from it, as on macOS and Windows.
+"""
+
 
 def takes_function(setting: str) -> bool:
     """Return whether the value of a flat setting names a function."""
@@ -49,15 +54,16 @@ class Converter:
     def _name(self, key: str, function: Any) -> str:
         name = getattr(function, "__name__", type(function).__name__)
         module = getattr(function, "__module__", "__main__")
-        if module != "__main__" and getattr(sys.modules.get(module), name, None) is function:
+        if (
+            module not in SCRIPT_MODULES
+            and getattr(sys.modules.get(module), name, None) is function
+        ):
             return f"{module}:{name}"
         name = f"<{name.strip('<>')}>"  # distinct from any built-in name
         if name in self.pickles:
             name = f"{name} {len(self.pickles) + 1}"
         try:
-            from cloudpickle import dumps
-
-            self.pickles[name] = dumps(function).hex()
+            self.pickles[name] = _pickle(function).hex()
         except Exception as error:
             raise UsageError(
                 f"{key}: cannot send {name} to another process ({error}); define it at the top of "
@@ -65,3 +71,17 @@ class Converter:
             ) from error
         self._names[id(function)] = name
         return name
+
+
+def _pickle(function: Any) -> bytes:
+    """Pickle a function, together with whatever it uses of the running script."""
+    import cloudpickle
+
+    script = sys.modules.get("__mp_main__")
+    if script is None or script.__name__ in cloudpickle.list_registry_pickle_by_value():
+        return bytes(cloudpickle.dumps(function))
+    cloudpickle.register_pickle_by_value(script)  # by itself, it knows only the first name
+    try:
+        return bytes(cloudpickle.dumps(function))
+    finally:
+        cloudpickle.unregister_pickle_by_value(script)

@@ -7,6 +7,7 @@ from math import inf
 from pathlib import Path
 
 import pytest
+from support.programs import run_python
 
 import gossipbook as gb
 from gossipbook import experiments
@@ -233,3 +234,32 @@ def test_programs_in_a_toml_file_run_on_dask_and_resume_without_it(capsys):
 def test_genesis_function_of_a_python_file_does_not_apply_unasked():
     Path("traders.py").write_text(TRADERS)
     assert "genesis" not in run(python="traders.py", follow=1).rows[0]
+
+
+IN_A_WORKER = """
+import functools, multiprocessing
+from gossipbook import experiments
+
+def answer():
+    return 42
+
+def play(cluster, random):
+    return {"x": answer()}
+
+def study():
+    sweep = {"play": [play, functools.partial(play)]}
+    rows = experiments.run({"peers": 2, "seeds": 1, "sweep": sweep}, results="results").rows
+    print([row["x"] for row in rows])
+
+if __name__ == "__main__":
+    worker = multiprocessing.get_context("spawn").Process(target=study)
+    worker.start()
+    worker.join()
+"""
+
+
+def test_study_in_a_spawned_worker_sends_the_functions_of_its_script():
+    pytest.importorskip("cloudpickle")
+    Path("script.py").write_text(IN_A_WORKER)
+    done = run_python("script.py")
+    assert "[42, 42]" in done.stdout, done.stderr
