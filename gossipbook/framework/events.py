@@ -309,15 +309,21 @@ LATE_FIRST_START = (
     "--rejoin. For a guest's folder, run `gossipbook peer` with its three files"
 )
 
+_IF_SEALS_ARE_LOST = (
+    "Only if no member has those seals any more, continue the network without them: see "
+    "docs/operations/recovery.md"
+)
+
 AWAIT_RECOVERY = (
     "Start the other members, and wait: a witness that has lost its store votes again once it has "
-    "fetched their seals. Do not restart it with --alone, which may change final trades"
+    "fetched their seals. Do not restart it with --alone, which may change final trades. "
+    f"{_IF_SEALS_ARE_LOST}"
 )
 
 
 _CAUSES: dict[StallCause, str] = {
     "no links": "this peer has no link to any other",
-    "behind": "other peers have later seals, which this one is still fetching",
+    "behind": "there are later seals, which this peer has not fetched yet",
     "faults": "too few witnesses are able to vote",
     "offline": "too few witnesses are online",
     "outdated": "witnesses run an outdated release",  # only in old pickles
@@ -330,7 +336,7 @@ _REMEDIES: dict[StallCause, str] = {
     "no links": "Check this machine's connection, start the other peers, or join a running peer "
     "(`join HOST:PORT`)",
     "behind": "Wait; if the stall lasts, `peers` shows whether the links are too slow for the "
-    "order flow",
+    f"order flow. Start the members that were last online. {_IF_SEALS_ARE_LOST}",
     "faults": "Repair the faults on those witnesses' machines, as "
     "docs/operations/troubleshooting.md describes",
     "offline": "Start the witnesses that are offline; if they run, check their connections, and "

@@ -7,6 +7,7 @@ from gossipbook.framework.interface import Address, Persist
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.log.fork import ForkProof
+from gossipbook.log.seal import FINAL, Vote
 from gossipbook.replica.stored import Write
 
 
@@ -28,6 +29,7 @@ class WriteQueue(Component):
         self._callbacks: list[Callable[[], None]] = []  # to run once `_unsaved` is durable
         self._callbacks_by_token: dict[int, list[Callable[[], None]]] = {}
         self._in_flight: dict[int, Write] = {}
+        self._saved_finals: Sequence[Vote] = ()  # of the latest durable write that had any
         self._outbox.add_timer("persist", lambda: self.save(is_probe=self.is_failing))
 
     def add(self, entries: Sequence[Entry] = (), proofs: Sequence[ForkProof] = ()) -> None:
@@ -37,11 +39,15 @@ class WriteQueue(Component):
 
     def save_now(self, write: Write, then: Callable[[], None]) -> None:
         """Persist ``write`` and everything queued without delay, and call ``then`` when it is
-        durable. A failed write is retried.
+        durable, as are all earlier writes. ``write`` may be empty. A failed write is retried.
         """
         self._unsaved.append(write)
         self._callbacks.append(then)
         self.save()
+
+    def has_just_saved(self, certificate: Sequence[Vote]) -> bool:
+        """Return whether a seal's certificate was in the latest durable write of final votes."""
+        return all(vote in self._saved_finals for vote in certificate)
 
     def add_write(self, write: Write) -> None:
         self._unsaved.append(write)
@@ -71,11 +77,13 @@ class WriteQueue(Component):
             current = [entry for entry in current if entry.author != self._own_id]
         content = unsaved._replace(entries=current, clock_high_water=0)
         has_content = any(content)  # the clock alone is not worth a write
-        if has_content or is_probe:
+        may_call_back = not self._unsaved  # otherwise the callbacks wait for those entries too
+        if has_content or is_probe or (self._callbacks and may_call_back):
             write = content._replace(clock_high_water=self._replica.clock.high_water)
             token = self._outbox.next_token()
             self._in_flight[token] = write
-            self._callbacks_by_token[token], self._callbacks = self._callbacks, []
+            if may_call_back:
+                self._callbacks_by_token[token], self._callbacks = self._callbacks, []
             self._outbox.put(Persist(token, write))
 
     def save_own(self, write: Write) -> None:
@@ -87,7 +95,10 @@ class WriteQueue(Component):
     def saved(self, token: int) -> bool:
         """Record that a write is durable. Return whether it was the write of our own entry."""
         self.is_failing = False
-        self._in_flight.pop(token, None)
+        write = self._in_flight.pop(token, None)
+        if write is not None and token in self._callbacks_by_token:  # it has left nothing behind
+            finals = [vote for vote in write.votes if vote.kind == FINAL]
+            self._saved_finals = finals or self._saved_finals
         for callback in self._callbacks_by_token.pop(token, ()):
             callback()
         if token != self.own_token:
@@ -105,7 +116,7 @@ class WriteQueue(Component):
         lost = [token for token in self._in_flight if token >= first_token]
         self._unsaved[:0] = [self._in_flight.pop(token) for token in lost]
         self._callbacks[:0] = [
-            then for token in lost for then in self._callbacks_by_token.pop(token)
+            then for token in lost for then in self._callbacks_by_token.pop(token, ())
         ]
         self._outbox.after("persist", self._config.persist_retry_us)
         if self.own_token is None or self.own_token < first_token:

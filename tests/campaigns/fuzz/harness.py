@@ -17,7 +17,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from campaigns.fuzz.bounds import check_state, max_blocks_served, max_timer_firings
+from campaigns.fuzz.bounds import check_new_votes, check_state, max_blocks_served, max_timer_firings
+from oracles.durable_votes import DurableVotes
 from support.readers import Reader
 
 from gossipbook.book.payload import Instruction
@@ -189,13 +190,12 @@ class Side(PeerView):
     """The persisted length of the own log, including entries recovered from other peers."""
     corrupted: set[int] = field(default_factory=set)
     """The seqs in ``on_disk`` whose entries were later lost to corruption."""
-    was_truncated: bool = False
-    """Whether the store was ever restored from a backup, or corrupted."""
     _links_given: int = 0
     _submits_given: int = 0
 
     def __post_init__(self) -> None:
         self.index, self.address = self.name, self.name.encode()
+        self._votes = DurableVotes(self.harness.genesis, self.keypair.peer_id)
         self.start()
 
     # ---------------------------------------------------------------- PeerView interface
@@ -281,7 +281,6 @@ class Side(PeerView):
         connected = [entry for entry in self.store.entries if entry.merge_key is not None]
         self.store.entries[:] = connected
         self.store.roll_back(keep_entries)
-        self.was_truncated = True
 
     def leave_and_return(self) -> None:
         """Shut down gracefully, complete the pending writes, and restart."""
@@ -299,7 +298,10 @@ class Side(PeerView):
     # ---------------------------------------------------------------- inputs
 
     def give(self, event: interface.Input) -> None:
+        signed = set(self.protocol.consensus.voting.signed)
+        certified = max(self.protocol.checkpoints.certificates)
         self._carry_out(self.protocol.handle(event, self.now()))
+        check_new_votes(self.protocol, signed, certified=certified)
         check_state(self.protocol, bootstrap=len(self.contacts))
 
     def apply_pending(self) -> None:
@@ -464,6 +466,7 @@ class Side(PeerView):
         limit_bytes = self.harness.config.max_frame_bytes
         message = decode_message(send.data, max_size=limit_bytes)
         assert encoded(message) == send.data
+        self._votes.check(message, self.store)
         if isinstance(message, News):
             self._check_news(message)
         elif isinstance(message, Block):

@@ -26,6 +26,7 @@ from gossipbook.book.payload import BUY, Placement, encode_payload
 from gossipbook.errors import EncodingError, ProtocolViolation
 from gossipbook.framework.apply_scheduler import ApplyScheduler
 from gossipbook.framework.interface import Verified
+from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.gossip import fetching
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.anti_entropy import AntiEntropy
@@ -51,6 +52,7 @@ from gossipbook.signing.own_log import OwnLog
 from gossipbook.signing.signer import Signer
 from gossipbook.storage import tape
 from gossipbook.sync import block_exchange, state_sync
+from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.sync.local_blocks import LocalBlocks
 from gossipbook.transport import address, handshake
 from gossipbook.transport.framing import HEAD_BYTES, FrameReader, framed
@@ -79,6 +81,11 @@ def _send_before_persisting(original: Any, self: Signer) -> None:
     if self.own.in_flight is not None:
         for link in self._peering.links.values():
             self._outbox.send(link.id, News((encode_run([self.own.in_flight.entry]),)))
+
+
+def _call_back_at_once(original: Any, self: WriteQueue, write: Any, then: Any) -> None:
+    original(self, write, _nothing)
+    then()
 
 
 def _skip_verification(
@@ -138,6 +145,18 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
     "own entries are sent before they are persisted": (
         wrapped(Signer, "_next_batch", _send_before_persisting),
         "before it is persisted",
+    ),
+    "votes are sent before they are persisted": (
+        wrapped(WriteQueue, "save_now", _call_back_at_once),
+        "a vote leaves before the vote itself",
+    ),
+    "checkpoint votes do not wait for their seal": (
+        replaced(Checkpoints, "_save_seal", lambda *_: True),
+        "a vote leaves before its seal",
+    ),
+    "a certified seal is voted on again": (
+        replaced(state_sync.StateSync, "knows_later_checkpoint", False),
+        "a vote on seal .* is certified",
     ),
     "signatures are not checked": (
         wrapped(PushGossip, "_check", _skip_verification),

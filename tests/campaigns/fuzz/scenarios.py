@@ -51,6 +51,7 @@ def scenarios() -> Iterator[bytes]:
     yield from claims_of_divergence()
     yield from claims_of_a_checkpoint()
     yield from ledger_scenarios()
+    yield both_lose_a_certified_seal()
     yield proofs_about_non_members()
     yield submit_behind_a_fork()
     yield void_by_our_own_entry()
@@ -164,6 +165,13 @@ def ledger_scenarios() -> Iterator[bytes]:
     yield start + step("send_message", _CAPABILITIES, 0, *_ZERO)
     yield start + flood + bytes([0, 0, 3])
     yield opening(Kind.ATTACKER, LEDGER_SEEDS) + flood + bytes([0, 0, 0])  # the disk stalls
+
+
+def both_lose_a_certified_seal() -> bytes:
+    """Return a script in which both stores lose their seals, and keep their certificates."""
+    corruption = b"".join(step("restart", 2, 3, side=side) for side in "AB")
+    start = opening(Kind.LINKED, LEDGER_SEEDS | Pace.ALL) + exchange()
+    return start + corruption + step("connect") + exchange() * 3
 
 
 def proofs_about_non_members() -> bytes:

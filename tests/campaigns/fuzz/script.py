@@ -499,6 +499,10 @@ class Script:
             for link in [link for link, remote in side.links.items() if remote.pipe is None]:
                 side.lose(link)
         self._converge()
+        self._check_replicas()
+
+    def _check_replicas(self) -> None:
+        harness = self.harness
         check_replay(harness)  # type: ignore[arg-type]
         check_books(harness)  # type: ignore[arg-type]
         for side in harness.sides.values():
@@ -506,7 +510,7 @@ class Script:
             if not side.may_fork:
                 check_own_log(side)
         a, b = (side.replica for side in harness.sides.values())
-        if a.delivery.held_ids() == b.delivery.held_ids() and not self._has_lost_a_final_seal():
+        if a.delivery.held_ids() == b.delivery.held_ids():
             assert a.book_root() == b.book_root(), "equal logs, unequal books"
 
     def _converge(self) -> None:
@@ -517,8 +521,7 @@ class Script:
             self._complete_all_io()
             if self._has_converged():
                 break
-            if harness.now_us >= until_us - EQUAL_WITHIN_US // 2 and self._has_lost_a_final_seal():
-                break
+            self._give_up_lost_seals()
             soonest_us = min(side.timer_us for side in harness.sides.values())
             busy = any(pipe.inbound[name] for pipe in harness.pipes() for name in harness.sides)
             harness.advance(HOP_US if busy else max(HOP_US, soonest_us - harness.now_us))
@@ -550,20 +553,28 @@ class Script:
         a, b = self.harness.sides.values()
         if a.genesis.witnesses and not self._is_final():
             return False
-        return a.protocol.replica.frontier.root() == b.protocol.replica.frontier.root() and not any(
+        return self._have_equal_logs() and not any(
             side.submits or side.store.pending or side.loads for side in (a, b)
         )
 
-    def _has_lost_a_final_seal(self) -> bool:
-        """Return whether a side with a damaged store knows the certificate of a seal that neither
-        side holds. It waits for that checkpoint, and without it the two witnesses have no quorum.
+    def _give_up_lost_seals(self) -> None:
+        """Replace the store of each side that knows the certificate of a seal that neither holds.
+
+        Such a witness rightly never votes again, so an operator has to give that seal up. Until
+        then, the sides must agree on everything that is left.
         """
-        sides = self.harness.sides.values()
-        latest = max(side.replica.sealed.number for side in sides)
-        return any(
-            side.was_truncated and max(side.protocol.checkpoints.certificates) > latest
-            for side in sides
-        )
+        a, b = sides = self.harness.sides.values()
+        waiting = [side for side in sides if side.protocol._state_sync.knows_later_checkpoint]
+        if waiting and a.replica.sealed.id == b.replica.sealed.id and self._have_equal_logs():
+            self._check_replicas()
+            for side in waiting:
+                side.crash()
+                side.restore_backup(keep_entries=0)
+                side.start()
+
+    def _have_equal_logs(self) -> bool:
+        a, b = self.harness.sides.values()
+        return a.protocol.replica.frontier.root() == b.protocol.replica.frontier.root()
 
     def _is_final(self) -> bool:
         """Return whether both sides have sealed every entry that is not future-dated.

@@ -13,7 +13,7 @@ from gossipbook.identity import PeerId
         (1, 3, "offline", "offline", "1 witness is connected, 3 are needed; too few"),
         (3, 3, "faults", "offline", "too few witnesses are able to vote"),
         (1, 3, "faults", "indirect", "too few witnesses are able to vote"),
-        (1, 3, "behind", "offline", "other peers have later seals"),
+        (1, 3, "behind", "offline", "there are later seals"),
     ],
 )
 def test_stall_counts_linked_witnesses_only_if_more_links_would_help(

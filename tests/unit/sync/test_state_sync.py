@@ -49,6 +49,7 @@ from gossipbook.protocol.messages import (
 )
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.stored import StoredState
 from gossipbook.sim.checkers import check_all
 
 FIRST = Checkpoint.of(SEALED).vouched
@@ -67,12 +68,13 @@ class Newcomer:
     witness's messages.
     """
 
-    def __init__(self, trusted: tuple[int, bytes] | None = None) -> None:
+    def __init__(self, trusted: tuple[int, bytes] | None = None, known=()) -> None:
         self.protocol = GossipProtocol(
             SEALED,
             TestAuthor(9).keypair,
             random=SeededRandom(1),
             bootstrap=[b"alice"],
+            stored=StoredState(vouched=list(known)),
             trusted=trusted,
         )
         self.now = Instant(1_000_000, (START_MS + 5_000) * 1_000)
@@ -237,6 +239,51 @@ def test_later_checkpoint_is_fetched_only_with_the_handover_before_it(has_handov
     asked = newcomer.receive(Handovers(CONTENTS, chain))
     assert (GetChunk(2, 0) in asked) == has_handover
     assert not newcomer.drop_reason
+
+
+LOST = certified(LATEST._replace(number=5), 1, 2)
+OTHERS = (NON_WITNESS.author,)
+
+
+@pytest.mark.parametrize("known", [(LOST,), (CHECKPOINT.vouched, LOST), (LATEST, LOST)])
+def test_older_checkpoint_than_the_latest_certificate_is_installed_and_served(known) -> None:
+    newcomer = Newcomer(known=known)
+    assert newcomer.receive(HAS_PRUNED_SEAL_1) == [GetHandovers(len(known) - 1)]
+    newcomer.receive(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
+    assert newcomer.seal_number == 1
+    assert newcomer.protocol._state_sync.knows_later_checkpoint
+    assert newcomer.receive(GetHandovers(0)) == [Handovers(CONTENTS, (FIRST, LATEST))]
+    assert newcomer.receive(Handovers(CONTENTS, (FIRST, LATEST))) == []  # it is not ahead any more
+
+
+@pytest.mark.parametrize(
+    ("known", "offered", "trusted"),
+    [
+        ((LOST,), CHECKPOINT.vouched, None),
+        ((LOST,), SIGNED_BY_NON_WITNESS, None),
+        ((LOST,), certified(LATEST._replace(witnesses=OTHERS), 1, 2), None),
+        ((certified(LATEST._replace(contents_hash=bytes(32)), 1, 2), LOST), LATEST, None),
+        ((certified(LOST._replace(witnesses=OTHERS), 5),), LATEST, None),
+        ((LOST,), LATEST, (5, LOST.root(SEALED.network_id))),
+    ],
+    ids=["unsigned", "forged", "new handover", "other root", "former witnesses", "before trusted"],
+)
+def test_older_checkpoint_must_fit_the_known_chain(known, offered, trusted) -> None:
+    newcomer = Newcomer(trusted, known)
+    assert newcomer.receive(Handovers(CONTENTS, (FIRST, offered))) == []
+    assert list(newcomer.protocol.checkpoints.certificates.values()) == [FIRST, *known]
+
+
+@pytest.mark.long
+def test_download_yields_to_an_older_checkpoint_only_after_the_longest_stall() -> None:
+    newcomer, older = Newcomer(), Handovers(CONTENTS, (FIRST, LATEST))
+    assert GetChunk(5, 0) in newcomer.receive(Handovers(CONTENTS, (FIRST, LOST)))
+    patience_us = newcomer.protocol._state_sync._target.patience_us
+    newcomer.wait(15)
+    assert newcomer.receive(older) == []
+    newcomer.wait(3)
+    assert GetChunk(1, 0) in newcomer.receive(older)
+    assert newcomer.protocol._state_sync._target.patience_us == 2 * patience_us
 
 
 def test_forged_certificate_of_a_checkpoint_that_we_have_computed_is_refused() -> None:
