@@ -99,6 +99,17 @@ class SoleWitness:
         """Whether this peer's clock dates all seals, so that it prevails over any one link's."""
         return self.is_this_peer
 
+    @property
+    def timekeeper(self) -> PeerId | None:
+        """The peer whose time this one keeps, even against a majority of its links."""
+        return None if self.is_this_peer else self.key
+
+    @property
+    def proven_time_ms(self) -> int | None:
+        """A time that the timekeeper's clock has reached: the latest seal's, if it is hers."""
+        sealed = self._replica.sealed
+        return sealed.time_ms if sealed.deciders == (self.timekeeper,) else None
+
     # ---------------------------------------------------------------- the double-sign check
 
     @property

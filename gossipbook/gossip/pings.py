@@ -179,7 +179,7 @@ class Pings(Component):
 
     def _pong(self, link: Link, token: int) -> Pong:
         wall_us = self._outbox.now.wall_us
-        if link.has(Capability.ONE_LINK) and self._clock_sync.may_lead():
+        if self._clock_sync.offers_time_to(link):
             return Pong(token | _CORRECTED_BIT, max(0, wall_us + self._outbox.clock.correction_us))
         return Pong(token, wall_us)
 
@@ -189,7 +189,8 @@ class Pings(Component):
         if round_trip_us is None:
             return False
         is_asked = bool(flags_in(pong.token) & Capability.ONE_LINK)
-        is_corrected = is_asked and bool(pong.token & _CORRECTED_BIT)
+        may_be_followed = is_asked or link.peer_id == self._sole_witness.timekeeper
+        is_corrected = may_be_followed and bool(pong.token & _CORRECTED_BIT)
         self._clock_sync.on_pong(
             link, wall_us=pong.wall_us, round_trip_us=round_trip_us, is_corrected=is_corrected
         )

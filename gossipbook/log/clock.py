@@ -11,7 +11,8 @@ relates three:
 The correction is the median offset of the linked peers' clocks and our own, so a majority overrules
 our clock. In a tie, as between two peers, the clock moves halfway, but by at most half a second.
 Two peers that are a second apart therefore meet in the middle, and one peer that is hours off does
-no harm. ``gossip/clock_sync.py`` decides which clocks count, and whether to accept a jump.
+no harm. ``gossip/clock_sync.py`` decides which clocks count, when one of them prevails over the
+median, and whether to accept a jump.
 """
 
 from collections.abc import Iterable
@@ -130,9 +131,12 @@ class NetworkClock:
         self.jump_us = 0
         self.is_jump_unconfirmed = False
 
-    def update(self, link_offsets_us: Iterable[int]) -> None:
+    def update(self, link_offsets_us: Iterable[int], *, followed_us: int | None = None) -> None:
+        """Correct the clock by the links' offsets, or by ``followed_us`` if that is given."""
         offsets_us = tuple(link_offsets_us)
         self.is_linked = len(offsets_us) > 0
+        if followed_us is not None:
+            offsets_us = (followed_us, followed_us)  # a majority by itself
         self._middle_us = middle_offsets_us(offsets_us)
         self.median_us = median_offset_us(offsets_us)
         self.correction_us = _bounded(self.median_us, MAX_CORRECTION_US)
@@ -160,16 +164,25 @@ class NetworkClock:
         """
         return max(0, self._middle_us[0] - MAX_CORRECTION_US)
 
+    @property
+    def seems_to_have_slept(self) -> bool:
+        """Whether the jump that is being checked goes further forward than this clock was slow."""
+        return self.is_jump_unconfirmed and self.jump_us > max(0, self.skew_us) + MAX_STEP_US
+
     def local_ms(self, wall_us: int) -> int:
         return (wall_us - self.jump_us + self.correction_us) // 1000
 
     def present_ms(self, wall_us: int) -> int:
         """Return the time to show to a program. Unlike ``local_ms``, it follows a jump forward
-        while that is being checked, since most such jumps are sleeps.
+        while that is being checked, since most such jumps are sleeps. But a jump that only makes up
+        for the clock's known lag replaces the correction, and is not added to it.
         """
-        if self.is_jump_unconfirmed and self.jump_us > 0:
-            wall_us += self.jump_us
-        return self.local_ms(wall_us)
+        local_ms = self.local_ms(wall_us)
+        if not (self.is_jump_unconfirmed and self.jump_us > 0):
+            return local_ms
+        if self.seems_to_have_slept:
+            return self.local_ms(wall_us + self.jump_us)
+        return max(local_ms, wall_us // 1000)
 
     def median_ms(self, wall_us: int) -> int:
         """Return the median of the peers' clocks and our own, as a Unix time in milliseconds.

@@ -32,6 +32,8 @@ LONGEST_GOVERNANCE_S = 30.0
 """The programs trade at most this much longer, so that a run which stalls stays cheap."""
 CLOCK_SPREAD = timedelta(seconds=0.25)
 """More than the asymmetry of any link, and less than any drawn step of a clock."""
+ACCEPTING_S = 8
+"""The time in which a sole witness accepts a jump of her clock, and her time passes two hops."""
 
 
 class Outage(NamedTuple):
@@ -59,6 +61,8 @@ class Governance(NamedTuple):
     restarts_in_scenes: bool = False
     clock_step_s: float = 0
     """A lasting step of the last peer's clock, after the schedule's faults."""
+    witness_step_s: float = 0
+    """The same for a sole witness that cannot be dialled, and so has one link."""
 
 
 @st.composite
@@ -77,6 +81,7 @@ def governances(draw, schedule: testing.Schedule) -> Governance:
     )
     has_rules = levels[1] == 2
     scenes = random.sample(SCENES, random.choice((0, 1, 2, 2))) if has_rules else ["late_answer"]
+    has_one_link = schedule.witnesses == 1 and 0 not in (schedule.dialable or (0,))
     return Governance(
         levels,
         laggard,
@@ -86,6 +91,7 @@ def governances(draw, schedule: testing.Schedule) -> Governance:
         scenes=tuple(scene for scene in scenes if has_spare or scene == "removal"),
         restarts_in_scenes=random.random() < 0.4,
         clock_step_s=random.choice((0, -1, 0.5, 1.5)),
+        witness_step_s=random.choice((-20, -3, 3, 20)) if has_one_link else 0,
     )
 
 
@@ -120,6 +126,9 @@ class GoverningPlayer(Player):
             await super().play()
         await cluster.wait_until_recovered(240)
         cluster.set_clock_offset(self._schedule.peers - 1, plan.clock_step_s)
+        if plan.witness_step_s:
+            cluster.set_clock_offset(0, plan.witness_step_s)
+            await trio.sleep(ACCEPTING_S)
         await self._play_scenes()
         if plan.demotes:
             await self._complete_demotion()
@@ -208,9 +217,10 @@ class GoverningPlayer(Player):
 
 def check_clocks(plan: Governance, peers: list[gb.Peer], counts: Counter[str]) -> None:
     """Check that the peers have corrected the step of a clock."""
-    if plan.clock_step_s:
+    if plan.clock_step_s or plan.witness_step_s:
         times = [peer.now() for peer in peers]
         require(max(times) - min(times) < CLOCK_SPREAD, "a wrong clock is corrected", f"{times}")
         links = [link for peer in peers for link in peer.running._peering.links.values()]
         counts["clock steps"] += 1
+        counts["clock steps at a witness with one link"] += bool(plan.witness_step_s)
         counts["clock steps in a star"] += any(link.has(Capability.ONE_LINK) for link in links)

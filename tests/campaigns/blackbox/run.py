@@ -80,6 +80,7 @@ ROUND_NETWORKS = (
 """Networks that play rounds. Most have a trader who is no witness, and so may lose a key."""
 
 GOVERNED_NETWORKS = (
+    (4, 1, [1]),
     (4, 4, None),
     (5, 4, None),
     (5, 4, [4]),

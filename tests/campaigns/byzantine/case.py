@@ -13,6 +13,8 @@ TRADER, MEMBER, NEWCOMER, LATECOMER, TWIN = 4, 5, 6, 7, 8
 LATE_WITNESS = 2
 HOST = 0
 """The sole witness of a world with guests. Peers 1 and 2 are then guests, and peer 3 never runs."""
+GATEWAY = 1
+"""The guest through which all peers reach a host whose clock is wrong."""
 
 TRADER_NAME = "trader"
 """The only name that honest witnesses ever give."""
@@ -76,6 +78,8 @@ class World(Brief):
     """A step of the trader's clock, in the step "trade"."""
     has_guests: bool = False
     """Whether the genesis lists only the host, who admits all others as plain members."""
+    host_clock_s: float = 0
+    """The error of the host's clock. If there is one, only the gateway can be dialled."""
     incidents: tuple[str, ...] = ()
     """The mishaps of ``incidents.py``, in the steps "start" and "change"."""
     sleep_s: float = 10

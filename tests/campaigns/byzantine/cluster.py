@@ -4,6 +4,7 @@ from collections import Counter
 from functools import partial
 
 from campaigns.byzantine.case import (
+    GATEWAY,
     HOST,
     LATE_WITNESS,
     LATECOMER,
@@ -104,8 +105,11 @@ class ByzantineCluster(gb.sim.Cluster):
             keypairs=keys,
             seed=case.seed,
             link=self._link,
-            dialable=[0, TRADER, MEMBER] if world.has_nat else None,
+            dialable=_dialable(world),
         )
+        if world.host_clock_s:
+            self.set_clock_offset(HOST, world.host_clock_s)
+            self.tally["hosts with one link and a wrong clock"] += 1
         self._absent.clear()
         self.peers[case.liar].correct = self.peers[TWIN].correct = False
 
@@ -165,6 +169,8 @@ class ByzantineCluster(gb.sim.Cluster):
         if self.world.has_guests and peer.index != HOST:  # as with `gossipbook join`
             contacts = [HOST]
             options = options if peer.index == TWIN else {"rejoin": True}
+        if self.world.host_clock_s and peer.index != GATEWAY:
+            contacts = [GATEWAY]
         if peer.index not in self._absent:
             super()._start(peer, [index for index in contacts if index != TWIN], **options)
             delay_readiness(peer, until=lambda: self.may_activate)
@@ -208,6 +214,12 @@ class ByzantineCluster(gb.sim.Cluster):
 
     def _lift_ban(self, peer, banned):
         peer.running.address_book._banned_until_us.pop(banned.peer_id, None)
+
+
+def _dialable(world):
+    if world.host_clock_s:
+        return [GATEWAY]
+    return [0, TRADER, MEMBER] if world.has_nat else None
 
 
 def _keypair(seed, index):

@@ -43,6 +43,8 @@ def draw_case(seed):
     random = Random(seed)
     if seed % 3 == 1:
         case = _with_guests(random, _draw_case(random, seed, MEMBER_PATHS))
+        if seed % 15 == 13:
+            case = _with_wrong_host_clock(random, case)
     else:
         case = _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
     return _with_lure(Random(f"lure {seed}"), _with_rounds(Random(f"rounds {seed}"), case))
@@ -80,6 +82,17 @@ def _with_guests(random, case):
         incidents = [name for name in incidents if name != "power_cut"]
     case = _with_false_time(random, replace(case, world=replace(world, incidents=tuple(incidents))))
     return replace(case, rules=(*case.rules, *LONGER_LOG)) if random.random() < 0.25 else case
+
+
+def _with_wrong_host_clock(random, case):
+    """Give the host one link and a wrong clock. She stays the sole witness."""
+    world = replace(
+        case.world,
+        host_clock_s=random.choice([-20, -3, 3, 20]),
+        incidents=tuple(name for name in case.world.incidents if name in ("sleep", "corruption")),
+        changes=tuple(name for name in case.world.changes if name != "promote"),
+    )
+    return replace(case, world=world)
 
 
 def _with_incidents(random, case):

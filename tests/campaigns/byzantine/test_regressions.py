@@ -105,3 +105,8 @@ def test_false_heads_in_replies_start_no_endless_search_for_a_fork():
 
 def test_restarted_witness_gets_the_votes_on_its_checkpoint_from_the_first_comparison():
     play(draw_case(951_325_044_235)).check()
+
+
+def test_guests_keep_the_time_of_a_slow_host_after_all_have_slept():
+    world = World("member", has_guests=True, host_clock_s=-20, incidents=("sleep",), sleep_s=3_600)
+    play(Case(13, world)).check()

@@ -84,7 +84,7 @@ SABOTAGES = {
         "double vote",
     ),
     "guest does not wait": (await_only_proven_addresses, 70, "fork"),
-    "no audit": (certify_without_audit, 1, "ledger"),
+    "no audit": (certify_without_audit, 4, "ledger"),
     "advice ignores unanimity": (replaced(events, "can_recover", ignore_unanimity), 16, "advice"),
 }
 """Each with a seed that finds it, and the violation."""

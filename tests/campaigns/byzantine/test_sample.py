@@ -27,6 +27,8 @@ SAMPLE = {
         World("member", has_guests=True, incidents=INCIDENTS_OF_GUESTS),
         acts=(Mistime(by_s=-55, denies_sleep=True),),
     ),
+    "fast host": Case(10, World("member", has_guests=True, host_clock_s=20), acts=(Mistime(),)),
+    "slow host": Case(11, World("member", has_guests=True, host_clock_s=-20), acts=(Mistime(),)),
     "rounds": Case(8, World(rounds=1), (Rule("Commands.placements.*.price", "-1"),)),
     "rounds with guests": Case(9, World("member", has_guests=True, rounds=2)),
     "fresh links": Case(

@@ -67,6 +67,21 @@ async def test_guest_with_a_slow_clock_follows_the_witness(old, versions, tmp_pa
         await network.trade("alice", "bob")
 
 
+@pytest.mark.parametrize("offset_s", [-20, 20])
+async def test_old_guests_keep_the_time_of_a_witness_with_one_link(old, offset_s, tmp_path):
+    clock = default_clock()
+    async with mixed_network(old, tmp_path, witnesses=1, latency_s=(0.01, 0.01)) as network:
+        for name in ("alice", "carol", "dave"):
+            network.transport.set_dialable(name, False)
+        await network.start(gb, "alice", clock=lambda: clock() + offset_s)
+        await network.start(gb, "bob")
+        await network.start(old, "carol", "dave")
+        await trio.sleep(30)
+        times = [network[name].now().timestamp() - clock() for name in NAMES[:4]]
+        assert times == pytest.approx([offset_s] * 4, abs=0.505)
+        await network.trade("carol", "dave")
+
+
 async def test_removed_guest_learns_of_its_removal(old, versions, tmp_path):
     async with star(old, tmp_path, versions[0]) as network:
         await network.start(versions[1], "bob", alone=None)

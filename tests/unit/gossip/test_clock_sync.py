@@ -18,6 +18,7 @@ HOURS = 3_600
 LINK = gb.Link(latency=(0.02, 0.02))
 STAR = [(0, 1), (0, 2), (0, 3)]
 RING = [(0, 1), (1, 2), (2, 3), (3, 0)]
+CHAIN = [(0, 1), (1, 2), (2, 3)]
 RARE_PINGS = gb.GossipConfig(ping_us=15_000_000)
 
 
@@ -85,11 +86,14 @@ async def test_later_order_loses_the_race_despite_a_wrong_clock(offsets_s, diala
         pytest.param([0, -9], None, 1, [-0.5, -0.5], id="the only witness leads"),
         pytest.param([0, -9], None, 2, [-0.5, -8.5], id="two witnesses tie"),
         pytest.param([HOURS, 0], None, 1, [HOURS - 0.5, 0.5], id="witness far off"),
-        pytest.param([-9, 0, 0], [(0, 1), (1, 2)], 1, [-8.5, 0, 0], id="the witness follows none"),
+        pytest.param([-9, 0, 0], CHAIN[:2], 1, [-8.5] * 3, id="her neighbour passes her time on"),
+        pytest.param([-9, 0, 0, 0], CHAIN, 1, [-8.5, -8.5, 0, 0], id="and has one vote"),
+        pytest.param([HOURS, 0, 0], CHAIN[:2], 1, [HOURS - 0.5, 0, 0], id="she is too far off"),
     ],
 )
 def test_corrected_clocks_settle_as_documented(offsets_s, topology, witnesses, expected_s):
-    assert errors_s(synchronized(offsets_s, topology, witnesses=witnesses)) == expected_s
+    cluster = synchronized(offsets_s, topology, wait_s=12, witnesses=witnesses)
+    assert errors_s(cluster) == expected_s
 
 
 def test_peer_with_one_link_refuses_to_sign_if_its_clock_is_too_slow_to_correct():
@@ -187,8 +191,101 @@ def test_guest_that_followed_a_fast_host_signs_after_she_has_left():
     cluster = synchronized([40, 0], witnesses=1)
     assert lag_of_next_entry_s(cluster, 1) == -39.5
     cluster.leave(0)
+    cluster.peers[1].clock_offset_us = -200_000  # which ends the holdover
     cluster.run_for(1)
     assert lag_of_next_entry_s(cluster, 1) == pytest.approx(-38.5, abs=0.1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("peers", [2, 3])
+def test_members_keep_the_time_of_an_absent_witness_for_ten_minutes(peers):
+    cluster = synchronized([-9, 0, 0][:peers], CHAIN[: peers - 1], witnesses=1)
+    cluster.leave(0)
+    cluster.run_for(590)
+    assert error_s(cluster, 1) == error_s(cluster, peers - 1) == -8.5
+    cluster.run_for(35)
+    assert error_s(cluster, 1) == error_s(cluster, peers - 1) == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("index", [1, 2], ids=["her neighbour", "his guest"])
+def test_member_that_wakes_without_a_link_keeps_her_time(index):
+    cluster = synchronized([-9, 0, 0], CHAIN[:2], witnesses=1)
+    cluster.sleep(index)
+    cluster.partition([index])
+    cluster.run_for(40)
+    cluster.wake(index)
+    for _ in range(10):
+        assert present_error_s(cluster, index) == -8.5
+        cluster.run_for(2)
+
+
+@pytest.mark.long
+def test_second_link_ends_the_kept_time_of_a_lying_first_one(monkeypatch):
+    cluster = synchronized([0] * 5, [*STAR, (1, 4), (2, 4), (3, 4)], witnesses=1)
+    cluster.partition([0, 2, 3])
+    lie(monkeypatch, cluster, 1, 30)
+    cluster.run_for(20)
+    assert error_s(cluster, 4) == 30
+    cluster.heal()
+    cluster.run_for(20)
+    assert error_s(cluster, 4) == 0
+    cluster.partition([4])
+    cluster.run_for(20)
+    assert error_s(cluster, 4) == 0
+
+
+@pytest.mark.long
+def test_time_of_an_absent_witness_is_dropped_when_the_own_clock_is_set():
+    cluster = synchronized([0, -30], witnesses=1)
+    cluster.leave(0)
+    cluster.run_for(1)
+    cluster.peers[1].clock_offset_us = 0
+    for _ in range(8):
+        assert -0.5 <= present_error_s(cluster, 1) <= 0
+        cluster.run_for(0.5)
+
+
+@pytest.mark.long
+def test_false_jump_of_the_witness_moves_no_member_until_she_accepts_it():
+    cluster = synchronized([-9, 0, 0], CHAIN[:2], witnesses=1)
+    cluster.peers[0].clock_offset_us = HOURS * 10**6
+    for _ in range(8):
+        cluster.run_for(0.5)
+        assert errors_s(cluster)[1:] == [-8.5] * 2
+    cluster.run_for(12)
+    assert errors_s(cluster)[1:] == [0] * 2, "she is too far off to be followed"
+
+
+def present_error_s(cluster, index):
+    """Return how far a peer's ``now()`` is ahead of the true time, to 10 ms."""
+    cluster.settle(index)
+    true_s = (cluster.epoch_us + cluster.now_us) / 1e6
+    return round(cluster.peers[index].running.present_ms / 1e3 - true_s, 2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("slow_s", [3, 30, HOURS])
+@pytest.mark.parametrize(("peers", "witnesses"), [(2, 1), (3, 1), (3, 0)])
+def test_present_does_not_overshoot_when_a_slow_clock_is_set(peers, witnesses, slow_s):
+    cluster = synchronized([-slow_s, 0, 0][:peers], witnesses=witnesses)
+    cluster.peers[0].clock_offset_us = 0
+    for _ in range(12):
+        assert present_error_s(cluster, 0) == 0
+        cluster.run_for(0.25)
+
+
+@pytest.mark.long
+def test_member_far_from_a_fast_witness_keeps_the_time_of_her_latest_seal():
+    cluster = synchronized([20, 0, 0, 0], CHAIN, witnesses=1)
+    cluster.peers[0].place(limit())
+    cluster.run_for(2)
+    assert errors_s(cluster) == pytest.approx([19.5] * 4, abs=0.1)
+    cluster.peers[0].clock_offset_us = 0
+    cluster.run_for(25)
+    cluster.peers[0].place(limit())
+    cluster.run_for(2)
+    assert errors_s(cluster) == [0] * 4
 
 
 def test_jump_of_the_hub_clock_is_not_followed():
@@ -239,9 +336,10 @@ def test_unrequested_corrected_time_does_not_stop_a_hub_from_leading(monkeypatch
 def test_followed_time_is_not_passed_on():
     cluster = synchronized([0] * 3, [(0, 1), (1, 2)])
     hub = cluster.peers[1].running
-    assert hub._peering._clock_sync.may_lead()
+    hub.links[1].flags |= Capability.ONE_LINK
+    assert hub._peering.clock_sync.offers_time_to(hub.links[1])
     hub.links[0].clock.is_corrected = True  # it followed this link until the second one opened
-    assert not hub._peering._clock_sync.may_lead()
+    assert not hub._peering.clock_sync.offers_time_to(hub.links[1])
 
 
 @pytest.mark.parametrize("by_s", [55, -55, HOURS, -HOURS])
@@ -301,7 +399,7 @@ def test_key_with_two_processes_has_one_vote():
     for link in peer.protocol._peering.links.values():
         link.clock.add(round_trip_us=1_000, offset_us=-55_000_000)
     assert len(peer.protocol._peering.links) == 2
-    peer.protocol._peering._clock_sync.correct()
+    peer.protocol._peering.clock_sync.correct()
     assert peer.protocol.clock.correction_us == -500_000
 
 
@@ -314,7 +412,7 @@ def test_successor_stops_following_as_soon_as_he_is_the_sole_witness():
     (link,) = club.peers[1].running.links
     link.clock.shift(-800_000)
     link.clock.is_corrected = True
-    club.peers[1].running._peering._clock_sync.correct()
+    club.peers[1].running._peering.clock_sync.correct()
     assert error_s(club, 1) == pytest.approx(-0.8, abs=0.02)
     for index in (0, 1):
         club.approve(index, gb.Demote(club.peers[0].peer_id))
