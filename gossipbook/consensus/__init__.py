@@ -3,6 +3,7 @@
 Modules, in reading order::
 
     the voting rules              voting.py
+    whether this key may vote     eligibility.py
     persisting and sending votes  engine.py, messages.py
     when to propose and to skip   pace.py, timeouts.py
     missed seals and lost votes   seal_exchange.py, vote_recovery.py

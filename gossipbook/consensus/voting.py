@@ -33,7 +33,6 @@ from typing import Protocol
 
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
-from gossipbook.replica.stored import NEVER
 
 MAX_VIEWS_AHEAD = 8
 """How many views ahead of the current one a vote may be. Votes further ahead are dropped."""
@@ -66,10 +65,6 @@ class VotingState:
     number: int = 1
     witnesses: tuple[PeerId, ...] = ()
     quorum: int = 1
-    votes_from: int = 1
-    """The first seal number that is safe to vote on. This witness may have lost its votes on
-    earlier seals.
-    """
     view: int = 0
     since_us: int | None = None
     """The start of the current view; None while there is nothing to seal."""
@@ -235,21 +230,11 @@ class VotingState:
 
     # ---------------------------------------------------------------- voting
 
-    @property
-    def may_vote(self) -> bool:
-        """Whether this witness can vote on the current seal without contradicting a lost vote.
-
-        If the quorum is all witnesses, lost votes are harmless: every certificate also needs the
-        vote of a witness that has not lost its votes.
-        """
-        all_must_sign = self.quorum == len(self.witnesses) > 1
-        is_safe = self.number >= self.votes_from or (all_must_sign and self.votes_from <= NEVER)
-        return self.own_id in self.witnesses and is_safe
-
-    def next_vote(self, now_us: int) -> Vote | None:
+    def next_vote(self, now_us: int, *, abstains: bool = False) -> Vote | None:
         """Return the next vote that the rules permit, unsigned, or None if there is none.
 
         The vote is recorded as signed at once. Pass it to ``count`` after it has been persisted.
+        A witness that ``abstains`` only follows the views.
         """
         if self.own_id not in self.witnesses:
             return None
@@ -259,7 +244,7 @@ class VotingState:
             if self.certified(self.view, SKIP):
                 self._absent[self.leader(self.view)] = None
             else:
-                vote = self._vote_in_view(now_us) if self.may_vote else None
+                vote = None if abstains else self._vote_in_view(now_us)
                 if vote is not None:
                     kind, value = vote
                     self.signed[self.number, self.view, kind] = value

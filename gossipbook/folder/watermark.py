@@ -155,7 +155,7 @@ class _Progress(NamedTuple):
     def of(cls, peer: Peer, *, was_linked: bool) -> "_Progress":
         protocol, replica, key = peer.running, peer.replica, peer.peer_id
         is_witness = key in replica.sealed.membership.witnesses
-        has_votes = protocol.consensus.voting.votes_from != NEVER
+        has_votes = protocol.consensus.eligibility.votes_from != NEVER
         return cls(
             is_sole_witness=protocol.sole_witness.is_this_peer,
             has_lost_votes=is_witness and not has_votes,

@@ -430,8 +430,8 @@ class Scenario:
         """
         peer = self.peers[index]
         if peer.peer_id in peer.membership.witnesses:
-            voting = peer.running.consensus
-            self.await_result("vote", RECOVERY_S, lambda: voting.voting.votes_from != NEVER)
+            eligibility = peer.running.consensus.eligibility
+            self.await_result("vote", RECOVERY_S, lambda: eligibility.votes_from != NEVER)
             while not self._can_vote(peer):
                 self.place(TRADER, TRADES[:2])
         self._without_votes.remove(index)
@@ -478,4 +478,4 @@ class Scenario:
         return len(voters) >= membership.quorum
 
     def _can_vote(self, peer):
-        return peer.running.consensus.voting.votes_from <= peer.replica.sealed.number + 1
+        return peer.running.consensus.eligibility.votes_from <= peer.replica.sealed.number + 1

@@ -11,7 +11,7 @@ from gossipbook.log.seal import is_certificate
 from gossipbook.log.void_entries import VoidEntries
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.revisions.market_table import MarketTable
-from gossipbook.signing.guard import SigningGuard
+from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.length_claims import LengthClaims
 
 pytestmark = pytest.mark.long
@@ -32,8 +32,8 @@ def test_sweep_finds_head_claim_that_never_expires(monkeypatch):
 
 
 def test_sweep_finds_head_claim_that_stops_votes(monkeypatch):
-    may_vote = property(lambda guard: guard.is_confirmed or guard.is_forked)
-    monkeypatch.setattr(SigningGuard, "may_vote", may_vote)
+    never = property(lambda _: False, lambda *_: None)
+    monkeypatch.setattr(HeadCheck, "awaits_only_claims", never, raising=False)
     monkeypatch.setattr(LengthClaims, "withdraw", lambda *_: None)
     cases = act_shards()["fresh links, member"]
     about_heads = [case for case in cases if case.rules[0].path.startswith("YourHead")]

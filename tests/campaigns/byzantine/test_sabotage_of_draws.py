@@ -7,6 +7,7 @@ from campaigns.byzantine.drawing import draw_case
 from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import replaced, wrapped
 
+from gossipbook.consensus.eligibility import Eligibility
 from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.framework import events
 from gossipbook.framework.sole_witness import SoleWitness
@@ -34,10 +35,10 @@ def believe_one_link(is_jump_refuted, sync):
         return is_jump_refuted(sync)
 
 
-def is_admitted_by_corrected_clock(engine, after_seal):
-    age_ms = engine._outbox.local_ms - engine._replica.sealed.time_ms
-    uptime_ms = (engine._outbox.now_us - engine._began_us) // 1_000
-    return after_seal and age_ms + MAX_CLOCK_ERROR_MS < uptime_ms
+def is_admitted_by_corrected_clock(eligibility):
+    age_ms = eligibility._outbox.local_ms - eligibility._replica.sealed.time_ms
+    uptime_ms = (eligibility._outbox.now_us - eligibility._began_us) // 1_000
+    return age_ms + MAX_CLOCK_ERROR_MS < uptime_ms
 
 
 def await_only_proven_addresses(monkeypatch):
@@ -79,7 +80,7 @@ SABOTAGES = {
     ),
     "guest's claim stops her": (replaced(SoleWitness, "claim_pause_us", None), 49, "host signs"),
     "promotion looks new": (
-        replaced(ConsensusEngine, "_is_admitted_now", is_admitted_by_corrected_clock),
+        replaced(Eligibility, "_is_seal_younger", is_admitted_by_corrected_clock),
         51,
         "double vote",
     ),

@@ -41,6 +41,7 @@ from campaigns.crash.trader import Trader
 from trio.testing import MockClock
 
 import gossipbook as gb
+from gossipbook.consensus.eligibility import Fact
 from gossipbook.log.entry import Entry, decode_run
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
@@ -274,7 +275,10 @@ class Process:
         killed before it confirmed that it had never voted. Such a peer needs the submitter in order
         to resume voting.
         """
-        if not all(peer.running.consensus.voting.may_vote for peer in others):
+        obstacles = [
+            row for peer in others for row in peer.running.consensus.eligibility.obstacles()
+        ]
+        if any(row.fact in (Fact.NO_WITNESS, Fact.LOST_VOTES) for row in obstacles):
             return
         witness = others[0]
         last_seal = witness.replica.sealed.number

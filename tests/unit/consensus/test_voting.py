@@ -282,11 +282,9 @@ def test_out_of_range_votes_and_votes_of_non_witnesses_are_ignored() -> None:
     assert witness.receive(ACCEPT, X, C, number=1) == 0
 
 
-def test_witness_abstains_on_seals_for_which_it_may_have_lost_votes() -> None:
+def test_witness_that_abstains_casts_no_vote() -> None:
     witness = Witness(B)
-    witness.voting.votes_from = 2
-    assert witness.votes() == []
-    witness.voting.votes_from = 1
+    assert witness.voting.next_vote(0, abstains=True) is None
     assert witness.votes() == [accept(X)]
 
 

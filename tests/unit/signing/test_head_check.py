@@ -282,9 +282,13 @@ def test_new_address_lets_claims_delay_votes_for_another_five_seconds():
     club.withhold(LIAR, News)
     club.reboot(0)
     witness = club.peers[0].running
-    assert club.seconds_until(lambda: witness.own.guard.may_vote, at_most=8) >= 4
+
+    def may_vote():
+        return not witness.consensus.eligibility.obstacles()
+
+    assert club.seconds_until(may_vote, at_most=8) >= 4
     witness._head_check.on_new_address()
-    assert club.seconds_until(lambda: witness.own.guard.may_vote, at_most=8) >= 4
+    assert club.seconds_until(may_vote, at_most=8) >= 4
 
 
 @pytest.mark.parametrize(("delay_ms", "grace_ms"), [(100, 1_000), (300, 1_800), (1_500, 6_000)])
