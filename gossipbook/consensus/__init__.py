@@ -7,6 +7,7 @@ Modules, in reading order::
     persisting and sending votes  engine.py, messages.py
     when to propose and to skip   pace.py, timeouts.py
     missed seals and lost votes   seal_exchange.py, vote_recovery.py
+    seals that contradict ours    chain_splits.py
     why nothing becomes final     stalls.py, witness_status.py
     the upgrade seal              activation.py
 """

@@ -5,30 +5,37 @@ module knows whether that holds. The store records the first seal from which it 
 its key (``votes_from``), and these events change that record::
 
     event                                                   votes_from
-    the peer may sign at once, and has no record            1
+    the key is new, or signs at once without a record       1
     the key becomes a witness while this process runs       1
+    the folder does not vouch for its store                 unknown
+    own entries or own seals arrive that the store lacks    unknown
     the links have bounded the lost votes (vote recovery)   the first safe seal
     the witnesses change before that seal                   unknown
-    own entries arrive that the store lacks                 unknown
 
-Before each vote, the first row of ``TABLE`` that applies decides the key's standing.
+Before each vote, the first row of ``TABLE`` that applies decides the key's standing. The last four
+rows protect a sole witness from another copy of her store, whose seals nobody could outvote.
+``docs/design/consensus.md`` states the same table.
 """
 
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import NamedTuple
 
+from gossipbook.consensus.chain_splits import ChainSplits
 from gossipbook.consensus.vote_recovery import VoteRecovery
 from gossipbook.continuation.last_word import LAST_WORD_SIGNED
+from gossipbook.framework.claims import ClaimPauses
 from gossipbook.framework.component import Component, Context
+from gossipbook.framework.events import FellBehind
 from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.pings import Pings
-from gossipbook.replica.membership import Membership
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.peering import Peering
+from gossipbook.replica.membership import Membership, sole_witness_of
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.signing.first_state import FirstState
-from gossipbook.signing.guard import KeyState, SigningGuard
+from gossipbook.signing.guard import OTHER_COPY, KeyState, SigningGuard
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.sync.state_sync import StateSync
 from gossipbook.sync.totals_download import TotalsDownload
@@ -56,7 +63,7 @@ class Fact(Enum):
     LAST_WORD = auto()
     """It has signed its last word, for a continuation."""
     SHARED_KEY = auto()
-    """Another process has provably signed with the key."""
+    """Another process has provably signed entries or seals with the key."""
     UNCONFIRMED_LOG = auto()
     """The double-sign check has not ended, and the key can still sign."""
     ONLY_CLAIMS = auto()
@@ -69,6 +76,14 @@ class Fact(Enum):
     """The store may lack a vote on this seal."""
     UNANIMOUS = auto()
     """Every certificate also needs the votes of all other witnesses, and there are some."""
+    RECORDED_SEAL = auto()
+    """It is the sole witness, and its folder's watermark shows that it has made the next seal."""
+    OTHER_CHAIN = auto()
+    """It is the sole witness, and most linked members hold seals that contradict its own."""
+    REPORTED = auto()
+    """It is the sole witness, and members report a second process, while none confirms this one."""
+    CLAIMED = auto()
+    """It is the sole witness, and a link has just claimed a later seal or a second process."""
 
 
 class Row(NamedTuple):
@@ -85,6 +100,10 @@ TABLE = (
     Row(Fact.LATER_CHECKPOINT, Standing.WAITS),
     Row(Fact.LAST_WORD, Standing.ABSTAINS),
     Row(Fact.LOST_VOTES, Standing.ABSTAINS, unless=Fact.UNANIMOUS),
+    Row(Fact.RECORDED_SEAL, Standing.ABSTAINS),
+    Row(Fact.OTHER_CHAIN, Standing.WAITS),
+    Row(Fact.REPORTED, Standing.WAITS),
+    Row(Fact.CLAIMED, Standing.WAITS),
 )
 """If no row applies, the key votes."""
 
@@ -97,28 +116,38 @@ class Eligibility(Component):
         context: Context,
         *,
         write_queue: WriteQueue,
-        pings: Pings,
+        peering: Peering,
         guard: SigningGuard,
         head_check: HeadCheck,
         totals_download: TotalsDownload,
         state_sync: StateSync,
         recovery: VoteRecovery,
+        splits: ChainSplits,
         first_state: FirstState,
+        is_store_lost: bool,
+        recorded_seal: int,
     ) -> None:
         super().__init__(context)
         self._write_queue = write_queue
-        self._pings = pings
+        self._peering = peering
         self._guard = guard
         self._head_check = head_check
         self._totals_download = totals_download
         self._state_sync = state_sync
         self._recovery = recovery
+        self._splits = splits
         self._first_state = first_state
+        self._has_store_failed = is_store_lost
+        self._recorded_seal = recorded_seal
         self._began_us = NEVER
+        self._has_sealed = False  # alone, in this process
+        self._pauses = ClaimPauses()
+        self._stored_votes_from = 1
         self.votes_from = 1
         """The first seal from which the store has all votes of this key; NEVER if it is unknown."""
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when the key may have become able to vote."""
+        self._outbox.add_timer("vote pause", self._notify)
 
     # ---------------------------------------------------------------- may it vote?
 
@@ -135,7 +164,8 @@ class Eligibility(Component):
     @property
     def is_log_in_doubt(self) -> bool:
         """Whether a doubt about the key's log keeps it from voting."""
-        return any(row.fact in (Fact.SHARED_KEY, Fact.UNCONFIRMED_LOG) for row in self.obstacles())
+        doubts = Fact.SHARED_KEY, Fact.UNCONFIRMED_LOG, Fact.REPORTED
+        return any(row.fact in doubts for row in self.obstacles())
 
     @property
     def has_lost_votes(self) -> bool:
@@ -148,12 +178,17 @@ class Eligibility(Component):
         witnesses = self._replica.sealed.membership.witnesses
         return self.votes_from == NEVER and self._own_id in witnesses
 
+    @property
+    def is_store_refuted(self) -> bool:
+        """Whether the key is in recovery because its store has provably lacked what it signed."""
+        return self._has_store_failed and self.is_recovering
+
     def _facts(self) -> list[Fact]:
         membership, key_state = self._replica.sealed.membership, self._guard.key_state
         if self._own_id not in membership.witnesses:
             return [Fact.NO_WITNESS]
         facts = []
-        if key_state is KeyState.SHARED:
+        if key_state is KeyState.SHARED or self._guard.has_copy_sealed:  # even if it has forked
             facts.append(Fact.SHARED_KEY)
         elif key_state is KeyState.UNCONFIRMED:
             facts.append(Fact.UNCONFIRMED_LOG)
@@ -170,15 +205,53 @@ class Eligibility(Component):
             is_unanimous = membership.quorum == len(membership.witnesses)
             if is_unanimous and not self._sole_witness.is_this_peer:
                 facts.append(Fact.UNANIMOUS)
+        if self._sole_witness.makes_all_seals:
+            facts += self._facts_of_copies()
         return facts
+
+    def _facts_of_copies(self) -> list[Fact]:
+        """Return the signs that a sole witness's key has made seals that this store lacks."""
+        facts = []
+        if self._replica.sealed.number < self._recorded_seal:
+            facts.append(Fact.RECORDED_SEAL)
+        if self._splits.is_stray:
+            facts.append(Fact.OTHER_CHAIN)
+        if self._head_check.is_only_reported:
+            facts.append(Fact.REPORTED)
+        if self._outbox.now_us < self._pauses.until_us:
+            facts.append(Fact.CLAIMED)
+        return facts
+
+    # ---------------------------------------------------------------- claims of another copy
+
+    def on_seal_number(self, link: Link, number: int) -> None:
+        """Handle a link's report of its latest seal."""
+        if number > self._replica.sealed.number:
+            self._await_proof(link)
+
+    def on_key_in_use(self, link: Link) -> None:
+        """Handle a link's report of a second process with our key."""
+        if self._first_state is not FirstState.ALONE:
+            self._await_proof(link)
+
+    def _await_proof(self, link: Link) -> None:
+        """Give a link time to deliver a seal of another copy. A recovery has its own waits."""
+        pause_us = self._sole_witness.claim_pause_us
+        if pause_us is not None and not self.has_lost_votes:
+            self._pauses.add(link.peer_id, self._outbox.now_us, pause_us=pause_us)
+            if self._outbox.now_us < self._pauses.until_us:
+                self._outbox.at("vote pause", self._pauses.until_us)
 
     # ---------------------------------------------------------------- from which seal?
 
     def restore(self, stored: StoredState) -> None:
-        self.votes_from = stored.votes_from
+        state = self._first_state
+        self._stored_votes_from = self.votes_from = stored.votes_from
+        if state is FirstState.RECOVER and stored.votes_from < LAST_WORD_SIGNED:
+            self.votes_from = NEVER  # not persisted, so that ``alone`` can still vouch for a copy
         self.announce()
         is_unrecorded = stored.votes_from == NEVER and self._replica.has_witnesses
-        if is_unrecorded and self._first_state.signs_at_once:
+        if is_unrecorded and (state.signs_at_once or state is FirstState.JOIN):
             self._vote_from(1)
 
     def start(self) -> None:
@@ -187,7 +260,26 @@ class Eligibility(Component):
 
     def on_own_entries(self) -> None:
         """Distrust a store that has lacked entries of its own key."""
-        self._vote_from(NEVER)
+        self._distrust_store()
+
+    def after_step(self) -> None:
+        if self._state_sync.is_behind and self._sole_witness.makes_all_seals:
+            self.on_own_seal(is_known=False)  # a certified checkpoint proves that it exists
+
+    def on_own_seal(self, *, is_known: bool) -> None:
+        """Handle the next seal of this sole witness, which her store may not have made.
+
+        A process that has relied on the store ends its votes then, because the copy that made the
+        seal may still be running. Any other has merely started from an old store, and recovers.
+        """
+        if is_known:
+            self._has_sealed = True
+            return
+        self._distrust_store()
+        has_relied = self._has_sealed or self._first_state is FirstState.RESUME
+        if has_relied and not self._guard.has_copy_sealed:
+            self._guard.on_own_seal()
+            self._outbox.emit(FellBehind(OTHER_COPY))
 
     def on_membership(self, before: Membership, *, after_seal: bool) -> None:
         """Follow a change of the members or witnesses, by a seal or else by a checkpoint."""
@@ -196,9 +288,14 @@ class Eligibility(Component):
             self._vote_from(1)
         elif before.witnesses != witnesses and self.has_lost_votes:
             self._vote_from(NEVER)  # the new witnesses must bound what we may have voted on
+        if before.witnesses != witnesses:
+            for link in self._peering.links.values():  # their reports may now concern our key
+                self.on_seal_number(link, link.seal_number)
 
     def recover(self) -> int | None:
         """End a witness's vote recovery if the links permit it, and return its first safe seal."""
+        if any(row.fact is Fact.RECORDED_SEAL for row in self.obstacles()):
+            return None
         number = self._recovery.first_safe_seal(is_log_in_doubt=self.is_log_in_doubt)
         if number is not None:
             self._vote_from(number)
@@ -207,25 +304,37 @@ class Eligibility(Component):
     def announce(self) -> None:
         """Announce in our pings whether we may have lost a vote on the next seal or a later one."""
         is_lost = self._replica.has_witnesses and self.has_lost_votes
-        self._pings.announce(Capability.LOST_VOTES, is_lost, at_once=False)
+        self._peering.pings.announce(Capability.LOST_VOTES, is_lost, at_once=False)
+
+    def _distrust_store(self) -> None:
+        self._has_store_failed = True
+        self._vote_from(NEVER)
 
     def _vote_from(self, number: int) -> None:
         """Persist the first seal number to vote on. A last word is never taken back."""
-        if self.votes_from != number and self.votes_from < LAST_WORD_SIGNED:
-            self.votes_from = number
+        is_changed = number != self.votes_from or number != self._stored_votes_from
+        if is_changed and self.votes_from < LAST_WORD_SIGNED:
+            self._stored_votes_from = self.votes_from = number
             self._write_queue.add_write(Write(votes_from=number))
             self.announce()
-            for callback in self.change_callbacks:
-                callback()
+            self._notify()
+
+    def _notify(self) -> None:
+        for callback in self.change_callbacks:
+            callback()
 
     def _is_seal_younger(self) -> bool:
-        """Return whether the latest seal was made after this process started, allowing for clock
-        error. If so, no earlier process can have voted on the next one.
+        """Return whether the latest seal was made after this process started. If so, no earlier
+        process can have voted on the next one.
 
-        Links can set the corrected clock back, and so make an old seal look new. So the correction
-        counts only if it makes the seal older.
+        That is certain if its sole decider has reported an earlier seal to this process. Otherwise
+        the clock must show it, allowing for clock error. Links can set the corrected clock back,
+        and so make an old seal look new. So the correction counts only if it makes the seal older.
         """
+        sealed = self._replica.sealed
+        decider = sole_witness_of(sealed.deciders)
+        if decider is not None and self._recovery.lowest_report(decider) < sealed.number:
+            return True
         now_ms = max(self._outbox.local_ms, self._outbox.now.wall_us // 1_000)
-        seal_age_ms = now_ms - self._replica.sealed.time_ms
         uptime_ms = (self._outbox.now_us - self._began_us) // 1_000
-        return seal_age_ms + MAX_CLOCK_ERROR_MS < uptime_ms
+        return now_ms - sealed.time_ms + MAX_CLOCK_ERROR_MS < uptime_ms

@@ -184,6 +184,10 @@ class VotingState:
             return []
         return [self.seals[value] for value in self._proposed() if value in self.seals]
 
+    def has_cast(self, vote: Vote) -> bool:
+        """Return whether this witness remembers having signed this vote of its key."""
+        return self.signed.get((vote.number, vote.view, vote.kind)) == vote.value
+
     def voters(self, kind: int, value: SealId) -> Collection[PeerId]:
         """Return the witnesses that have cast this vote in this view."""
         return self.votes.get(self.number, {}).get((self.view, kind, value), {}).keys()

@@ -140,11 +140,12 @@ async def open_folder(
       where it last did, if it ever has.
     - ``peer_options`` are those of ``open_peer``, except ``store`` and ``transport``.
 
-    The peer dials the members that it knows. A member that is or was the sole witness can submit
-    at once. Any other can once a peer has confirmed its log; see ``Peer.wait_until_caught_up``.
+    The peer dials the members that it knows. The sole witness can submit at once. Any other member
+    can once a peer has confirmed its log; see ``Peer.wait_until_caught_up``.
 
-    The latter also holds if the folder was copied or its store is lost. A warning is then logged,
-    and ``alone=True`` vouches for a copy (docs/operations/recovery.md).
+    The latter also holds if her folder was copied or its store is lost. A warning is then logged,
+    and ``alone=True`` vouches for a copy. Once a copy has run, do not open the original, whose
+    trades are out of date (docs/operations/recovery.md).
 
     Raises UsageError if the folder is missing or incomplete, and StoreError if another peer has it
     open. Other errors and closing are as for ``open_peer``.

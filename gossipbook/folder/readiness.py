@@ -6,8 +6,8 @@ import trio
 
 from gossipbook.errors import IdentityForked, Unreachable, UsageError
 from gossipbook.folder.resuming import Member
+from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
-from gossipbook.signing.first_state import FolderState
 from gossipbook.transport.handshake import OTHER_NETWORK
 
 LINK_S = 5.0
@@ -65,6 +65,8 @@ async def wait_until_ready(peer: Peer, member: Member) -> None:
 
 def reason_to_wait(peer: Peer, member: Member) -> str:
     """Return why a peer cannot trade, with the remedy."""
+    if split := inspection.second_history(peer):
+        return split
     if peer.peers():
         return str(peer.submit_obstacle) if peer.caught_up else "this peer is still catching up"
     market, remedy = peer.genesis.name, _remedy_without_links(peer, member)
@@ -81,7 +83,7 @@ def reason_to_wait(peer: Peer, member: Member) -> str:
 def _remedy_without_links(peer: Peer, member: Member) -> str:
     """Only a witness can invite, so a sole witness is not sent for an invitation."""
     resume = "have the other members resume their folders, so that they confirm this key's log"
-    if member.evidence.state is FolderState.LOST:  # the store does not show the present role
+    if member.has_hosted and peer.running.is_store_lost:  # which does not show the present role
         return f"{resume}. If one of them is a witness, its invitation gives you its address"
     if peer.running.sole_witness.is_this_peer:
         return resume

@@ -4,18 +4,20 @@ from gossipbook.folder.resuming import Member
 from gossipbook.peer.peer import Peer
 from gossipbook.signing.first_state import FirstState, FolderState
 
-LOST = "{store} is lost or incomplete, so this peer signs once members have restored its log"
+LOST = "{store} is lost or old, so this peer signs once members have restored its log and seals"
 COPIED = "{folder} was copied or changed, so this peer signs once a member confirms its log"
 NO_WATERMARK = "{folder} has no watermark, so this peer signs once a member confirms its log"
-AFTER_UPGRADE = "that is normal, once, for a witness who took over a market before gossipbook 0.7"
+AFTER_TAKEOVER = (
+    "that is normal, once, if you took over just before a stop or before gossipbook 0.7"
+)
 
 ALL_MEMBERS = (
     "have ALL members resume their folders first: 20 s after the first has linked,",
     "a sole witness contradicts the trades that only absent ones hold",
 )
-IF_UNSENT = "if all have linked and it still waits, its last entries reached nobody:"
+IF_UNSENT = "if all have linked and it still waits, its last entries or seals reached nobody:"
 DELETE_WATERMARK = "stop it, and delete {watermark}"
-IF_UNUSED = "if nobody ever joined, move {folder} away, and start again"
+IF_UNUSED = "if nobody ever joined, or every store is lost, move {folder} away, and start again"
 IF_LATEST = "if no member can run, and this is surely the latest copy, start once with --alone"
 ONE_COPY = "never start another copy of {folder} again: that would fork your log"
 
@@ -26,8 +28,7 @@ def recovery_advice(peer: Peer, member: Member) -> list[str]:
     """
     if peer.running.first_state is not FirstState.RECOVER:
         return []
-    is_lost = member.evidence.state is FolderState.LOST
-    lines = _after_loss(member) if is_lost else _after_copy(peer, member)
+    lines = _after_loss(member) if peer.running.is_store_lost else _after_copy(member)
     folder = member.folder
     paths = {"folder": folder.path, "store": folder.store, "watermark": folder.watermark}
     first, *others = (line.format(**paths) for line in lines)
@@ -37,17 +38,15 @@ def recovery_advice(peer: Peer, member: Member) -> list[str]:
 def _after_loss(member: Member) -> list[str]:
     """A lost store does not show the member's present role, so the advice suits each."""
     lines = [LOST, *ALL_MEMBERS]
-    if member.evidence.log_length:
+    if member.evidence.log_length or member.evidence.seal_number:
         lines += [IF_UNSENT, DELETE_WATERMARK]
-    elif member.is_founder:
+    if member.is_founder:
         lines.append(IF_UNUSED)
     return lines
 
 
-def _after_copy(peer: Peer, member: Member) -> list[str]:
+def _after_copy(member: Member) -> list[str]:
     lines = [COPIED]
-    if not member.folder.watermark.exists():
-        lines = [NO_WATERMARK] if member.is_founder else [NO_WATERMARK, AFTER_UPGRADE]
-    if peer.running.sole_witness.is_this_peer:
-        lines += [*ALL_MEMBERS, IF_LATEST]
-    return [*lines, ONE_COPY]
+    if member.evidence.state is FolderState.UNMARKED:
+        lines = [NO_WATERMARK] if member.is_founder else [NO_WATERMARK, AFTER_TAKEOVER]
+    return [*lines, *ALL_MEMBERS, IF_LATEST, ONE_COPY]

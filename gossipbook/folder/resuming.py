@@ -16,17 +16,19 @@ from gossipbook.folder.held_store import HeldStore
 from gossipbook.folder.member_folder import MemberFolder, in_thread
 from gossipbook.folder.saved_address import Default, choose_transport, save_address
 from gossipbook.folder.watermark import (
+    Progress,
     examine,
-    is_stored_sole_witness,
     keep_watermark,
     mark_running,
     mark_stopped,
 )
+from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair
 from gossipbook.peer.invitation import Invitation
 from gossipbook.peer.opening import open_peer
 from gossipbook.peer.peer import Peer
+from gossipbook.replica.membership import sole_witness_of
 from gossipbook.signing.first_state import FolderEvidence, FolderState
 from gossipbook.storage.environment import condition_of
 from gossipbook.storage.offline_peer import StoredPeer, open_ledger
@@ -42,6 +44,8 @@ class Member:
     genesis: Genesis
     keypair: Keypair
     evidence: FolderEvidence
+    has_hosted: bool
+    """Whether the member is or was the sole witness."""
     inviter: HostPort | None
     """The address of the caller's invitation, unless there is no reason to dial it."""
     known_peer: HostPort | None
@@ -75,7 +79,7 @@ class Member:
             advertise=advertise,
             default=default,
             towards=self.inviter or self.known_peer,
-            has_hosted=self.evidence.state not in (FolderState.NEW, FolderState.UNMARKED),
+            has_hosted=self.has_hosted,
         )
 
     @asynccontextmanager
@@ -89,16 +93,18 @@ class Member:
         if self.inviter is not None:
             options["bootstrap"] = [str(self.inviter), *options.get("bootstrap", ())]
         opening = open_peer(self.genesis, self.keypair, transport=transport, store=store, **options)
+        peer = None
         try:
             await in_thread(mark_running, folder)
-            async with opening as peer, keep_watermark(peer, folder):
+            async with opening as peer, keep_watermark(peer.running, folder):
                 await in_thread(save_address, folder, transport, peer.address)
                 yield peer
                 if peer.caught_up:
                     self.forget_checkpoint()
         finally:
+            progress = None if peer is None else Progress.of(peer.running)  # closing may seal too
             with trio.CancelScope(shield=True):
-                await in_thread(mark_stopped, folder)
+                await in_thread(mark_stopped, folder, progress)
 
     def forget_checkpoint(self) -> None:
         """Delete the inviter's checkpoint. Call it once the peer has caught up."""
@@ -112,11 +118,13 @@ def _load(folder: MemberFolder, invitation: Invitation | None) -> Member:
         with folder.locked():
             genesis, keypair = Genesis.load(folder.network), Keypair.load(folder.key)
             stored = _read_store(folder)
-            evidence = examine(folder, genesis.origin, keypair.peer_id, stored)
+            evidence = examine(folder)
+    is_founder = sole_witness_of(genesis.origin.witnesses) == keypair.peer_id
+    has_hosted = is_founder or evidence.state.is_marked or _is_sole_witness(stored)
     inviter = None
-    if invitation is not None and not _is_own_market(invitation, stored):
+    if invitation is not None and not (has_hosted and _is_own_market(invitation, stored)):
         inviter = invitation.address
-    return Member(folder, genesis, keypair, evidence, inviter, _known_peer(stored))
+    return Member(folder, genesis, keypair, evidence, has_hosted, inviter, _known_peer(stored))
 
 
 def _read_store(folder: MemberFolder) -> StoredPeer | None:
@@ -130,11 +138,21 @@ def _read_store(folder: MemberFolder) -> StoredPeer | None:
         return None
 
 
+def _is_sole_witness(stored: StoredPeer | None) -> bool:
+    """Return whether a store shows its key as a successor to the sole witness. Looking for a
+    certified handover first spares a plain member the replay of its store.
+    """
+    if stored is None:
+        return False
+    was_witness = any(stored.peer_id in known.witnesses for known in stored.loaded.vouched)
+    return was_witness and SoleWitness(stored.peer_id, stored.replica).is_this_peer
+
+
 def _is_own_market(invitation: Invitation, stored: StoredPeer | None) -> bool:
     """Return whether the invitation is to the market whose sole witness the store's key is. The
     inviter is then a plain member at most, whose absence or refusal must not stop the witness.
     """
-    if stored is None or not is_stored_sole_witness(stored):
+    if stored is None or not SoleWitness(stored.peer_id, stored.replica).is_this_peer:
         return False
     keys = (stored.peer_id, *stored.replica.logs)
     return any(key.startswith(invitation.pin) for key in keys)

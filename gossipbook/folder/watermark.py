@@ -2,10 +2,12 @@
 
 A sole witness must be able to sign while no member is online, so it skips the double-sign check.
 That is safe only if its store is the one that it last ran with. The watermark shows that by the
-times of key, store and its own file, which copying alters, and by the latest seal. It also has the
-length of the member's log, so that a peer with an old copy of that cannot end a recovery early.
+times of key, store and its own file, which copying alters. It also records how much of its log and
+of its own seals the member has published. That tells an old store from the latest, and keeps a peer
+with an old copy of the history from ending a recovery early.
 
-A folder has a watermark from the first time that its member is the sole witness.
+A folder has a watermark from the first time that its member is the sole witness. This module only
+supplies the evidence: ``signing/first_state.py`` and ``consensus/eligibility.py`` decide.
 """
 
 import json
@@ -20,13 +22,8 @@ import trio
 
 from gossipbook.errors import StoreError
 from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
-from gossipbook.framework.sole_witness import SoleWitness
-from gossipbook.genesis import Genesis
-from gossipbook.identity import PeerId
-from gossipbook.peer.peer import Peer
-from gossipbook.replica.stored import NEVER, StoredState
+from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.signing.first_state import FolderEvidence, FolderState
-from gossipbook.storage.offline_peer import StoredPeer
 from gossipbook.util.contexts import background_tasks
 
 UPDATE_S = 1.0
@@ -45,7 +42,7 @@ class Watermark:
     log_length: int = 0
     """The length of the member's log when it was last linked to another."""
     seal_number: int = 0
-    """The latest seal. After a crash, only this tells the store from an earlier copy."""
+    """The latest seal that the member had made alone by then."""
 
     @classmethod
     def read(cls, folder: MemberFolder) -> "Watermark":
@@ -64,56 +61,26 @@ class Watermark:
         fields = {"written_ns": folder.path.stat().st_mtime_ns, **asdict(self)}
         write_atomically(folder.watermark, json.dumps(fields) + "\n")
 
-    def matches(self, folder: MemberFolder, stored: StoredState) -> bool:
-        """Return whether the files are the ones with which the member last ran."""
-        if self.key_times != _times_of(folder.key):
-            return False
-        if self.store_times is not None:
-            return self.store_times == _times_of(folder.store)
-        numbers = [seal.number for seal in stored.seals]
-        pruned = 0 if stored.checkpoint is None else stored.checkpoint.number
-        return max([pruned, *numbers]) >= self.seal_number
-
-
-# ---------------------------------------------------------------- before a start
-
-
-def examine(
-    folder: MemberFolder, genesis: Genesis, key: PeerId, stored: StoredPeer | None
-) -> FolderEvidence:
-    """Return what a locked folder shows about its store, which is None if it is unreadable. A doubt
-    is recorded, so that it lasts until the peer has recovered.
-    """
-    exists, watermark = folder.watermark.exists(), Watermark.read(folder)
-    if not (exists or genesis.witnesses == (key,) or is_stored_sole_witness(stored)):
-        return FolderEvidence(FolderState.UNMARKED)
-    state = _state_of(folder, watermark, None if stored is None else stored.loaded)
-    if exists and state in (FolderState.COPIED, FolderState.LOST):
-        replace(watermark, key_times=None).write(folder)
-    return FolderEvidence(state, watermark.log_length)
-
-
-def _state_of(
-    folder: MemberFolder, watermark: Watermark, stored: StoredState | None
-) -> FolderState:
-    if stored is None or stored.own_suspect or stored.own_length < watermark.log_length:
-        return FolderState.LOST
-    matches = watermark.matches(folder, stored)
-    if stored.votes_from == NEVER:  # which only a witness recovers from
-        return FolderState.UNMARKED if matches else FolderState.LOST
-    return FolderState.UNTOUCHED if matches else FolderState.COPIED
-
-
-def is_stored_sole_witness(stored: StoredPeer | None) -> bool:
-    """Return whether a store shows its key as the sole witness, and has a record of its votes.
-    Testing the latter first spares a plain member the replay of its store.
-    """
-    if stored is None or stored.loaded.votes_from == NEVER:
-        return False
-    return SoleWitness(stored.peer_id, stored.replica).is_this_peer
+    def matches(self, folder: MemberFolder) -> bool:
+        """Return whether the files have the times with which the member last ran."""
+        is_same_store = self.store_times in (None, _times_of(folder.store))
+        return is_same_store and self.key_times == _times_of(folder.key)
 
 
 # ---------------------------------------------------------------- starts and stops
+
+
+def examine(folder: MemberFolder) -> FolderEvidence:
+    """Return what a locked folder shows. A doubt is recorded, so that it lasts until the peer has
+    recovered.
+    """
+    if not folder.watermark.exists():
+        return FolderEvidence(FolderState.UNMARKED)
+    watermark, state = Watermark.read(folder), FolderState.UNTOUCHED
+    if not watermark.matches(folder):
+        state = FolderState.COPIED
+        replace(watermark, key_times=None).write(folder)
+    return FolderEvidence(state, watermark.log_length, watermark.seal_number)
 
 
 def mark_new(folder: MemberFolder) -> None:
@@ -127,9 +94,13 @@ def mark_running(folder: MemberFolder) -> None:
         _set_store_times(folder, None)
 
 
-def mark_stopped(folder: MemberFolder) -> None:
-    """Record the times of the store after its peer has closed it, unless another has opened it."""
+def mark_stopped(folder: MemberFolder, progress: "Progress | None" = None) -> None:
+    """Record the peer's last progress, and the times of the store that it has closed, unless
+    another peer has opened it.
+    """
     with suppress(OSError, StoreError), folder.locked():  # else the stop counts as a crash
+        if progress is not None:
+            _record(folder, progress)
         _set_store_times(folder, _times_of(folder.store))
 
 
@@ -141,77 +112,70 @@ def _set_store_times(folder: MemberFolder, times: str | None) -> None:
 # ---------------------------------------------------------------- while the peer runs
 
 
-class _Progress(NamedTuple):
-    """What a running peer has to record."""
+class Progress(NamedTuple):
+    """What a peer has to record."""
 
     is_sole_witness: bool
-    has_lost_votes: bool
-    is_log_complete: bool
-    log_length: int | None
-    """None unless a member was linked, which may hold the log."""
+    is_store_complete: bool
+    is_store_refuted: bool
+    """Whether the store is known not to be the latest, and has not recovered yet."""
+    log_length: int
     seal_number: int
 
     @classmethod
-    def of(cls, peer: Peer, *, was_linked: bool) -> "_Progress":
-        protocol, replica, key = peer.running, peer.replica, peer.peer_id
-        is_witness = key in replica.sealed.membership.witnesses
-        has_votes = protocol.consensus.eligibility.votes_from != NEVER
+    def of(cls, protocol: GossipProtocol) -> "Progress":
+        eligibility, published = protocol.consensus.eligibility, protocol.published.extent
         return cls(
             is_sole_witness=protocol.sole_witness.is_this_peer,
-            has_lost_votes=is_witness and not has_votes,
-            is_log_complete=protocol.own.is_recovered and (has_votes or peer.caught_up),
-            log_length=replica.head(key).length if was_linked else None,
-            seal_number=replica.sealed.number,
+            is_store_complete=protocol.own.is_recovered and not eligibility.is_recovering,
+            is_store_refuted=eligibility.is_store_refuted,
+            log_length=published.log_length,
+            seal_number=protocol.sole_witness.latest_own_seal(published.seal_number),
         )
 
 
 @asynccontextmanager
-async def keep_watermark(peer: Peer, folder: MemberFolder) -> AsyncIterator[None]:
+async def keep_watermark(protocol: GossipProtocol, folder: MemberFolder) -> AsyncIterator[None]:
     """Keep the watermark up to date while the peer runs, and create it if the peer is or becomes
     the sole witness. It confirms the store once the peer has its log and its votes.
     """
-    was_linked = False
-
-    def progress() -> _Progress:
-        return _Progress.of(peer, was_linked=was_linked or bool(peer.peers()))
 
     @trio.lowlevel.enable_ki_protection  # Ctrl-C is then raised in the program's own task
     async def keep_updating() -> None:
-        nonlocal was_linked
         recorded = None
         while True:
-            latest, was_linked = progress(), bool(peer.peers())
-            if latest != recorded and await in_thread(_record, folder, latest):
-                recorded = latest
+            if protocol.sole_witness.is_this_peer or folder.watermark.exists():
+                latest = Progress.of(protocol)
+                if latest != recorded and await in_thread(_record, folder, latest):
+                    recorded = latest
             await trio.sleep(UPDATE_S)
 
-    try:
-        async with background_tasks() as nursery:
-            nursery.start_soon(keep_updating)
-            yield
-    finally:
-        with trio.CancelScope(shield=True):
-            await in_thread(_record, folder, progress())
+    async with background_tasks() as nursery:
+        nursery.start_soon(keep_updating)
+        yield
 
 
-def _record(folder: MemberFolder, progress: _Progress) -> bool:
+def _record(folder: MemberFolder, progress: Progress) -> bool:
     """Update the file. Return False if that fails: a full disk must not stop the peer."""
     with suppress(OSError):
-        if progress.is_sole_witness or folder.watermark.exists():
-            old = Watermark.read(folder)
-            if (new := _updated(old, progress, _times_of(folder.key))) != old:
-                new.write(folder)
+        old = Watermark.read(folder)
+        new = _updated(old, progress, _times_of(folder.key))
+        if folder.watermark.exists():
+            is_due = new != old
+        else:  # a new file has to confirm or refute the store
+            is_decided = progress.is_store_complete or progress.is_store_refuted
+            is_due = progress.is_sole_witness and is_decided
+        if is_due:
+            new.write(folder)
         return True
     return False
 
 
-def _updated(old: Watermark, progress: _Progress, key_times: str) -> Watermark:
-    if progress.has_lost_votes:
-        return replace(old, key_times=None, store_times=None)
-    if not progress.is_log_complete:
-        return replace(old, store_times=None)
-    length = old.log_length if progress.log_length is None else progress.log_length
-    return Watermark(key_times, None, length, progress.seal_number)
+def _updated(old: Watermark, progress: Progress, key_times: str) -> Watermark:
+    bounds = max(old.log_length, progress.log_length), max(old.seal_number, progress.seal_number)
+    if progress.is_store_refuted:
+        return Watermark(None, None, *bounds)
+    return Watermark(key_times if progress.is_store_complete else old.key_times, None, *bounds)
 
 
 def _times_of(path: Path) -> str:

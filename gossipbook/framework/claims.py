@@ -1,9 +1,30 @@
 """Unbacked claims: limits how long another peer's mere word can make this peer wait."""
 
+from gossipbook.identity import PeerId
+
 CLAIM_TIMEOUT_US = 20_000_000
 """How long a claim to hold something that we signed may stay unbacked. A correct peer backs it in
 one round trip, and ignoring a true claim could make us equivocate, so this allows many retries.
 """
+
+MAX_PAUSES = 4
+"""The number of claims that may pause one process, because keys may be free."""
+
+
+class ClaimPauses:
+    """Grants each key one pause in which to back a claim, and few pauses in all."""
+
+    def __init__(self) -> None:
+        self.until_us = 0
+        """When the latest pause ends."""
+        self._claimants: set[PeerId] = set()
+
+    def add(self, key: PeerId, now_us: int, *, pause_us: int) -> None:
+        """Begin a pause for this key's claim, unless one is running or the key has had its own."""
+        is_spent = key in self._claimants or len(self._claimants) == MAX_PAUSES
+        if now_us >= self.until_us and not is_spent:
+            self._claimants.add(key)
+            self.until_us = now_us + pause_us
 
 
 class ClaimTimer:

@@ -89,7 +89,8 @@ class ForkProven(_DescribedEvent):
         """Describe the event for the operator whose own key has forked."""
         return (
             f"YOUR KEY IS FORKED: {self.tell(name_of)}. Stop all peers that use it, and start one "
-            "with a new key, which the witnesses must approve if the network lists its members"
+            "with a new key, which the witnesses must approve if the network lists its members. "
+            "A sole witness must keep one peer running instead: see its `status`"
         )
 
 
@@ -124,6 +125,18 @@ CONTRADICTED = (
     "This peer follows them, which may change final trades: see docs/operations/troubleshooting.md"
 )
 
+STRAY_MEMBER = (
+    "this peer is on another chain of seals than the market, so its orders cannot become final. "
+    "First have the witness stop any second copy of its folder. If this lasts, export your "
+    "trades, stop this peer, delete its store (me.db*), and start it again as after a lost store"
+)
+
+STRAY_WITNESS = (
+    "most linked members are on another chain of seals, which another copy of this store has "
+    "made, so this peer does not vote. Stop it for good, and run that copy. If that is gone, "
+    "delete this store (me.db*) and its watermark, and start again as after a lost store"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Divergence(_DescribedEvent):
@@ -134,7 +147,8 @@ class Divergence(_DescribedEvent):
       in-memory state corrupt and restored what the signed logs say; "unresolved" if it confirmed
       our state, and the other peer's books still differ after 20 s or more, which is repeated every
       ten minutes. A certified checkpoint that contradicts the replay is "unresolved" at once: this
-      peer installs it, and final trades may change.
+      peer installs it, and final trades may change. So is a witness, or a majority of the links,
+      whose seals contradict ours: ``detail`` then has the remedy.
     - ``peer_id``: None if no single peer was involved, as with a checkpoint or a failed matching
       engine. ``detail`` then describes the fault, and ``ours`` and ``theirs`` may be empty.
     - ``cut``: the number of a seal or, without witnesses, a whole second since 1970.
@@ -163,6 +177,8 @@ class Divergence(_DescribedEvent):
         if self.price_ticks is not None:
             location += f", price {self.price_ticks} ticks"
         peer = "a peer" if self.peer_id is None else name_of(self.peer_id)
+        if self.detail in (STRAY_MEMBER, STRAY_WITNESS):
+            return f"{peer} holds another seal {self.cut}: {self.detail}"
         others = f"{peer} holds the same entries but different books at cut {self.cut}"
         text = {
             "claimed": f"{others}; checking ours",

@@ -79,6 +79,18 @@ class SoleWitness:
         """
         return self.is_this_peer
 
+    def latest_own_seal(self, at_most: int) -> int:
+        """Return the latest retained seal or checkpoint up to this number that this peer's key has
+        decided alone, or else 0. Such a seal is on disk before it is final.
+        """
+        checkpoints = filter(self.certifies_alone, self._replica.checkpoints)
+        latest = max((kept.number for kept in checkpoints if kept.number <= at_most), default=0)
+        for seal, certificate in reversed(self._replica.seals):
+            signer = sole_witness_of([vote.witness for vote in certificate])
+            if seal.number <= at_most and signer == self._own_id:
+                return max(latest, seal.number)
+        return latest
+
     # ---------------------------------------------------------------- checkpoints
 
     def certifies_alone(self, checkpoint: Checkpoint) -> bool:
@@ -114,8 +126,9 @@ class SoleWitness:
 
     @property
     def claim_pause_us(self) -> int | None:
-        """How long an unbacked claim of a longer log may interrupt this peer, if it could sign
-        before. None means that the whole check starts again, which needs another, honest link.
+        """How long an unbacked claim of a longer log or a later seal may interrupt this peer, if it
+        could sign before. None means that the whole check starts again, which needs another, honest
+        link.
         """
         return CLAIM_PAUSE_US if self.is_this_peer else None
 

@@ -65,6 +65,10 @@ class DuplicateKeys:
             holder = self._holders[link.peer_id] = _Holder(link.process)
         return holder.process == link.process
 
+    def is_second(self, link: Link, now_us: int) -> bool:
+        """Return whether another process holds this link's key, and has shown to be alive."""
+        return not self.has_key(link, now_us) and self._holders[link.peer_id].is_alive
+
     def is_holder(self, up: LinkUp) -> bool:
         """Return whether a new connection of a linked key leads to the process that holds it."""
         return self._holders[up.peer_id].process == up.process

@@ -41,6 +41,7 @@ from gossipbook.replica.member_changes import MemberChange
 from gossipbook.replica.names.roster import RosterProposal
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.signing.first_state import FirstState
+from gossipbook.signing.guard import OTHER_COPY
 
 MAX_ADDRESS_PROBLEMS = 8
 
@@ -85,7 +86,16 @@ def local_time(peer: PeerView) -> datetime:
 
 def has_started_alone(peer: Peer) -> bool:
     """Return whether the peer's caller or folder has vouched for its store."""
-    return peer.running.first_state is FirstState.ALONE
+    return peer.running.first_state in (FirstState.ALONE, FirstState.RESUME)
+
+
+def second_history(peer: PeerView) -> str | None:
+    """Return the cause and the remedy if a copy of a witness's store keeps this peer from
+    finality: the peer is on another chain of seals than the market, or is such a copy itself.
+    """
+    if peer.running.own.guard.has_copy_sealed:
+        return OTHER_COPY
+    return peer.running.consensus.splits.advice
 
 
 def is_up_to_date(peer: Peer) -> bool:

@@ -3,24 +3,29 @@
 An empty store with a used key looks new, and an old copy of a store looks intact. So the decision
 rests on facts about the start: the caller's ``alone`` and ``rejoin``, the member folder, the store
 and the known addresses. The first row of ``TABLE`` whose facts all hold decides.
-``docs/operations/recovery.md`` states the same table, and ``guard.py`` has the later transitions.
+``docs/design/replication.md`` states the same table. Later, ``guard.py`` decides whether the key
+may sign, and ``consensus/eligibility.py`` whether it may vote.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple
 
 from gossipbook.errors import UsageError
+from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import NEVER, StoredState
 
 
 class FirstState(Enum):
-    """How a peer begins. All but the first two run the double-sign check (``head_check.py``)."""
+    """How a peer begins. All but the first three run the double-sign check (``head_check.py``)."""
 
     ALONE = auto()
-    """It signs and votes at once, because its store has all that the key has signed."""
+    """It signs and votes at once on its caller's word, which overrides the links' reports."""
+
+    RESUME = auto()
+    """It signs and votes at once on its folder's word, which cannot know of a copy."""
 
     NEW = auto()
     """The same, but only presumed. Until it has signed, any sign of doubt starts the check."""
@@ -39,12 +44,12 @@ class FirstState(Enum):
 
     @property
     def signs_at_once(self) -> bool:
-        return self in (FirstState.ALONE, FirstState.NEW)
+        return self in (FirstState.ALONE, FirstState.RESUME, FirstState.NEW)
 
     @property
     def has_network_run(self) -> bool:
         """Whether the network is known to have run before this start."""
-        return self in (FirstState.JOIN, FirstState.REJOIN, FirstState.RECOVER)
+        return self not in (FirstState.ALONE, FirstState.NEW, FirstState.CHECK)
 
 
 class Fact(Enum):
@@ -54,6 +59,12 @@ class Fact(Enum):
     NOT_ALONE = auto()
     """The caller passed ``alone=False``."""
     REJOIN = auto()
+    SOLE_WITNESS = auto()
+    """The store is in a member's folder, and shows its key as the sole witness."""
+    OTHER_ROLE = auto()
+    """The store is in a member's folder, and shows any other role."""
+    LOST_STORE = auto()
+    """See ``is_store_lost``."""
     INCOMPLETE_STORE = auto()
     """The store is corrupt, comes from a backup, or lacks the first state of a continuation."""
     ADDRESSES = auto()
@@ -63,18 +74,20 @@ class Fact(Enum):
 
 
 class FolderState(Enum):
-    """What a member's folder shows about its store."""
+    """What a member's folder shows about its own files."""
 
     NEW = auto()
     """This start has created the key, and a witness has admitted it."""
     UNMARKED = auto()
-    """Its member has never been the sole witness, so it needs no watermark."""
+    """It has no watermark."""
     UNTOUCHED = auto()
     """By its watermark, it is as its own last run left it."""
     COPIED = auto()
-    """It was copied, restored or changed, or its watermark is missing."""
-    LOST = auto()
-    """Its store is missing, corrupt, from a backup, or shorter than its watermark."""
+    """By its watermark, it was copied, restored or changed."""
+
+    @property
+    def is_marked(self) -> bool:
+        return self in (FolderState.UNTOUCHED, FolderState.COPIED)
 
 
 class Row(NamedTuple):
@@ -82,30 +95,42 @@ class Row(NamedTuple):
     state: FirstState
 
 
-CONFLICTS_WITH_ALONE: dict[Fact | FolderState, str] = {
-    Fact.REJOIN: (
+class Conflict(NamedTuple):
+    facts: set[Fact | FolderState]
+    problem: str
+
+
+FOR_SOLE_WITNESS = "alone (--alone) is for the folder of a sole witness; omit it"
+
+CONFLICTS = (
+    Conflict(
+        {Fact.ALONE, Fact.REJOIN},
         "both alone (--alone) and rejoin (--rejoin) are set; use alone only at the first start of "
-        "a network, and rejoin after a lost store"
+        "a network, and rejoin after a lost store",
     ),
-    FolderState.LOST: (
-        "the folder's store is lost or incomplete, so alone (--alone) could fork your log; omit it"
+    Conflict(
+        {Fact.ALONE, Fact.LOST_STORE},
+        "the folder's store is lost, incomplete or older than its watermark, so alone (--alone) "
+        "could fork your log and change final trades; omit it",
     ),
-    FolderState.UNMARKED: "alone (--alone) is for the folder of a sole witness; omit it",
-    FolderState.NEW: "alone (--alone) is for the folder of a sole witness; omit it",
-}
-"""The starts that are refused, before anything is opened."""
+    Conflict({Fact.ALONE, FolderState.UNMARKED, Fact.OTHER_ROLE}, FOR_SOLE_WITNESS),
+    Conflict({Fact.ALONE, FolderState.NEW}, FOR_SOLE_WITNESS),
+)
+"""The starts that are refused, before anything is signed or written."""
 
 TABLE = (
     Row({Fact.ALONE, Fact.INCOMPLETE_STORE}, FirstState.CHECK),
     Row({Fact.ALONE}, FirstState.ALONE),
-    Row({FolderState.LOST}, FirstState.RECOVER),
-    Row({FolderState.COPIED}, FirstState.RECOVER),
+    Row({FolderState.UNTOUCHED, Fact.LOST_STORE}, FirstState.RECOVER),
+    Row({FolderState.COPIED, Fact.LOST_STORE}, FirstState.RECOVER),
+    Row({FolderState.COPIED, Fact.SOLE_WITNESS}, FirstState.RECOVER),
+    Row({FolderState.UNMARKED, Fact.SOLE_WITNESS}, FirstState.RECOVER),
     Row({Fact.REJOIN}, FirstState.REJOIN),
-    Row({FolderState.UNMARKED}, FirstState.REJOIN),
     Row({FolderState.NEW}, FirstState.JOIN),
+    Row({Fact.OTHER_ROLE}, FirstState.REJOIN),
     Row({Fact.NOT_ALONE}, FirstState.CHECK),
     Row({Fact.INCOMPLETE_STORE}, FirstState.CHECK),
-    Row({FolderState.UNTOUCHED}, FirstState.ALONE),
+    Row({FolderState.UNTOUCHED}, FirstState.RESUME),
     Row({Fact.ADDRESSES}, FirstState.CHECK),
     Row({Fact.UNUSED_FILE}, FirstState.CHECK),
     Row(set(), FirstState.NEW),
@@ -114,11 +139,13 @@ TABLE = (
 
 @dataclass(frozen=True, slots=True)
 class FolderEvidence:
-    """What a member's folder knows about its store."""
+    """What a member's folder knows. A recovery lasts until the store has reached both bounds."""
 
     state: FolderState
     log_length: int = 0
-    """The length of the member's log by the watermark. A recovery lasts until it is reached."""
+    """The length of the member's published log, by the watermark."""
+    seal_number: int = 0
+    """The latest published seal that the member has made alone, by the watermark."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,9 +158,7 @@ class Start:
     has_store_file: bool = False
 
     def __post_init__(self) -> None:
-        for fact, problem in CONFLICTS_WITH_ALONE.items():
-            if self.alone and fact in self.facts:
-                raise UsageError(problem)
+        _refuse_conflicts(self.facts)
 
     @property
     def facts(self) -> set[Fact | FolderState]:
@@ -146,12 +171,24 @@ class Start:
             facts.add(self.folder.state)
         return facts
 
+    @property
+    def recorded(self) -> FolderEvidence:
+        """The folder's evidence; without a folder, one with no bounds."""
+        return self.folder or FolderEvidence(FolderState.UNMARKED)
+
 
 def first_state(
     start: Start, key: PeerId, stored: StoredState, replica: Replica, *, has_addresses: bool
 ) -> FirstState:
-    """Return how the peer with this key begins. ``replica`` has been restored from ``stored``."""
+    """Return how the peer with this key begins. ``replica`` has been restored from ``stored``.
+    Raises UsageError for a conflict.
+    """
     facts = start.facts
+    if start.folder is not None:
+        is_sole_witness = SoleWitness(key, replica).is_this_peer
+        facts.add(Fact.SOLE_WITNESS if is_sole_witness else Fact.OTHER_ROLE)
+    if is_store_lost(start, key, stored, replica):
+        facts.add(Fact.LOST_STORE)
     if is_log_damaged(key, stored, replica) or not replica.has_begun:
         facts.add(Fact.INCOMPLETE_STORE)
     if has_addresses:
@@ -159,7 +196,26 @@ def first_state(
     has_others = any(member != key for member in replica.genesis.members or ())
     if start.has_store_file and has_others and not stored.own_length:
         facts.add(Fact.UNUSED_FILE)
+    _refuse_conflicts(facts)
     return next(row.state for row in TABLE if row.facts <= facts)
+
+
+def is_store_lost(start: Start, key: PeerId, stored: StoredState, replica: Replica) -> bool:
+    """Return whether the key has run before, and its store provably lacks some of what it did: the
+    store is empty, corrupt or from a backup, or holds less than the watermark records. That
+    includes a witness's record of its votes, which a watermark implies.
+    """
+    recorded = start.recorded
+    if start.folder is None and not start.rejoin:
+        return False  # the key may be new
+    if recorded.state is FolderState.NEW:
+        return False
+    lacks_votes = stored.votes_from == NEVER
+    if stored.own_suspect or (lacks_votes and not (stored.own_length or stored.peers)):
+        return True
+    if stored.own_length < recorded.log_length or replica.sealed.number < recorded.seal_number:
+        return True
+    return lacks_votes and recorded.state.is_marked and key in replica.sealed.membership.witnesses
 
 
 def is_log_damaged(key: PeerId, stored: StoredState, replica: Replica) -> bool:
@@ -167,13 +223,7 @@ def is_log_damaged(key: PeerId, stored: StoredState, replica: Replica) -> bool:
     return stored.own_suspect or replica.head(key).length < stored.own_length
 
 
-def is_store_lost(state: FirstState, stored: StoredState) -> bool:
-    """Return whether the key has run before, and its store is empty or out of date."""
-    if state is FirstState.REJOIN:
-        return stored.own_suspect or not (stored.own_length or stored.peers)
-    return state is FirstState.RECOVER
-
-
-def without_outdated_records(stored: StoredState, folder: FolderEvidence) -> StoredState:
-    """Return the content of a store as a ``RECOVER`` start takes it."""
-    return replace(stored, own_length=max(stored.own_length, folder.log_length), votes_from=NEVER)
+def _refuse_conflicts(facts: set[Fact | FolderState]) -> None:
+    for conflict in CONFLICTS:
+        if conflict.facts <= facts:
+            raise UsageError(conflict.problem)

@@ -186,6 +186,8 @@ async def test_one_of_several_witnesses_keeps_its_votes_and_needs_no_watermark()
         assert not bob.can_submit and bob.running.consensus.eligibility.votes_from == votes_from
     assert not os.path.exists("copy/watermark")
     async with start() as ann:
+        assert not ann.can_submit  # she is one of two now
+    async with start(alone=True) as ann:
         assert ann.can_submit
 
 

@@ -4,17 +4,21 @@ import json
 import shutil
 import time
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 import trio
+from support.trio_peers import until
+from unit.folder.markets import place, start, trade
 
+import gossipbook as gb
 from gossipbook.folder.founding import DEFAULT_MARKET, found
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.resuming import Member
 from gossipbook.folder.watermark import Watermark, mark_running, mark_stopped
 from gossipbook.signing.first_state import FolderState
 
-UNTOUCHED, COPIED, LOST = FolderState.UNTOUCHED, FolderState.COPIED, FolderState.LOST
+UNTOUCHED, COPIED = FolderState.UNTOUCHED, FolderState.COPIED
 
 
 @pytest.fixture
@@ -28,22 +32,48 @@ def state_of(folder):
     return trio.run(Member.load, folder).evidence.state
 
 
-@pytest.mark.parametrize("content", [None, b"", b"not a database" * 100])
+def is_lost(folder):
+    """Return whether a start takes the folder's store for a lost one."""
+
+    async def start():
+        async with gb.open_folder(folder.path, listen=False) as peer:
+            return peer.running.is_store_lost
+
+    return trio.run(start)
+
+
 @pytest.mark.parametrize("has_watermark", [True, False])
-def test_missing_empty_or_corrupt_store_is_lost(ann, content, has_watermark):
+def test_missing_store_is_lost_also_after_an_interrupted_recovery(ann, has_watermark):
     ann.store.unlink()
-    if content is not None:
-        ann.store.write_bytes(content)
     if not has_watermark:
         ann.watermark.unlink()
-    assert state_of(ann) is LOST
+    assert is_lost(ann) and is_lost(ann)
 
 
-def test_after_a_crash_the_store_must_have_reached_the_watermark(ann):
-    running = replace(Watermark.read(ann), store_times=None)
-    for bounds, state in ({}, UNTOUCHED), ({"seal_number": 1}, COPIED), ({"log_length": 1}, LOST):
-        replace(running, **bounds).write(ann)
-        assert state_of(ann) is state
+@pytest.mark.parametrize("content", [b"", b"not a database" * 100])
+def test_empty_or_corrupt_store_is_refused_with_its_remedy(ann, content):
+    ann.store.write_bytes(content)
+    with pytest.raises(gb.StoreError, match="--rejoin"):
+        is_lost(ann)
+
+
+@pytest.mark.parametrize("bounds", [{}, {"seal_number": 1}, {"log_length": 1}], ids=str)
+def test_after_a_crash_the_store_must_have_reached_the_watermark(ann, bounds):
+    replace(Watermark.read(ann), store_times=None, **bounds).write(ann)
+    assert is_lost(ann) == bool(bounds)
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_watermark_records_what_a_brief_link_may_hold_and_nothing_later():
+    async with start("eve") as eve:
+        await trade(gb.join_market(eve.invite(), "bob"))
+        await until(lambda: not eve.peers(), "bob has left")
+        published = eve.replica.head(eve.peer_id).length, eve.finality.seal
+        await place(eve)
+    watermark = Watermark.read(MemberFolder(Path("eve")))
+    assert (watermark.log_length, watermark.seal_number) == published
+    assert await trade(start("eve"))
 
 
 def test_restored_watermark_confirms_nothing_but_keeps_its_bounds(ann):

@@ -1,4 +1,4 @@
-"""Every row of the table of first states, at a real peer, and the recovery page's copy of it."""
+"""Every row of the table of first states, at a real peer, and the design page's copy of it."""
 
 import re
 from contextlib import suppress
@@ -14,7 +14,7 @@ import gossipbook as gb
 from gossipbook.folder.held_store import HeldStore
 from gossipbook.replica.stored import NEVER
 from gossipbook.signing.first_state import (
-    CONFLICTS_WITH_ALONE,
+    CONFLICTS,
     TABLE,
     Fact,
     FirstState,
@@ -22,7 +22,7 @@ from gossipbook.signing.first_state import (
     FolderState,
 )
 
-PAGE = Path(__file__).parents[3] / "docs/operations/recovery.md"
+PAGE = Path(__file__).parents[3] / "docs/design/replication.md"
 KEY = keypair(1)
 CLUB = GENESIS.changed(members=[KEY.peer_id, keypair(2).peer_id], witnesses=[KEY.peer_id])
 
@@ -34,15 +34,18 @@ WORDS = {
     Fact.ADDRESSES: "a bootstrap address, or a store that records other peers",
     Fact.UNUSED_FILE: "a store file without own entries, if the genesis lists other members",
     FolderState.NEW: "a folder that has just been admitted",
-    FolderState.UNMARKED: "a folder that needs no watermark",
+    FolderState.UNMARKED: "a folder without a watermark",
     FolderState.UNTOUCHED: "an untouched folder",
     FolderState.COPIED: "a copied folder",
-    FolderState.LOST: "a folder with a lost store",
+    Fact.LOST_STORE: "a lost store",
+    Fact.SOLE_WITNESS: "the role of sole witness",
+    Fact.OTHER_ROLE: "a folder's member in another role",
 }
 
 # What each state means for a sole witness that no member answers: (signs, has its votes).
 EXPECTED = {
     FirstState.ALONE: (True, True),
+    FirstState.RESUME: (True, True),
     FirstState.NEW: (True, True),
     FirstState.CHECK: (False, True),
     FirstState.JOIN: (False, True),
@@ -53,22 +56,22 @@ EXPECTED = {
 
 async def opening(facts, path):
     """Return an ``open_peer`` for which exactly these facts hold."""
-    if Fact.UNUSED_FILE not in facts:
-        async with gb.open_peer(CLUB, KEY, store=path, alone=True) as peer:
+    genesis = CLUB.changed(witnesses=CLUB.members) if Fact.OTHER_ROLE in facts else CLUB
+    async with gb.open_peer(genesis, KEY, store=path, alone=True) as peer:
+        if Fact.UNUSED_FILE not in facts:
             await peer.submit(limit())
-    else:
-        async with gb.open_peer(CLUB, KEY, store=path, alone=True):
-            pass
     store = HeldStore(str(path), keep="recent", checkpoint=None)
     store.on_start(True)
-    for state in facts & {*FolderState}:
-        store.folder_evidence = FolderEvidence(state)
+    states = facts & {*FolderState}
+    if states or facts & {Fact.OTHER_ROLE, Fact.LOST_STORE}:
+        state = states.pop() if states else FolderState.UNTOUCHED
+        store.folder_evidence = FolderEvidence(state, seal_number=9 * (Fact.LOST_STORE in facts))
     options = {"rejoin": Fact.REJOIN in facts, "transport": gb.MemoryNetwork().transport()}
     if facts & {Fact.ALONE, Fact.NOT_ALONE}:
         options["alone"] = Fact.ALONE in facts
     if Fact.ADDRESSES in facts:
         options["bootstrap"] = ["absent"]
-    return gb.open_peer(CLUB, KEY, store=store, **options)
+    return gb.open_peer(genesis, KEY, store=store, **options)
 
 
 @pytest.fixture
@@ -104,10 +107,10 @@ def test_no_row_is_hidden_by_an_earlier_one():
 
 
 @virtual_time
-@pytest.mark.parametrize("fact", CONFLICTS_WITH_ALONE, ids=str)
-async def test_alone_is_refused_where_it_could_fork_the_log(fact, tmp_path):
+@pytest.mark.parametrize("conflict", CONFLICTS, ids=name_of)
+async def test_alone_is_refused_where_it_could_fork_the_log(conflict, tmp_path):
     with pytest.raises(gb.UsageError, match="--alone"):
-        async with await opening({Fact.ALONE, fact}, tmp_path / "me.db"):
+        async with await opening(conflict.facts, tmp_path / "me.db"):
             pass
 
 
@@ -116,7 +119,7 @@ async def test_recovery_lasts_until_the_log_has_the_length_of_the_watermark(tmp_
     network = gb.MemoryNetwork()
     store = HeldStore(str(tmp_path / "me.db"), keep="recent", checkpoint=None)
     store.on_start(True)
-    store.folder_evidence = FolderEvidence(FolderState.LOST, log_length=1)
+    store.folder_evidence = FolderEvidence(FolderState.COPIED, log_length=1)
     async with (
         gb.open_peer(CLUB, KEY, store=store, transport=network.transport("ann")) as ann,
         gb.open_peer(CLUB, keypair(2), transport=network.transport(), bootstrap=["ann"]),
@@ -126,13 +129,14 @@ async def test_recovery_lasts_until_the_log_has_the_length_of_the_watermark(tmp_
         assert ann.peers()
 
 
-def test_recovery_page_states_the_same_table():
+def test_design_page_states_the_same_table():
     text = PAGE.read_text("utf-8")
     lines = text[text.index("| the start has |") :].splitlines()[2:]
     stated = [re.findall(r"\| ([^|]+) (?=\|)", line) for line in takewhile(bool, lines)]
-    refused = ", or ".join(WORDS[fact] for fact in CONFLICTS_WITH_ALONE)
-    expected = [[f"{WORDS[Fact.ALONE]} and {refused}", "`UsageError`"]]
-    for row in TABLE:
-        words = [WORDS[fact] for fact in WORDS if fact in row.facts]
-        expected.append([" and ".join(words) or "none of these", row.state.name.lower()])
+    outcomes = [(conflict.facts, "`UsageError`") for conflict in CONFLICTS]
+    outcomes += [(row.facts, row.state.name.lower()) for row in TABLE]
+    expected = [
+        [" and ".join(WORDS[fact] for fact in WORDS if fact in facts) or "none of these", outcome]
+        for facts, outcome in outcomes
+    ]
     assert stated == expected

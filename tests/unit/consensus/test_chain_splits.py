@@ -1,0 +1,85 @@
+"""A sole witness has made two chains of seals. Whoever is cut off by that says so."""
+
+import pytest
+from support.lies import ORDER, Club, trade_at
+from support.store_copies import forged_seal, save, start_from
+
+from gossipbook.framework.events import STRAY_MEMBER, STRAY_WITNESS, Divergence
+from gossipbook.log.seal import NO_SEAL
+from gossipbook.services import health
+
+HOST, BOB, CAT, DAN = range(4)
+
+
+def split_market(first_side, *, first_seals, second_seals):
+    """These guests hold seals that the host has forgotten. She has made others for the rest."""
+    club = Club(4, witnesses=1)
+    second_side = {BOB, CAT, DAN} - first_side
+    club.run_for(2)
+    club.peers[BOB].place(ORDER)
+    old = save(club, HOST)
+    club.partition({HOST, *first_side}, second_side)
+    for _ in range(first_seals):
+        club.peers[min(first_side)].place(trade_at(11))
+    club.run_for(0.5)
+    club.partition({HOST, *second_side}, first_side)
+    start_from(club, HOST, old, alone=True)
+    for _ in range(second_seals):
+        club.peers[min(second_side)].place(trade_at(12), deadline=10)
+    club.heal()
+    club.run_for(15)
+    return club
+
+
+def advice_of(club):
+    found = [health.problems(peer).get("finality") for peer in club.peers]
+    return [text if text in (STRAY_MEMBER, STRAY_WITNESS) else None for text in found]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("first", "second"), [(1, 3), (3, 1)], ids=["behind", "ahead"])
+def test_member_on_another_chain_says_so_and_the_remedy_works(first, second):
+    club = split_market({BOB}, first_seals=first, second_seals=second)
+    assert advice_of(club) == [None, STRAY_MEMBER, None, None]
+    assert [trade.price for trade in club.peers[BOB].ledger("TEA")] == [11] * first
+    told = [str(event) for event in club.peers[BOB].events if isinstance(event, Divergence)]
+    assert told and all("holds another seal" in text and "me.db*" in text for text in told)
+    club.peers[CAT].place(ORDER, deadline=2)
+    club.lose_store(BOB)
+    club.run_for(5)
+    club.peers[BOB].place(ORDER, deadline=5)
+    assert advice_of(club) == [None] * 4
+
+
+@pytest.mark.long
+def test_witness_does_not_vote_while_most_members_are_on_another_chain():
+    club = split_market({BOB, CAT}, first_seals=3, second_seals=1)
+    assert advice_of(club)[:3] == [STRAY_WITNESS, STRAY_MEMBER, STRAY_MEMBER]
+    club.submit(DAN, ORDER)
+    club.run_for(10)
+    assert not club.peers[HOST].finality.complete
+    club.leave(BOB)
+    club.peers[DAN].place(ORDER, deadline=5)
+
+
+@pytest.fixture
+def club():
+    club = Club(4, witnesses=1)
+    club.run_for(2)
+    club.peers[BOB].place(ORDER)
+    club.run_for(0.5)
+    return club
+
+
+def test_certified_seal_of_another_chain_does_not_block_the_true_one(club):
+    club.send(CAT, forged_seal(club, club.peers[HOST].finality.seal + 1, NO_SEAL, signer=HOST))
+    club.run_for(0.5)
+    club.peers[BOB].place(ORDER, deadline=2)
+    assert advice_of(club) == [None] * 4
+
+
+def test_member_cannot_forge_another_chain(club):
+    club.send(CAT, forged_seal(club, club.peers[HOST].finality.seal, NO_SEAL, signer=CAT), to=[BOB])
+    club.run_for(0.5)
+    assert club.peers[CAT].peer_id not in club.peers[BOB].peers()
+    assert advice_of(club) == [None] * 4

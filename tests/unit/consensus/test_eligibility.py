@@ -1,0 +1,200 @@
+"""Whether a key may vote: copies of a sole witness's store, promotions, and the page's table."""
+
+import re
+from itertools import takewhile
+
+import pytest
+import trio
+from support.lies import ORDER, Club, trade_at
+from support.programs import ROOT
+from support.store_copies import forged_seal, save, start_from
+from support.trio_peers import keypair, until
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.consensus.eligibility import TABLE, Fact, Standing
+from gossipbook.consensus.messages import Seals
+from gossipbook.folder.held_store import HeldStore
+from gossipbook.framework.claims import MAX_PAUSES
+from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.services import health
+from gossipbook.signing.first_state import FolderEvidence, FolderState
+
+HOST, BOB, CAT = range(3)
+
+WORDS = {
+    Fact.NO_WITNESS: "it is not a witness",
+    Fact.SHARED_KEY: "another process has provably signed with it",
+    Fact.UNCONFIRMED_LOG: "its log is not confirmed",
+    Fact.ONLY_CLAIMS: "only unbacked claims dispute the log",
+    Fact.MISSING_TOTALS: "it lacks a continuation's trade totals",
+    Fact.LATER_CHECKPOINT: "a later checkpoint is certified or trusted",
+    Fact.LAST_WORD: "it has signed its last word",
+    Fact.LOST_VOTES: "its store may lack a vote on this seal",
+    Fact.UNANIMOUS: "several witnesses must all vote",
+    Fact.RECORDED_SEAL: "sole witness: her watermark records this seal",
+    Fact.OTHER_CHAIN: "sole witness: most linked members are on another chain",
+    Fact.REPORTED: "sole witness: two members report a second process, and none confirms this one",
+    Fact.CLAIMED: "sole witness: a link has just claimed a later seal or a second process",
+}
+
+
+def test_design_page_states_the_same_table():
+    text = (ROOT / "docs/design/consensus.md").read_text("utf-8")
+    lines = text[text.index("| the key |") :].splitlines()[2:]
+    stated = [re.findall(r"\| ([^|]*?) ?(?=\|)", line) for line in takewhile(bool, lines)]
+    expected = [[WORDS[fact], WORDS.get(unless, ""), it.name.lower()] for fact, it, unless in TABLE]
+    assert stated == [*expected, ["none of these", "", "votes"]]
+
+
+def standing(club, index):
+    return club.peers[index].running.consensus.eligibility.standing
+
+
+def prices(club, index):
+    return [trade.price for trade in club.peers[index].ledger("TEA")]
+
+
+@pytest.fixture
+def club():
+    club = Club(3, witnesses=1)
+    club.run_for(2)
+    club.peers[BOB].place(trade_at(10))
+    return club
+
+
+def test_old_store_awaits_a_claimed_seal_and_then_recovers(club):
+    old = save(club, HOST)
+    club.peers[BOB].place(trade_at(11))
+    club.run_for(0.5)
+    for guest in BOB, CAT:
+        club.withhold(guest, Seals)
+    start_from(club, HOST, old)
+    club.run_for(2.5)
+    assert club.peers[HOST].finality.seal < club.peers[BOB].finality.seal
+    for guest in BOB, CAT:
+        club.lie(guest, Seals, lambda seals, _: seals)
+    club.peers[CAT].place(trade_at(12), deadline=5)
+    club.run_for(1)
+    assert len({peer.replica.sealed.id for peer in club.peers}) == 1
+    assert prices(club, HOST) == [10, 11, 12] and club.can_sign(HOST)
+
+
+@pytest.mark.long
+def test_false_claims_of_a_later_seal_pause_her_once_per_key_and_few_times_in_all():
+    club = Club(3 + MAX_PAUSES, witnesses=1)
+    club.run_for(2)
+    paused = []
+    for liar in CAT, CAT, *range(CAT + 1, len(club.peers)):
+        claim = club.peers[liar].running._anti_entropy.comparison()._replace(seal_number=1_000)
+        assert isinstance(claim, Compare)
+        club.send(liar, claim, to=[HOST])
+        club.run_for(0.2)
+        paused.append(standing(club, HOST) is Standing.WAITS)
+        club.peers[BOB].place(ORDER, deadline=3.2)
+    assert paused == [True, False, *[True] * (MAX_PAUSES - 1), False]
+
+
+@pytest.mark.long
+def test_seal_of_another_copy_ends_her_votes_until_a_restart(club):
+    sealed = club.peers[HOST].replica.sealed
+    club.send(BOB, forged_seal(club, sealed.number + 1, sealed.id, signer=HOST))
+    club.run_for(1)
+    club.submit(BOB, ORDER)
+    club.run_for(40)
+    assert standing(club, HOST) is Standing.ENDED and not club.peers[BOB].finality.complete
+    assert "If you keep this one, restart it" in health.problems(club.peers[HOST])["finality"]
+    assert "its own `status` has the details" in str(club.peers[BOB].stall)
+    with pytest.raises(gb.OwnHeadUnconfirmed, match="another copy of this store"):
+        club.submit(HOST, ORDER)
+    club.reboot(HOST)
+    club.peers[CAT].place(trade_at(12), deadline=10)
+    assert prices(club, CAT) == [10, 12]
+
+
+def test_member_that_the_sole_witness_promotes_votes_despite_a_fast_clock(club):
+    club.crash(CAT)
+    club.set_clock_offset(BOB, 30)
+    club.lose_store(BOB)
+    club.run_for(4)
+    club.approve(HOST, gb.Replace(club.peers[HOST].peer_id, club.peers[BOB].peer_id))
+    club.run_for(1)
+    assert club.peers[BOB].membership.witnesses == (club.peers[BOB].peer_id,)
+    assert standing(club, BOB) is Standing.VOTES
+
+
+KEYS = [keypair(number) for number in range(1, 4)]
+IDS = [key.peer_id for key in KEYS]
+GENESIS = gb.Genesis("club", [gb.Market("TEA")], IDS, witnesses=IDS[:1])
+
+
+def folder_store(path, evidence):
+    store = HeldStore(str(path), keep="recent", checkpoint=None)
+    store.on_start(True)
+    store.folder_evidence = evidence
+    return store
+
+
+async def untouched_store(path):
+    async with gb.open_peer(GENESIS, KEYS[HOST], store=path, alone=True):
+        pass
+    return folder_store(path, FolderEvidence(FolderState.UNTOUCHED))
+
+
+@pytest.mark.long
+@virtual_time
+async def test_original_that_has_signed_still_heeds_two_reports(tmp_path):
+    network = gb.MemoryNetwork()
+
+    def open_guest(index):
+        transport = network.transport(f"guest-{index}")
+        return gb.open_peer(GENESIS, KEYS[index], transport=transport, bootstrap=["server"])
+
+    server = gb.open_peer(GENESIS, KEYS[HOST], transport=network.transport("server"), alone=True)
+    store = await untouched_store(tmp_path / "me.db")
+    original = gb.open_peer(GENESIS, KEYS[HOST], transport=network.transport(), store=store)
+    async with server, open_guest(BOB) as bob, open_guest(CAT), original as laptop:
+        await bob.wait_until_caught_up()
+        await laptop.submit(ORDER)
+        for index in BOB, CAT:
+            laptop.join(f"guest-{index}", peer_id=IDS[index])
+        await trio.sleep(30)
+        obstacles = laptop.running.consensus.eligibility.obstacles()
+        assert Fact.REPORTED in [row.fact for row in obstacles]
+
+
+@virtual_time
+async def test_only_guest_follows_the_process_that_linked_first():
+    network = gb.MemoryNetwork(
+        link=lambda *ends: gb.Link(latency=(0.1, 0.1) if "server" in ends else (0, 0))
+    )
+
+    def open_copy(address):
+        return gb.open_peer(GENESIS, KEYS[HOST], transport=network.transport(address), alone=True)
+
+    guest = gb.open_peer(
+        GENESIS, KEYS[BOB], transport=network.transport("bob"), bootstrap=["server"]
+    )
+    async with open_copy("server") as server, guest as bob, open_copy("laptop") as laptop:
+        await bob.wait_until_caught_up()
+        laptop.join("bob")
+        await until(laptop.peers, "the second process is linked")
+        await trio.sleep(2)
+        await bob.place(ORDER)  # which the nearer laptop seals first
+        assert bob.replica.sealed.id == server.replica.sealed.id != laptop.replica.sealed.id
+
+
+@pytest.mark.long
+@virtual_time
+async def test_recovery_waits_for_the_recorded_seal_beyond_any_timeout(tmp_path):
+    network = gb.MemoryNetwork()
+    store = folder_store(tmp_path / "me.db", FolderEvidence(FolderState.COPIED, seal_number=1))
+    async with (
+        gb.open_peer(GENESIS, KEYS[HOST], transport=network.transport("ann"), store=store) as ann,
+        gb.open_peer(GENESIS, KEYS[BOB], transport=network.transport(), bootstrap=["ann"]) as bob,
+    ):
+        await trio.sleep(5)
+        await bob.submit(ORDER)
+        await trio.sleep(60)
+        assert ann.can_submit and ann.finality.seal == 0
+        assert "lost the record of its votes" in str(bob.stall)
