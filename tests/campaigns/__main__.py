@@ -25,7 +25,10 @@ OWN_OPTIONS = {
     "size": (int, "schedules, black-box: schedules per seed"),
     "shrink": (int, "black-box, byzantine: 0 reports a failing case as it was drawn"),
     "only": (str, "a fuzz target, a prefix of crash scripts, or incidents separated by commas"),
-    "replay": (str, "play only this Byzantine case, or this file of a fuzz target"),
+    "replay": (
+        str,
+        "play only this Byzantine case, this story of folders, or this file of a fuzz target",
+    ),
     "folder": (Path, "for the fuzz corpus (.fuzz) or the crash stores (in memory)"),
 }
 

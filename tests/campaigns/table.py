@@ -35,6 +35,10 @@ IN_PROCESS = SIMULATOR | {
     "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
     "black-box-rounds": Campaign("blackbox.run:play_rounds", "50 with rounds per seed"),
     "black-box-levels": Campaign("blackbox.run:play_governed_cases", "50 with governance per seed"),
+    "folders": Campaign("folders.campaign:play_random_story", "folders are copied, lost, restored"),
+    "folders-short": Campaign(
+        "folders.campaign:play_short_story", "2,520 seeds: up to three steps"
+    ),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
 }
 CAMPAIGNS = IN_PROCESS | {

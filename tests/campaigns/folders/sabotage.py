@@ -1,0 +1,72 @@
+"""Each takes one rule about member folders out of the product."""
+
+from campaigns.fuzz.sabotage import replaced, wrapped
+
+from gossipbook.consensus import eligibility
+from gossipbook.consensus.chain_splits import ChainSplits
+from gossipbook.consensus.eligibility import Eligibility
+from gossipbook.consensus.vote_recovery import VoteRecovery
+from gossipbook.protocol import wiring
+from gossipbook.replica.stored import NEVER
+from gossipbook.signing import first_state
+from gossipbook.signing.first_state import Fact, FirstState, FolderState, Row
+from gossipbook.signing.head_check import HeadCheck
+
+
+def nothing(*_, **__):
+    pass
+
+
+def without_row(fact):
+    return replaced(
+        eligibility, "TABLE", [row for row in eligibility.TABLE if row.fact is not fact]
+    )
+
+
+def ignore_reports(on_key_in_use, check, link, message):
+    state, check._is_unheard = check._first_state, False
+    check._first_state = FirstState.ALONE if state is FirstState.RESUME else state
+    on_key_in_use(check, link, message)
+    check._first_state = state
+
+
+def ignore_recorded_seal_at_start(monkeypatch):
+    is_store_lost = first_state.is_store_lost
+
+    def by_log_alone(start, *arguments):
+        folder = start.folder and first_state.FolderEvidence(
+            start.folder.state, start.folder.log_length
+        )
+        return is_store_lost(first_state.Start(rejoin=start.rejoin, folder=folder), *arguments)
+
+    monkeypatch.setattr(first_state, "is_store_lost", by_log_alone)
+    monkeypatch.setattr(wiring, "is_store_lost", by_log_alone)
+
+
+def trust_former_witness(monkeypatch):
+    rows = [*first_state.TABLE]
+    place = rows.index(Row({Fact.OTHER_ROLE}, FirstState.REJOIN))
+    rows.insert(place, Row({FolderState.UNTOUCHED}, FirstState.RESUME))
+    monkeypatch.setattr(first_state, "TABLE", rows)
+
+
+def judge_promotion_by_clock(monkeypatch):
+    def restore(original, self, stored):
+        state = self._first_state
+        self._first_state = FirstState.REJOIN if state is FirstState.JOIN else state
+        original(self, stored)
+
+    wrapped(Eligibility, "restore", restore)(monkeypatch)
+    monkeypatch.setattr(VoteRecovery, "lowest_report", lambda *_: NEVER)
+
+
+SABOTAGES = {
+    "an untouched folder ignores reports": wrapped(HeadCheck, "on_key_in_use", ignore_reports),
+    "another copy's seal changes nothing": replaced(Eligibility, "on_own_seal", nothing),
+    "nobody says that it is on another chain": replaced(ChainSplits, "advice", None),
+    "a recovery ignores the recorded seal": without_row(eligibility.Fact.RECORDED_SEAL),
+    "an old store passes for the latest": ignore_recorded_seal_at_start,
+    "a former witness skips the check": trust_former_witness,
+    "the clock decides whether a new key votes": judge_promotion_by_clock,
+    "a confirmation outlasts the admission": replaced(HeadCheck, "_follow_admission", nothing),
+}

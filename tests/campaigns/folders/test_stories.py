@@ -1,0 +1,88 @@
+"""A sample of the stories, those that once failed, and proof that they guard each rule."""
+
+import re
+from itertools import takewhile
+
+import pytest
+from campaigns.folders.campaign import play
+from campaigns.folders.judge import ALL_LOST, EXCEPTIONS, Violation
+from campaigns.folders.sabotage import SABOTAGES
+from campaigns.folders.steps import HAND_OVERS, OF_ANY_MEMBER, Story, draw_story, short_stories
+from support.programs import ROOT
+
+SHORT = short_stories()
+
+GUARDS = {
+    "an untouched folder ignores reports": (
+        "2 guests, seed 18: start cat, copy ann, stop ann, start_copy ann, start ann",
+        "second seal",
+    ),
+    "another copy's seal changes nothing": (
+        (
+            "2 guests, seed 2: start cat, copy ann, stop ann, start_copy ann, stop cat, away bob, "
+            "stop ann, start cat, start ann"
+        ),
+        "second seal",
+    ),
+    "nobody says that it is on another chain": (
+        "2 guests, seed 148: copy ann, away bob, stop ann, start_copy ann",
+        "resume",
+    ),
+    "a recovery ignores the recorded seal": (
+        "2 guests, seed 10: away bob, lose_store ann",
+        "second seal",
+    ),
+    "an old store passes for the latest": ("2 guests, seed 27: away bob, old_store ann", "alone"),
+    "a former witness skips the check": (
+        "1 guests, seed 2: demote, copy ann, stop ann, start_copy ann, stop ann, start ann",
+        "second entry",
+    ),
+    "the clock decides whether a new key votes": (
+        "2 guests, seed 148: clock bob, replace",
+        "successor",
+    ),
+    "a confirmation outlasts the admission": (
+        "2 guests, seed 148: lose_store bob, crash ann, lose_store ann, away cat",
+        "second entry",
+    ),
+}
+"""For each sabotage, a story that finds it, and the violation."""
+
+REGRESSIONS = [
+    "2 guests, seed 7: start cat, copy ann, stop ann, start_copy ann, start ann",
+]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", [*SHORT[::97], *map(draw_story, range(12))], ids=str)
+def test_story_loses_no_final_trade_and_the_market_resumes(story):
+    assert play(story)["steps"] == len(story.steps)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("text", REGRESSIONS)
+def test_story_that_once_failed(text):
+    assert play(Story.parse(text))["steps"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", SABOTAGES)
+def test_story_passes_and_finds_a_removed_rule(name, monkeypatch):
+    text, violation = GUARDS[name]
+    play(Story.parse(text))
+    SABOTAGES[name](monkeypatch)
+    with pytest.raises(Violation, match=f"^{violation}"):
+        play(Story.parse(text))
+
+
+def test_short_stories_have_every_step_and_can_be_replayed():
+    actions = {step.action for story in SHORT for step in story.steps}
+    assert actions == {*OF_ANY_MEMBER, *HAND_OVERS, "away"}
+    assert len({story.steps for story in SHORT}) == len(SHORT) == 2_520
+    assert all(Story.parse(str(story)) == story for story in SHORT)
+
+
+def test_recovery_page_states_each_exception():
+    text = (ROOT / "docs/operations/recovery.md").read_text("utf-8")
+    lines = takewhile(bool, text[text.index("| exception |") :].splitlines()[2:])
+    assert [re.split(r" ?\| ", line)[1] for line in lines] == [*EXCEPTIONS, ALL_LOST]

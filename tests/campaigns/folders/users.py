@@ -1,0 +1,188 @@
+"""The members' users, who do what their peers' messages say until the market has resumed."""
+
+import itertools
+
+import trio
+from campaigns.folders.judge import Violation
+
+import gossipbook as gb
+from gossipbook.services import health
+
+ROUND_S = 3.0
+PATIENCE_S = 30.0
+"""How long a user waits before taking a drastic remedy. That outlasts a recovery."""
+RESUME_S = 300.0
+
+
+def give_addresses(market):
+    """Give the witness's address to every guest that has no link to her, as an invitation does."""
+    for name in market.witness_names:
+        for witness in market.running_of(name)[-1:]:
+            for process in market.running:
+                is_other = process.machine.member != name
+                if is_other and witness.peer.peer_id not in process.peer.peers():
+                    process.peer.join(witness.machine.address, peer_id=witness.peer.peer_id)
+
+
+class Users:
+    def __init__(self, market):
+        self._market = market
+        self._given_up = set()  # the machines that are never started again
+        self._served = set()  # the processes whose order has become final
+
+    async def resume(self):
+        """Bring everybody back, the absent guests last. Return the peers of the present members;
+        none if every store is lost.
+        """
+        market = self._market
+        for name in market.story.names:
+            await self._keep_one_copy(name)
+        if market.absent:
+            await self._work(limit_s=PATIENCE_S)
+            market.absent.clear()
+            market.note("the absent guests return")
+        if await self._work(limit_s=RESUME_S):
+            return [process.peer for process in self._members]
+        if not any(process.peer.finality.seal for process in market.running):
+            return []
+        stuck = {str(process): self._messages(process) for process in self._stuck}
+        raise Violation(f"resume: the market has not resumed for {stuck}")
+
+    @property
+    def _members(self):
+        """The processes whose keys have not ended. The others run too, to pass on their history.
+
+        The last witness stays one if its log forks. It cannot trade, but has to vote.
+        """
+        running = self._market.running
+
+        def has_ended(key):
+            replicas = [process.peer.running.replica for process in running]
+            latest = max(replicas, key=lambda replica: replica.sealed.number)
+            return latest.is_closed(key) and key not in latest.sealed.membership.witnesses
+
+        return [process for process in running if not has_ended(process.peer.peer_id)]
+
+    async def _keep_one_copy(self, name):
+        running = self._market.running_of(name)
+        if len(running) > 1:
+            self._market.draw.shuffle(running)
+            for process in running[1:]:
+                await self._market.close(process.machine)
+
+    async def _work(self, *, limit_s):
+        """Follow advice until an order of every present member is final. Return whether it is."""
+        market, deadline_s = self._market, trio.current_time() + limit_s
+        self._served.clear()
+        ordering = set()
+        while trio.current_time() < deadline_s:
+            for name in market.story.names:
+                if name not in market.absent and not market.running_of(name):
+                    await market.open(market.machine_in_use(name))
+            self._introduce_all()
+            for process in self._members:
+                if process not in ordering:
+                    ordering.add(process)
+                    process.start_soon(self._order, process)
+            await self._wait_a_round()
+            market.judge.check_signatures()
+            if not self._stuck:
+                return True
+            for process in self._members:
+                await self._follow_advice(process)
+        return False
+
+    def _introduce_all(self):
+        """Join the other members' peers, as the messages about missing links advise."""
+        for process, other in itertools.permutations(self._market.running, 2):
+            if other.peer.peer_id not in process.peer.peers():
+                process.peer.join(other.machine.address, peer_id=other.peer.peer_id)
+
+    async def _wait_a_round(self):
+        for _ in range(6):
+            await trio.sleep(ROUND_S / 6)
+            if not self._stuck:
+                return
+
+    @property
+    def _stuck(self):
+        """The processes whose order is not final, or that lack another's."""
+        running = self._members
+        latest = max((process.peer.finality.seal for process in running), default=0)
+        return [
+            process
+            for process in running
+            if process.peer.finality.seal < latest
+            or not process.peer.finality.complete
+            or not (process in self._served or self._only_votes(process))
+        ]
+
+    def _only_votes(self, process):
+        peer = process.peer
+        return peer.running.own.guard.has_ended and peer.peer_id in peer.membership.witnesses
+
+    async def _order(self, process):
+        while True:
+            try:
+                await process.peer.place(self._market.next_trade())
+            except gb.GossipbookError as error:
+                process.warnings.append(str(error))
+                await trio.sleep(1)
+            else:
+                return self._served.add(process)
+
+    # ---------------------------------------------------------------- advice
+
+    def _messages(self, process):
+        return [*dict.fromkeys(process.warnings), *health.problems(process.peer).values()]
+
+    async def _follow_advice(self, process):
+        market, machine = self._market, process.machine
+        said = " ".join(" ".join(self._messages(process)).split())
+        now = " ".join(health.problems(process.peer).values())
+        has_waited = trio.current_time() >= process.began_s + PATIENCE_S
+        is_stuck = has_waited and process in self._stuck
+        others = [other.machine.member for other in self._members if other is not process]
+        others += market.absent
+        if "(NTP)" in said and is_stuck and machine.clock_offset_s:
+            market.note(f"{machine.folder.name}'s clock is set")
+            machine.clock_offset_s = 0
+        elif "If you keep this" in now:
+            await self._restart(machine, "it is told to")
+        elif "Stop it for good, and run that copy" in now and has_waited:
+            await self._give_up(machine)
+        elif "delete its store (me.db*)" in now and has_waited:
+            await self._restart(machine, "it is on another chain", deleting="store")
+        elif "stop it, and delete" in said and is_stuck and self._have_linked(process, others):
+            await self._restart(machine, "its last entries reached nobody", deleting="watermark")
+        elif "start once with alone=True" in said and is_stuck and not others:
+            await market.close(machine)
+            await market.open(machine, alone=True)
+
+    def _have_linked(self, process, names):
+        return all(self._market.key_of(name) in process.peer.peers() for name in names)
+
+    async def _give_up(self, machine):
+        """Run the member's other copy instead, or else recover this one from the members."""
+        market, member = self._market, machine.member
+        self._given_up.add(machine)
+        copies = [market.originals[member], market.copies.get(member)]
+        others = [copy for copy in copies if copy and copy.process and copy not in self._given_up]
+        if others:
+            await market.close(machine)
+            await market.open(others[0])
+        else:
+            await self._restart(machine, "the other copy is gone", deleting="store and watermark")
+
+    async def _restart(self, machine, reason, *, deleting=""):
+        market = self._market
+        market.note(f"{machine.folder.name} restarts, since {reason}")
+        await market.close(machine)
+        if deleting:
+            market.change(machine)
+        if "store" in deleting:
+            machine.delete_store()
+        if "watermark" in deleting:
+            (machine.folder / "watermark").unlink(missing_ok=True)
+            market.judge.recorded[machine].clear()
+        await market.open(machine)
