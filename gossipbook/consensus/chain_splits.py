@@ -1,8 +1,8 @@
 """Chain splits: detects that a linked peer holds certified seals which contradict ours.
 
 That takes a third of the witnesses, so in practice a sole witness who has run from two copies of
-her store, or has recovered without a member. No peer gives up its own final history. But a peer
-that is cut off from the market by the split says so, with the remedy.
+her store, or has recovered without a member. No seal replaces one of ours. But a peer that is
+cut off from the market by the split says so, with the remedy.
 
 The proof is a certified seal that differs from ours of the same number, or that follows another
 parent. A peer that receives one answers with its own latest seal, which gives the sender its proof.
@@ -47,18 +47,18 @@ class ChainSplits(Component):
         return STRAY_WITNESS if self._sole_witness.is_this_peer else STRAY_MEMBER
 
     def contradicts_retained(self, seal: Seal, votes: bytes) -> bool:
-        """Return whether the signers of one of our retained seals have also certified this other
-        one with its number. Raises RemoteError for forged votes.
+        """Return whether the present witnesses have certified this seal, although we retain another
+        with its number. Former witnesses could sign anything. Raises RemoteError for forged votes.
         """
         retained = self._replica.seals
         index = len(retained) - 1 - (self._replica.sealed.number - seal.number)
         if not 0 <= index < len(retained) or retained[index].seal.id == seal.id:
             return False
-        signers = [vote.witness for vote in retained[index].certificate]
-        theirs = FinalSeal(seal, unpack_votes(votes))
-        if not (signers and theirs.has_quorum(signers, len(signers))):
+        membership, theirs = self._replica.sealed.membership, FinalSeal(seal, unpack_votes(votes))
+        witnesses, quorum = membership.witnesses, membership.quorum
+        if not theirs.has_quorum(witnesses, quorum):
             return False
-        if not theirs.is_certified(signers, len(signers), self._replica.genesis.network_id):
+        if not theirs.is_certified(witnesses, quorum, self._replica.genesis.network_id):
             raise ProtocolViolation(f"seal {seal.number} has no valid quorum certificate")
         return True
 

@@ -6,7 +6,7 @@ its key (``votes_from``), and these events change that record::
 
     event                                                   votes_from
     the key is new, or signs at once without a record       1
-    the key becomes a witness while this process runs       1
+    members change while it runs, and it was no witness     1
     the folder does not vouch for its store                 unknown
     own entries or own seals arrive that the store lacks    unknown
     the links have bounded the lost votes (vote recovery)   the first safe seal
@@ -31,7 +31,7 @@ from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
-from gossipbook.replica.membership import Membership, sole_witness_of
+from gossipbook.replica.membership import Membership
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.signing.first_state import FirstState
@@ -324,17 +324,12 @@ class Eligibility(Component):
             callback()
 
     def _is_seal_younger(self) -> bool:
-        """Return whether the latest seal was made after this process started. If so, no earlier
-        process can have voted on the next one.
+        """Return whether the latest seal was made after this process started, allowing for clock
+        error. If so, no earlier process can have voted on the next one.
 
-        That is certain if its sole decider has reported an earlier seal to this process. Otherwise
-        the clock must show it, allowing for clock error. Links can set the corrected clock back,
-        and so make an old seal look new. So the correction counts only if it makes the seal older.
+        No link's word counts, since a former witness could make an old seal look new. Links can
+        also set the corrected clock back, so the correction counts only if it makes the seal older.
         """
-        sealed = self._replica.sealed
-        decider = sole_witness_of(sealed.deciders)
-        if decider is not None and self._recovery.lowest_report(decider) < sealed.number:
-            return True
         now_ms = max(self._outbox.local_ms, self._outbox.now.wall_us // 1_000)
         uptime_ms = (self._outbox.now_us - self._began_us) // 1_000
-        return now_ms - sealed.time_ms + MAX_CLOCK_ERROR_MS < uptime_ms
+        return now_ms - self._replica.sealed.time_ms + MAX_CLOCK_ERROR_MS < uptime_ms

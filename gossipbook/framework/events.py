@@ -126,15 +126,17 @@ CONTRADICTED = (
 )
 
 STRAY_MEMBER = (
-    "this peer is on another chain of seals than the market, so its orders cannot become final. "
-    "First have the witness stop any second copy of its folder. If this lasts, export your "
-    "trades, stop this peer, delete its store (me.db*), and start it again as after a lost store"
+    "this peer is on another chain of seals than its links, so its orders cannot become final. "
+    "First have all members run, and one copy of each witness. Only if this lasts while `members` "
+    "shows that the witnesses vote: export your trades, stop this peer, delete its store (me.db*), "
+    "and start it again as after a lost store"
 )
 
 STRAY_WITNESS = (
     "most linked members are on another chain of seals, which another copy of this store has "
-    "made, so this peer does not vote. Stop it for good, and run that copy. If that is gone, "
-    "delete this store (me.db*) and its watermark, and start again as after a lost store"
+    "made, so this peer does not vote. First have all members run. Only if this lasts: export your "
+    "trades, stop this copy for good, and run that one. If it is gone, delete this store (me.db*) "
+    "and its watermark, and start again as after a lost store"
 )
 
 
@@ -336,6 +338,8 @@ AWAIT_RECOVERY = (
     f"{_IF_SEALS_ARE_LOST}"
 )
 
+LONE_SUCCESSOR = "A successor who is the only member left restarts, and follows its advice"
+
 
 _CAUSES: dict[StallCause, str] = {
     "no links": "this peer has no link to any other",
@@ -421,7 +425,8 @@ class FinalityStalled(_DescribedEvent):
         if not self.can_recover:
             return remedy
         needs_no_repair = self.cause == "faults" and problems <= {None, "away", "lost votes"}
-        return AWAIT_RECOVERY if needs_no_repair else f"{remedy}. {AWAIT_RECOVERY}"
+        advice = AWAIT_RECOVERY if needs_no_repair else f"{remedy}. {AWAIT_RECOVERY}"
+        return f"{advice}. {LONE_SUCCESSOR}" if self.needed == 1 else advice
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         text = f"no trade becomes final: {self.cause_in_words}"

@@ -203,7 +203,7 @@ def first_state(
 def is_store_lost(start: Start, key: PeerId, stored: StoredState, replica: Replica) -> bool:
     """Return whether the key has run before, and its store provably lacks some of what it did: the
     store is empty, corrupt or from a backup, or holds less than the watermark records. That
-    includes a witness's record of its votes, which a watermark implies.
+    includes a witness's record of its votes, which a watermark or a founder's folder implies.
     """
     recorded = start.recorded
     if start.folder is None and not start.rejoin:
@@ -215,7 +215,9 @@ def is_store_lost(start: Start, key: PeerId, stored: StoredState, replica: Repli
         return True
     if stored.own_length < recorded.log_length or replica.sealed.number < recorded.seal_number:
         return True
-    return lacks_votes and recorded.state.is_marked and key in replica.sealed.membership.witnesses
+    is_founders_folder = start.folder is not None and key in replica.genesis.witnesses
+    had_votes = recorded.state.is_marked or is_founders_folder
+    return lacks_votes and had_votes and key in replica.sealed.membership.witnesses
 
 
 def is_log_damaged(key: PeerId, stored: StoredState, replica: Replica) -> bool:

@@ -5,9 +5,7 @@ from campaigns.fuzz.sabotage import replaced, wrapped
 from gossipbook.consensus import eligibility
 from gossipbook.consensus.chain_splits import ChainSplits
 from gossipbook.consensus.eligibility import Eligibility
-from gossipbook.consensus.vote_recovery import VoteRecovery
 from gossipbook.protocol import wiring
-from gossipbook.replica.stored import NEVER
 from gossipbook.signing import first_state
 from gossipbook.signing.first_state import Fact, FirstState, FolderState, Row
 from gossipbook.signing.head_check import HeadCheck
@@ -57,7 +55,6 @@ def judge_promotion_by_clock(monkeypatch):
         original(self, stored)
 
     wrapped(Eligibility, "restore", restore)(monkeypatch)
-    monkeypatch.setattr(VoteRecovery, "lowest_report", lambda *_: NEVER)
 
 
 SABOTAGES = {

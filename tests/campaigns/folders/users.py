@@ -149,15 +149,20 @@ class Users:
             machine.clock_offset_s = 0
         elif "If you keep this" in now:
             await self._restart(machine, "it is told to")
-        elif "Stop it for good, and run that copy" in now and has_waited:
+        elif "stop this copy for good" in now and has_waited and self._have_linked(process, others):
             await self._give_up(machine)
-        elif "delete its store (me.db*)" in now and has_waited:
+        elif "delete its store (me.db*)" in now and has_waited and self._do_witnesses_vote(process):
             await self._restart(machine, "it is on another chain", deleting="store")
         elif "stop it, and delete" in said and is_stuck and self._have_linked(process, others):
             await self._restart(machine, "its last entries reached nobody", deleting="watermark")
         elif "start once with alone=True" in said and is_stuck and not others:
             await market.close(machine)
             await market.open(machine, alone=True)
+        elif "the only member left restarts" in now and is_stuck and not others:
+            await self._restart(machine, "no other member is left")
+
+    def _do_witnesses_vote(self, process):
+        return not self._market.absent and all(not it.problem for it in process.peer.witnesses)
 
     def _have_linked(self, process, names):
         return all(self._market.key_of(name) in process.peer.peers() for name in names)

@@ -4,6 +4,7 @@ import pytest
 from support.lies import ORDER, Club, trade_at
 from support.store_copies import forged_seal, save, start_from
 
+import gossipbook as gb
 from gossipbook.framework.events import STRAY_MEMBER, STRAY_WITNESS, Divergence
 from gossipbook.log.seal import NO_SEAL
 from gossipbook.services import health
@@ -83,3 +84,19 @@ def test_member_cannot_forge_another_chain(club):
     club.run_for(0.5)
     assert club.peers[CAT].peer_id not in club.peers[BOB].peers()
     assert advice_of(club) == [None] * 4
+
+
+@pytest.mark.long
+def test_former_witness_cannot_fabricate_another_chain(club):
+    own_seal = club.peers[HOST].finality.seal
+    club.approve(HOST, gb.Admit(club.peers[BOB].peer_id, witness=True))
+    club.run_for(1)
+    for index in HOST, BOB:
+        club.approve(index, gb.Demote(club.peers[HOST].peer_id))
+    club.run_for(1)
+    for index in CAT, DAN:
+        club.leave(index)
+    assert club.peers[BOB].replica.seals[0].seal.number <= own_seal
+    club.send(HOST, forged_seal(club, own_seal, b"x" * 32, signer=HOST))
+    club.run_for(1)
+    club.peers[BOB].place(ORDER, deadline=2)

@@ -13,7 +13,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.consensus.eligibility import TABLE, Fact, Standing
-from gossipbook.consensus.messages import Seals
+from gossipbook.consensus.messages import Seals, Votes
 from gossipbook.folder.held_store import HeldStore
 from gossipbook.framework.claims import MAX_PAUSES
 from gossipbook.gossip.anti_entropy import Compare
@@ -112,15 +112,21 @@ def test_seal_of_another_copy_ends_her_votes_until_a_restart(club):
     assert prices(club, CAT) == [10, 12]
 
 
-def test_member_that_the_sole_witness_promotes_votes_despite_a_fast_clock(club):
-    club.crash(CAT)
-    club.set_clock_offset(BOB, 30)
+@pytest.mark.long
+def test_former_sole_witness_cannot_make_an_old_promotion_look_new():
+    club = Club(4, witnesses=1)
+    club.run_for(2)
+    club.approve(HOST, gb.Admit(club.peers[BOB].peer_id, witness=True))
+    club.run_for(5)
+    club.partition({HOST, BOB})
+    club.lie(HOST, Compare, lambda compare, _: compare._replace(seal_number=0))
+    club.withhold(HOST, Seals, Votes)
     club.lose_store(BOB)
     club.run_for(4)
-    club.approve(HOST, gb.Replace(club.peers[HOST].peer_id, club.peers[BOB].peer_id))
-    club.run_for(1)
-    assert club.peers[BOB].membership.witnesses == (club.peers[BOB].peer_id,)
-    assert standing(club, BOB) is Standing.VOTES
+    club.lie(HOST, Seals, lambda seals, _: seals)
+    club.run_for(4)
+    assert club.peers[BOB].peer_id in club.peers[BOB].membership.witnesses
+    assert club.peers[BOB].running.consensus.eligibility.votes_from > 1
 
 
 KEYS = [keypair(number) for number in range(1, 4)]

@@ -50,6 +50,20 @@ def test_missing_store_is_lost_also_after_an_interrupted_recovery(ann, has_water
     assert is_lost(ann) and is_lost(ann)
 
 
+@pytest.mark.long
+@pytest.mark.trio
+async def test_deleting_the_watermark_does_not_let_a_half_recovered_store_start_alone():
+    async with start("eve") as eve:
+        for name in "bob", "cat":
+            await trade(gb.join_market(eve.invite(), name))
+    Path("eve/me.db").unlink()
+    async with start("eve") as eve, gb.open_folder("bob"):
+        await until(lambda: eve.finality.seal, "she has seals again, and waits for cat")
+    Path("eve/watermark").unlink()
+    with pytest.raises(gb.UsageError, match="could fork your log"):
+        await trade(start("eve", alone=True))
+
+
 @pytest.mark.parametrize("content", [b"", b"not a database" * 100])
 def test_empty_or_corrupt_store_is_refused_with_its_remedy(ann, content):
     ann.store.write_bytes(content)
