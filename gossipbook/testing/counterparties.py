@@ -46,7 +46,7 @@ from gossipbook.testing.host import Host
 from gossipbook.testing.opposing import Target, opposing_commands, resting_orders
 
 HEAD_START_S = 0.05
-"""How far a counterparty's clock lags while it signs in a race. That is more than the clocks of
+"""How far a counterparty backdates its order in a race. That is more than the clocks of
 linked peers differ without a fault, and far less than they tolerate.
 """
 
@@ -147,7 +147,7 @@ class Counterparties:
         for peer in self._ready(race.counterparty):
             if self._oppose(peer, targets, race.nth):
                 host = self._host_of(peer)
-                host.clock_lag_s = HEAD_START_S
+                host.head_start_s = HEAD_START_S
                 self._cluster.timeline.add("races a command of a program", host.index)
                 if race.times > 1:
                     self._races[0] = replace(race, times=race.times - 1)
@@ -217,7 +217,7 @@ class Counterparties:
                 await submit(peer, batch)
             finally:
                 self._busy.remove(peer)
-                host.clock_lag_s = 0.0
+                host.head_start_s = 0.0
 
         self._busy.add(peer)
         host.start_soon(task)

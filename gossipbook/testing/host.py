@@ -17,6 +17,7 @@ import trio
 from gossipbook.errors import PeerClosed, SubscriberLagged, UsageError
 from gossipbook.framework.events import DialRefused, PeerDown, PeerUp
 from gossipbook.identity import Keypair
+from gossipbook.log.clock import Instant
 from gossipbook.peer.peer import Peer
 from gossipbook.testing.activity import current_program
 from gossipbook.testing.determinism import with_descendants
@@ -59,7 +60,8 @@ class Host:
         self.disk = disk
         self.program = program
         self.clock_offset_s = 0.0
-        self.clock_lag_s = 0.0  # set for a race, independently of the faults
+        self.head_start_s = 0.0
+        """How far the peer backdates its entries, in a race."""
         self.start_count = 0
         self.is_up = False
         self._timeline = timeline
@@ -95,6 +97,7 @@ class Host:
                     self.start_count += 1
                     self.is_up = True
                     self._trace_trading(peer)
+                    self._allow_backdating(peer)
                     nursery.start_soon(self._trace_events, peer)
                     task_status.started()
                     await process.stop_requested.wait()
@@ -112,6 +115,16 @@ class Host:
             await function(*arguments)
 
         self._process.nursery.start_soon(task)
+
+    def _allow_backdating(self, peer: Peer) -> None:
+        """Apply ``head_start_s`` where entries are dated. The links would correct a slow clock."""
+        guard = peer.running.own.guard
+        next_hlc = guard.next_hlc
+
+        def backdated(now: Instant) -> int:
+            return next_hlc(now._replace(wall_us=now.wall_us - round(self.head_start_s * 1e6)))
+
+        guard.next_hlc = backdated  # type: ignore[method-assign]
 
     def sleep(self) -> None:
         """Suspend the running peer, its program and all their tasks until ``wake``."""
