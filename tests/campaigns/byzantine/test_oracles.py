@@ -3,8 +3,10 @@
 import pytest
 from campaigns.byzantine.acts import Burst, Vanish
 from campaigns.byzantine.case import TRADER, Case, Rule, World
+from campaigns.byzantine.cluster import MARKET
+from campaigns.byzantine.oracles import Violation, check_memory
 from campaigns.byzantine.reduction import reduce
-from campaigns.byzantine.scenario import TRADES, play
+from campaigns.byzantine.scenario import TRADES, Scenario, play
 from campaigns.fuzz.sabotage import replaced, wrapped
 
 from gossipbook.consensus.engine import ConsensusEngine
@@ -80,6 +82,27 @@ def test_second_history_is_reported(monkeypatch):
             return 5
 
     assert play(Case(1, acts=(Split(),))).violation.oracle == "history"
+
+
+def test_repair_is_accepted_once_and_only_after_a_corruption():
+    scenario = Scenario(MEMBER_CASE)
+    cluster, trader = scenario.cluster, scenario.peers[TRADER]
+    scenario.start()
+
+    def corrupt_until_repaired():
+        count = trader.replica.rebuilt_count
+        scenario.place(TRADER, TRADES[:2])
+        assert cluster.corrupt(TRADER, MARKET, "trades")
+        scenario.await_result("repair", 120, lambda: trader.replica.rebuilt_count > count)
+
+    corrupt_until_repaired()
+    check_memory(cluster)
+    trader.corrupted = False
+    with pytest.raises(Violation, match="repaired engines: 1"):
+        check_memory(cluster)
+    corrupt_until_repaired()
+    with pytest.raises(Violation, match="repaired engines: 2"):
+        check_memory(cluster)
 
 
 def test_stall_beyond_the_fault_model_is_no_violation():
