@@ -84,6 +84,14 @@ class World(Brief):
     """The mishaps of ``incidents.py``, in the steps "start" and "change"."""
     sleep_s: float = 10
     """How long a sleep in an incident lasts."""
+    copy_lacks: Literal["seals", "entries", "checkpoint"] = "seals"
+    """What an old copy of the host's store lacks: seals, also entries of hers, or also so much that
+    the guests have pruned its history.
+    """
+    liar_lags: bool = False
+    """Whether the liar lacks the same, and so confirms that copy."""
+    seal_loss_s: float = 0
+    """For how long after her restart from it all seals are lost, so that only claims warn her."""
     rounds: int = 0
     """How many rounds with fresh funds the witnesses play, in the step "change"."""
 

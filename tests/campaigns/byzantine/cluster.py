@@ -15,8 +15,8 @@ from campaigns.byzantine.case import (
     WITNESSES,
 )
 from campaigns.byzantine.forms import Signer
-from campaigns.byzantine.liar import Liar
-from campaigns.byzantine.oracles import OneVoteEach, Violation
+from campaigns.byzantine.liar import Liar, name_of
+from campaigns.byzantine.oracles import OnePauseEach, OneVoteEach, Violation
 from support.late_activation import delay_readiness
 
 import gossipbook as gb
@@ -33,18 +33,22 @@ LARGE_FRAME_BYTES = 4_096
 
 
 class ByzantineDriver(Driver):
-    """Traces each ban to a frame, checks votes, and crashes a liar whose protocol raises."""
+    """Traces each ban to a frame, checks votes and pauses, and crashes a liar that raises."""
 
     def __init__(self, cluster, **options):
         super().__init__(cluster, **options)
         self._cause = None  # the frame that an honest peer is processing
         self._verifying = {}  # the frame that led to each signature check
         self._votes = OneVoteEach()
+        self._pauses = OnePauseEach()
 
     def give(self, peer, event):
         if peer.correct or peer._sleep.since_us is not None:
             self._cause = self._cause_of(peer, event)
+            connection = peer.connections.get(event.link) if type(event) is Received else None
             super().give(peer, event)
+            if connection is not None and peer.correct:
+                self._pauses.check(peer, self._cluster.peers[connection.linked_to(peer.index)])
             return
         try:
             outputs = peer.running.handle(event, peer.now(self.scheduler.now_us))
@@ -94,6 +98,7 @@ class ByzantineCluster(gb.sim.Cluster):
         """How often the rarer events of a run have happened."""
         self.ban_lifted_s = 0
         """When a ban of the liar was last lifted."""
+        self.loses_seals_until_s = 0
         self.may_activate = not world.activates_late
         self._absent = {MEMBER, NEWCOMER, LATECOMER, TWIN} - {case.liar}
         self._absent |= {LATE_WITNESS} if world.late_witness else set()
@@ -178,6 +183,8 @@ class ByzantineCluster(gb.sim.Cluster):
     def _transmit(self, peer, send):
         connection = peer.connections.get(send.link)
         if connection is None:
+            return
+        if self.now < self.loses_seals_until_s and name_of(send.data) == "Seals":
             return
         self.liar.overhear(send.data)
         if peer.correct:

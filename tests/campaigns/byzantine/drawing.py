@@ -36,6 +36,11 @@ LONGER_LOG = (
     Rule("News", "withhold", to=(HOST,), since="change"),
 )
 """The liar claims a longer log of the host, and neither backs the claim nor withdraws it."""
+SIGNS_OF_COPY = (
+    *[Rule("Compare.seal_number", lie, to=(HOST,)) for lie in ("+1", "+1000", "max")],
+    Rule("KeyInUse", "volunteer", to=(HOST,)),
+)
+"""The liar keeps claiming that another copy of the host's store has run, or is running."""
 
 
 def draw_case(seed):
@@ -45,6 +50,8 @@ def draw_case(seed):
         case = _with_guests(random, _draw_case(random, seed, MEMBER_PATHS))
         if seed % 15 == 13:
             case = _with_wrong_host_clock(random, case)
+        case = _with_old_copy(Random(f"stores {seed}"), case)
+        case = _with_signs_of_copy(Random(f"claims {seed}"), case)
     else:
         case = _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
     return _with_lure(Random(f"lure {seed}"), _with_rounds(Random(f"rounds {seed}"), case))
@@ -65,7 +72,7 @@ def _with_rounds(random, case):
 
 
 def _with_guests(random, case):
-    """Make the case one of a host and her guests. She is honest, and keeps her store."""
+    """Make the case one of a host and her guests. She is honest, and never loses her store."""
     world = case.world
     world = replace(
         world,
@@ -93,6 +100,29 @@ def _with_wrong_host_clock(random, case):
         changes=tuple(name for name in case.world.changes if name != "promote"),
     )
     return replace(case, world=world)
+
+
+def _with_old_copy(random, case):
+    """Let the host restart from an old copy of her store, while she is still the sole witness."""
+    if random.random() >= 0.4:
+        return case
+    incidents = sorted((*case.world.incidents, "old_copy"), key=lambda name: name == "slow_return")
+    world = replace(
+        case.world,
+        incidents=tuple(incidents),
+        copy_lacks=random.choice(["seals", "seals", "entries", "checkpoint"]),
+        liar_lags=random.random() < 0.5,
+        seal_loss_s=random.choice([0, 1]),
+    )
+    return replace(case, world=world)
+
+
+def _with_signs_of_copy(random, case):
+    rules = [
+        replace(rule, since=random.choice(STEPS[:3]))
+        for rule in random.sample(SIGNS_OF_COPY, random.choice([0, 0, 0, 1, 1, 2]))
+    ]
+    return replace(case, rules=(*case.rules, *rules))
 
 
 def _with_incidents(random, case):

@@ -10,13 +10,16 @@ from campaigns.byzantine.oracles import (
     check_volatile_state,
     require,
 )
+from support.store_copies import start_from
 
 import gossipbook as gb
 
 INCIDENTS = ("relapse", "sleep")
 """The names of the methods of ``Incidents`` for four witnesses."""
 INCIDENTS_OF_GUESTS = ("sleep", "vigil", "power_cut", "corruption", "slow_return")
-"""Those for a host and her guests. Only the last does not leave her the sole witness."""
+"""Those for a host and her guests, besides "old_copy", which has a draw of its own. Only the last
+does not leave her the sole witness.
+"""
 EARLY_INCIDENTS = ("relapse",)
 """They need a network that has pruned nothing yet."""
 
@@ -105,6 +108,33 @@ class Incidents:
         scenario.pass_time(3)
         scenario.check_ledger(trader)
 
+    def old_copy(self):
+        """The host restarts from an old copy of her store, which looks intact. Orders await her
+        seal, and the liar is the first to link.
+        """
+        cluster, scenario = self._cluster, self._scenario
+        host, trader = self._peers[HOST], self._peers[TRADER]
+        scenario.await_signing(HOST)
+        scenario.pass_time(0.5)
+        saved = host.store.copy()
+        if self._world.liar_lags:
+            cluster.partition({liar.index for liar in cluster.liars})
+        self._outdate_copy()
+        cluster.crash(HOST)
+        cluster.heal()
+        cluster.liar.false_time = None  # or the liar's order would not be due
+        scenario.trade_as_liar()
+        receipt = cluster.submit(TRADER, CROSSING)[-1]
+        cluster.loses_seals_until_s = cluster.now + self._world.seal_loss_s
+        start_from(cluster, HOST, saved)
+        host.rolled_back = True
+        scenario.disturb()
+        scenario.await_result("final", RECOVERY_S, lambda: trader._is_sealed(receipt))
+        scenario.place(HOST, CROSSING)
+        scenario.await_common_seal()
+        scenario.check_ledger(trader)
+        check_volatile_state(cluster)
+
     def slow_return(self):
         """The host promotes the trader, who loses his store and catches up on a narrow link. The
         quorum is unanimous, so finality stalls until then, and resumes by itself.
@@ -142,6 +172,16 @@ class Incidents:
         scenario.pass_time(8)
         cluster.heal()
         scenario.disturb()
+        scenario.await_common_seal()
+
+    def _outdate_copy(self):
+        scenario, lacks = self._scenario, self._world.copy_lacks
+        scenario.place(TRADER, CROSSING)
+        if lacks != "seals":
+            scenario.place(HOST, CROSSING)
+        if lacks == "checkpoint":  # after two, the first is pruned
+            scenario.pass_checkpoint()
+            scenario.pass_checkpoint()
         scenario.await_common_seal()
 
     def _submit_after_sleep(self, index):

@@ -5,7 +5,7 @@ the bounds below.
 """
 
 import gc
-from collections import deque
+from collections import defaultdict, deque
 from contextlib import contextmanager
 
 from campaigns.byzantine.case import HOST, TRADER, TRADER_NAME
@@ -49,6 +49,8 @@ WAKING_S = 2.5
 """
 FALSE_CLAIM_S = 3.5
 """The same for her first entry after a start, which a claim of a longer log delays by 3 s."""
+MAX_VOTE_PAUSES = 4
+"""How often claims of a later seal or a second process may pause one process of a sole witness."""
 MEASURING_MS = 20
 """The error of a clock offset that is measured over a link between honest peers."""
 
@@ -145,6 +147,24 @@ class OneVoteEach:
                     "double vote",
                     f"peer {peer.index} on seal {vote.number} in view {vote.view}",
                 )
+
+
+class OnePauseEach:
+    """Checks that a key's claims pause the votes of a process once, and few keys' claims at all.
+    No bound on finality would show this, since votes also pass between endless pauses.
+    """
+
+    def __init__(self):
+        self._claimants = defaultdict(dict)  # by process, and then by the end of the pause
+
+    def check(self, peer, sender):
+        """Attribute a new pause at a peer to the sender of the frame that it has just handled."""
+        until_us = peer.running.consensus.eligibility._pauses.until_us
+        keys = self._claimants[peer.index, peer.incarnation]
+        if until_us and until_us not in keys:
+            is_allowed = sender.peer_id not in keys.values() and len(keys) < MAX_VOTE_PAUSES
+            require(is_allowed, "pauses", f"peer {sender.index} pauses peer {peer.index} again")
+            keys[until_us] = sender.peer_id
 
 
 def check_volatile_state(cluster):

@@ -10,6 +10,7 @@ from campaigns.fuzz.sabotage import replaced, wrapped
 from gossipbook.consensus.eligibility import Eligibility
 from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.framework import events
+from gossipbook.framework.claims import ClaimPauses
 from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.gossip.clock_sync import ClockSync
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
@@ -55,6 +56,11 @@ def certify_without_audit(monkeypatch):
     monkeypatch.setattr(SoleWitness, "audits_next_checkpoint", NEVER)
 
 
+def forget_claimants(add, pauses, *claim, **options):
+    pauses._claimants.clear()
+    add(pauses, *claim, **options)
+
+
 def ignore_unanimity(witnesses, needed):
     return (
         sum(witness.problem not in ("lost votes", "last word") for witness in witnesses) >= needed
@@ -79,6 +85,12 @@ SABOTAGES = {
         "host's clock",
     ),
     "guest's claim stops her": (replaced(SoleWitness, "claim_pause_us", None), 49, "host signs"),
+    "claims pause her again": (wrapped(ClaimPauses, "add", forget_claimants), 19, "pauses"),
+    "old copy votes at once": (
+        replaced(Eligibility, "on_seal_number", lambda *_: None),
+        178,
+        "history: .* another seal",
+    ),
     "promotion looks new": (
         replaced(Eligibility, "_is_seal_younger", is_admitted_by_corrected_clock),
         51,

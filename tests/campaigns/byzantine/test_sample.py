@@ -1,11 +1,13 @@
 """A sample of generated cases that is small enough for CI."""
 
+from dataclasses import replace
+
 import pytest
 from campaigns.__main__ import main
 from campaigns.byzantine.acts import Burst, Crowd, Misstate, Mistime, Relink, Twin, Vanish
 from campaigns.byzantine.campaign import parse_case
 from campaigns.byzantine.case import Case, Rule, World
-from campaigns.byzantine.drawing import draw_case
+from campaigns.byzantine.drawing import SIGNS_OF_COPY, draw_case
 from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import staged
@@ -26,6 +28,14 @@ SAMPLE = {
         7,
         World("member", has_guests=True, incidents=INCIDENTS_OF_GUESTS),
         acts=(Mistime(by_s=-55, denies_sleep=True),),
+    ),
+    "old copy": Case(
+        12,
+        World("member", has_guests=True, incidents=("old_copy",), liar_lags=True, seal_loss_s=1),
+        SIGNS_OF_COPY[2:],
+    ),
+    "pruned copy": Case(
+        13, World("member", has_guests=True, incidents=("old_copy",), copy_lacks="checkpoint")
     ),
     "fast host": Case(10, World("member", has_guests=True, host_clock_s=20), acts=(Mistime(),)),
     "slow host": Case(11, World("member", has_guests=True, host_clock_s=-20), acts=(Mistime(),)),
@@ -57,6 +67,13 @@ def test_command_plays_random_cases(capsys):
 def test_drawn_case_is_read_back_from_its_command():
     for case in map(draw_case, range(200)):
         assert parse_case(case.command.split('"')[1]) == case
+
+
+@pytest.mark.long
+def test_tenth_of_the_hosts_meets_each_false_sign_of_a_copy():
+    cases = [draw_case(seed) for seed in range(1, 3_000, 3)]
+    rules = [replace(rule, since="start") for case in cases for rule in case.rules]
+    assert min(map(rules.count, SIGNS_OF_COPY)) >= len(cases) // 10
 
 
 def test_third_of_the_draws_has_one_witness_and_her_guests():
