@@ -11,7 +11,7 @@ that makes it uncertain whether an order was filled, the order gets no status.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from gossipbook.book.commands import SIDES, CommandId
@@ -125,7 +125,8 @@ class _Fill(NamedTuple):
 class MissedOrders:
     """The orders of the peer ``owner`` that closed in one market during a gap. A gap is history
     that state sync has skipped. Amounts are in the units of ``market``, which is the market's
-    revision at the end of the gap.
+    revision at the end of the gap. Its ``self_trade`` is "allow" only if self-trade prevention
+    cannot have cancelled any of these orders.
     """
 
     owner: PeerId
@@ -145,12 +146,14 @@ class MissedOrders:
         after: MarketReplica,
         entries: Iterable[Entry],
         gap: Gap,
+        *,
+        revisions: Iterable[Market],
     ) -> "MissedOrders":
         """Find the orders of the peer ``owner`` that closed in the history that state sync skipped.
 
         ``before`` is the market before state sync, and must have no pending entries. ``after`` is
         the market at the installed checkpoint. ``entries`` are the peer's own entries that were
-        sealed in between.
+        sealed in between, and ``revisions`` are all that the market had in that time.
         """
         market = after.revision.market
         units = Units.between(before.revision.market, market)
@@ -165,6 +168,9 @@ class MissedOrders:
                     changes.append(_change_of(command, entry, index))
         still_resting = {(seq, index) for _, seq, index in after.engine.resting(owner)}
         closed = [order for order in orders if order.position not in still_resting]
+        has_commands = bool(changes) or any(order.is_placed_in_gap for order in orders)
+        policies = [known.self_trade for known in revisions if known.self_trade != "allow"]
+        market = replace(market, self_trade=policies[-1] if has_commands and policies else "allow")
         return MissedOrders(owner, market, gap, closed, changes)
 
     def includes(self, order_id: CommandId) -> bool:
@@ -215,8 +221,7 @@ class MissedOrders:
         changes: dict[Position, list[_Change]] = {}
         for change in self.changes:
             changes.setdefault((change.target_seq, change.target_index), []).append(change)
-        has_commands = bool(self.changes) or any(order.is_placed_in_gap for order in self.orders)
-        may_self_trade = self.market.self_trade != "allow" and has_commands
+        may_self_trade = self.market.self_trade != "allow"
         statuses = [
             self._status(order, changes.get(order.position, ()), may_self_trade=may_self_trade)
             for order in self.orders

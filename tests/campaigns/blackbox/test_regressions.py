@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 
+import pytest
 import trio
 from support.scenario import GENESIS, limit
 from support.virtual_time import virtual_time
@@ -15,10 +16,10 @@ pytestmark = virtual_time
 SMALL = GENESIS.changed(checkpoint_every=8)
 
 
-async def prune(peer):
+async def prune(peer, genesis=SMALL):
     """Submit filler commands until the connected peers have pruned all earlier history."""
     for _ in range(filler.ROUNDS):
-        for batch in filler.batches(SMALL, peer.peer_id):
+        for batch in filler.batches(genesis, peer.peer_id):
             await peer.submit(batch)
         await trio.sleep(filler.ROUND_S)
 
@@ -87,3 +88,32 @@ async def test_peer_with_a_stale_store_does_not_misreport_a_replaced_order():
         await trio.sleep(5)
         shown = member.order(order_id)
         assert shown is None or (shown.state, shown.filled) == ("cancelled", 2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("later", ["taker still rests", "self-trades are allowed"])
+async def test_self_trade_in_a_gap_is_not_shown_as_an_expiry(later):
+    genesis = SMALL.changed(markets=[gb.Market("ONE", self_trade="cancel-resting")])
+    async with testing.open_cluster(genesis, 3, witnesses=1) as cluster:
+        witness, relay, member = cluster.peers
+        order = gb.LimitOrder("ONE", "sell", price=100, quantity=1, expires=timedelta(seconds=10))
+        order_id = (await member.submit(order)).order_id
+        await cluster.wait_until_converged()
+        cluster.partition({0})
+        await member.submit(gb.LimitOrder("ONE", "buy", price=100, quantity=1))
+        await trio.sleep(1)
+        await cluster.leave(2)
+        cluster.heal()
+        await cluster.wait_until_converged()
+        assert witness.order(order_id).reason == "self-trade"
+        if later == "self-trades are allowed":
+            await relay.submit(gb.LimitOrder("ONE", "sell", price=100, quantity=1))
+            await witness.approve(gb.ListMarket(gb.Market("ONE", self_trade="allow")))
+        await trio.sleep(10)
+        await prune(relay, genesis)
+
+        member = await cluster.restart(2)
+        await cluster.wait_until_converged()
+        await trio.sleep(5)  # for the ledger's blocks with its fills
+        shown = member.order(order_id)
+        assert shown.state == "cancelled" and shown.reason in ("self-trade", None)
