@@ -8,7 +8,7 @@ Modules, in reading order::
     detecting corruption  divergence/, second_digests.py, engine_guard.py, recomputation.py
     reading               queries.py, retained.py, own_orders.py, final_position.py, closes.py
     seals                 sealed.py, seal_builder.py
-    members and markets   membership.py, names/, revisions/, approvals/
+    members and markets   membership.py, names/, revisions/
     what is approved      approval_payload.py, member_changes.py, listing.py, statements.py
     checkpoints           checkpointer.py, checkpoint.py, extension.py, calls.py, trade_sums.py
     pruning and storage   history/, stored.py

@@ -6,6 +6,4 @@ Modules, in reading order::
     whether signing is safe     first_state.py, guard.py
     the double-sign check       head_check.py, length_claims.py, duplicate_reports.py
     retries and overload        idempotency.py, pruned_orders.py, backpressure.py
-    a witness's approvals       approval_requests.py, renewals.py, roster_repeater.py
-    stores of older releases    legacy_approvals.py
 """

@@ -5,7 +5,7 @@ witnesses have made it than may lie. A peer that sees a seal retire a key needs 
 
 No replicated decision may read the roster, because checkpoints do not contain it. Instead, each
 peer stores it in checkpoint metadata, and witnesses repeat it for the peers that have skipped
-history (``signing/roster_repeater.py``).
+history (``approvals/roster_repeater.py``).
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -5,19 +5,19 @@ from importlib import import_module
 
 PACKAGES = (
     *("book", "ledger", "log", "replica"),
-    *("framework", "gossip", "signing", "sync", "consensus"),
+    *("framework", "gossip", "signing", "approvals", "sync", "consensus"),
 )
 LARGEST_COUNT = 2_048
 """Exceeding a higher limit on a number of items takes too long for a simulated run."""
 
 
 def _limits():
-    """Yield the name and value of each limit, except for durations."""
+    """Yield the name and value of each limit, except for durations and lengths of texts."""
     for package in PACKAGES:
         path = import_module(f"gossipbook.{package}").__path__
         for module in pkgutil.iter_modules(path, f"gossipbook.{package}."):
             for name, value in vars(import_module(module.name)).items():
-                if name.startswith("MAX_") and not name.endswith(("_US", "_MS")):
+                if name.startswith("MAX_") and not name.endswith(("_US", "_MS", "_SHOWN")):
                     yield name, value
 
 

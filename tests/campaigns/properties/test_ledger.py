@@ -143,7 +143,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         8,
     ),
     "dropped approvals are not repeated": (
-        "signing.legacy_approvals.LegacyApprovals.after_step",
+        "approvals.legacy_approvals.LegacyApprovals.after_step",
         do_nothing,
         4,
     ),

@@ -9,7 +9,7 @@ from support.scenario import limit
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.signing import approval_requests
+from gossipbook.approvals import approval_requests
 from gossipbook.sim import Cluster
 
 KEY, OTHER = keypair(8).peer_id, keypair(9).peer_id

@@ -4,11 +4,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from gossipbook.approvals.own_approvals import OwnApprovals
+from gossipbook.approvals.roster_repeater import RosterRepeater
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.replica.approval_payload import encode_statements
-from gossipbook.replica.approvals.own_approvals import OwnApprovals
 from gossipbook.replica.statements import Claim, Kind, Statement
-from gossipbook.signing.roster_repeater import RosterRepeater
 
 WITNESS = bytes(32)
 NAME = Statement(Kind.NAME, WITNESS, Claim(1, b"kim"))

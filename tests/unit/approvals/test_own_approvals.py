@@ -8,9 +8,9 @@ from support.repetition import repeated
 from support.trio_peers import keypair
 
 import gossipbook as gb
+from gossipbook.approvals.own_approvals import OwnApprovals
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.approval_payload import SignedListing, decode_approvals
-from gossipbook.replica.approvals.own_approvals import OwnApprovals
 from gossipbook.sim import Cluster
 
 KEY = keypair(9).peer_id

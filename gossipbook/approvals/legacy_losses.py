@@ -2,7 +2,7 @@
 
 Checkpoints from before activation drop pending approvals, and approvals in a store of release 0.3
 do not count after it. The witness's log is not a sufficient record, because state sync may prune
-the log if the witness was offline. ``signing/legacy_approvals.py`` signs them again.
+the log if the witness was offline. ``legacy_approvals.py`` signs them again.
 """
 
 from gossipbook.genesis import Market
