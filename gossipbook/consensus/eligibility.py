@@ -248,7 +248,7 @@ class Eligibility(Component):
         state = self._first_state
         self._stored_votes_from = self.votes_from = stored.votes_from
         if state is FirstState.RECOVER and stored.votes_from < LAST_WORD_SIGNED:
-            self.votes_from = NEVER  # not persisted, so that ``alone`` can still vouch for a copy
+            self.votes_from = NEVER  # not persisted, so that --alone can still vouch for a copy
         self.announce()
         is_unrecorded = stored.votes_from == NEVER and self._replica.has_witnesses
         if is_unrecorded and (state.signs_at_once or state is FirstState.JOIN):
