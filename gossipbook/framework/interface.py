@@ -142,7 +142,8 @@ class Submit(NamedTuple):
     our entries is being written. ``is_urgent`` exempts orders from backpressure; cancels and
     approvals are always exempt. ``is_followed`` means that more requests are expected at once, so
     that signing should wait a moment for them. A request with the token of a queued one takes its
-    place in the queue.
+    place in the queue. ``called_ms`` is when the caller first made the request, by the peer's
+    clock; 0 if unknown.
     """
 
     token: int
@@ -151,6 +152,7 @@ class Submit(NamedTuple):
     client_id: int = 0
     is_urgent: bool = False
     is_followed: bool = False
+    called_ms: int = 0
 
 
 class Withdraw(NamedTuple):

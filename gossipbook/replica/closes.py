@@ -7,6 +7,9 @@ close of a revision counts in one of two cases::
     another has moved it          it had passed by then, and no late order can still trade with the
                                   orders of its round
 
+Overtime is no close: a revision that postpones or clears a close before that is final continues the
+round, unless it also sets the opening to that close or later.
+
 A halt is a close that has always passed; its round ends with its seal. Checkpoints do not record
 when a revision took effect. So after a state sync, only the closes count that had passed at the
 last look.
@@ -15,6 +18,7 @@ last look.
 from typing import NamedTuple
 
 from gossipbook.genesis import HALTED, ms_at
+from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.replica.replica import Replica
 
 
@@ -78,7 +82,16 @@ class CloseWatch:
 
     def _move_close(self, closes_ms: int, *, earliest_ms: int, latest_ms: int) -> None:
         """Follow a revision that has moved the close, at some time between these two."""
-        if 0 < self._closes_ms <= max(earliest_ms, ms_at(HALTED)):  # even before the first seal
+        if self._ends_round(closes_ms, moved_ms=earliest_ms):
             self._past_ends.append(self._end)
         self._closes_ms = closes_ms
         self._end = _End(max(closes_ms, earliest_ms), max(closes_ms, latest_ms))
+
+    def _ends_round(self, closes_ms: int, *, moved_ms: int) -> bool:
+        """Return whether the present close counts, although it moves to ``closes_ms``."""
+        if self._closes_ms == ms_at(HALTED):  # even before the first seal
+            return True
+        is_later = closes_ms == 0 or closes_ms > self._closes_ms
+        may_be_overtime = is_later and self._opens_ms < self._closes_ms
+        passed_ms = moved_ms - MAX_BACKDATING_MS if may_be_overtime else moved_ms
+        return 0 < self._closes_ms <= passed_ms

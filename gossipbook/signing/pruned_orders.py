@@ -20,6 +20,7 @@ from gossipbook.log.clock import hlc_at
 from gossipbook.replica.calls import Call
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.round_cap import has_had_close, may_have_been_capped
 
 Position = tuple[int, int]
 """The seq of an entry in the author's log, and the index of a command in that entry."""
@@ -116,23 +117,20 @@ class PrunedOrders:
             return command.expires_ms == 0 or terms.expires_ms != 0
         if (command.price, command.quantity) != (terms.price, terms.quantity):
             return False
-        if terms.expires_ms and self._has_had_a_close(command):
+        genesis, stored_ms = self._replica.genesis, terms.expires_ms
+        if stored_ms and has_had_close(command, genesis):
             return True  # a market close may have shortened any expiry
+        if may_have_been_capped(command, genesis, stored_ms=stored_ms, signed_ms=order.signed_ms):
+            return True
         # An entry dated before its predecessor counts as one logical tick after it, so only a
         # timestamp without logical ticks is certain to be the time of the signature.
-        continues = self._replica.genesis.continues is not None
-        is_exact = not continues and self._log_head.hlc == hlc_at(order.signed_ms)
+        is_exact = genesis.continues is None and self._log_head.hlc == hlc_at(order.signed_ms)
         return expiry_matches(
             command.expires_ms,
-            stored_ms=terms.expires_ms,
+            stored_ms=stored_ms,
             signed_ms=order.signed_ms,
             first_signed_by_ms=None if is_exact else order.signed_ms,
         )
-
-    def _has_had_a_close(self, command: Placement) -> bool:
-        revisions = self._replica.genesis.revisions
-        symbol = revisions[command.market].symbol
-        return any(market.closes for market in revisions if market.symbol == symbol)
 
     def _matches_closed(
         self, command: Placement, order: OrderStatus, *, may_be_replaced: bool
@@ -150,7 +148,9 @@ class PrunedOrders:
         # An outcome that is not final may stem from a replacement after the checkpoint.
         if may_have_rested and (may_be_replaced or not order.final):
             return True
-        if order.reason == "expired" and not (command.expires_ms or self._has_had_a_close(command)):
+        genesis = self._replica.genesis
+        may_expire = command.expires_ms or genesis.continues or has_had_close(command, genesis)
+        if order.reason == "expired" and not may_expire:
             return False
         return (price, market.lots_to_quantity(command.quantity)) == (order.price, order.quantity)
 

@@ -1,31 +1,44 @@
-"""Keeps a limit order in the round in which it is signed, by capping its expiry at the close.
+"""Keeps a limit order in its round of a reused market, by capping its expiry at the close.
 
 Matching caps an expiry too, but at the close that is in force when the order arrives. A late order
-would so trade in the next round. Only a close in the future is used: an order that follows the
-approval of a reopening must be able to rest.
+would so trade in the next round. An order must still rest in longer hours, so the cap is::
+
+    the close of the call's round   if it has passed while the call waited, and the market has ever
+                                    been halted, as it is before each round
+    else the latest close           if it lies ahead; after it, an order may be for a reopening
+    none                            if the signer has approved a later close in its place, or none
+
+A signer that has not heard of an extension cannot tell it from a next round, and caps too early.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
-from gossipbook.genesis import Genesis
+from gossipbook.genesis import HALTED, Genesis, Market
+
+ExpectedMarket = Callable[[str], Market | None]
+"""Returns a market as it will be if the listings in the signer's log take effect."""
 
 
 def capped(
-    commands: Sequence[Instruction], genesis: Genesis, signed_ms: int
+    commands: Sequence[Instruction],
+    genesis: Genesis,
+    expected: ExpectedMarket,
+    *,
+    called_ms: int,
+    signed_ms: int,
 ) -> Sequence[Instruction]:
-    """Return dated commands as they are signed at ``signed_ms``."""
-    closes_ms = {
-        number: genesis.market(genesis.revisions[number].symbol).closes_ms
+    """Return dated commands as they are signed at ``signed_ms``, for a call at ``called_ms``."""
+    caps_ms = {
+        number: _cap_ms(number, genesis, expected, called_ms=called_ms, signed_ms=signed_ms)
         for number in {command.market for command in commands}
         if number < len(genesis.revisions)
     }
     result: list[Instruction] = []
     for command in commands:
-        close_ms = closes_ms.get(command.market, 0)
-        is_ahead = close_ms > signed_ms
-        if is_ahead and not isinstance(command, Cancellation) and _outlasts(command, close_ms):
-            command = command._replace(expires_ms=close_ms)
+        cap_ms = caps_ms.get(command.market, 0)
+        if cap_ms and not isinstance(command, Cancellation) and _outlasts(command, cap_ms):
+            command = command._replace(expires_ms=cap_ms)
         result.append(command)
     return result
 
@@ -34,17 +47,62 @@ def may_have_been_capped(
     command: Placement | Replacement, genesis: Genesis, *, stored_ms: int, signed_ms: int
 ) -> bool:
     """Return whether signing a command can have capped its expiry at ``stored_ms``. The signer may
-    have known any revision of the market. After a continuation, ``signed_ms`` is later than the
-    first signature, and so may be later than the close.
+    have known any revision of the market. A continuation drops those, so any time may have been a
+    close. It also makes ``signed_ms`` later than the first signature, and perhaps than the close.
     """
     if command.expires_ms < 0:  # a lifetime, which counts from the signature
         command = command._replace(expires_ms=signed_ms - command.expires_ms)
-    symbol = genesis.revisions[command.market].symbol
-    is_close = any(
-        revision.symbol == symbol and revision.closes_ms == stored_ms
-        for revision in genesis.revisions
+    is_close = genesis.continues is not None or any(
+        revision.closes_ms == stored_ms for revision in _revisions_like(command.market, genesis)
     )
     return is_close and stored_ms > 0 and _outlasts(command, stored_ms)
+
+
+def has_had_close(command: Placement, genesis: Genesis) -> bool:
+    """Return whether a close in this network can have shortened an order's expiry."""
+    return any(revision.closes for revision in _revisions_like(command.market, genesis))
+
+
+def _cap_ms(
+    number: int, genesis: Genesis, expected: ExpectedMarket, *, called_ms: int, signed_ms: int
+) -> int:
+    """Return the cap of the commands that name revision ``number``; 0 for none."""
+    named = genesis.revisions[number]
+    latest = genesis.market(named.symbol)
+    if 0 < called_ms < named.closes_ms <= signed_ms and _was_halted(number, genesis):
+        last = _last_of_round(number, genesis)
+        is_extending = last == latest and _is_postponed(latest, expected)
+        if 0 < last.closes_ms <= signed_ms and not is_extending:
+            return last.closes_ms
+    if latest.closes_ms > signed_ms and not _is_postponed(latest, expected):
+        return latest.closes_ms
+    return 0
+
+
+def _is_postponed(market: Market, expected: ExpectedMarket) -> bool:
+    """Return whether the signer has approved a later close of this market, or none."""
+    wanted = expected(market.symbol) or market
+    return wanted.closes is None or wanted.closes_ms > market.closes_ms
+
+
+def _was_halted(number: int, genesis: Genesis) -> bool:
+    return any(revision.closes == HALTED for revision in _revisions_like(number, genesis))
+
+
+def _last_of_round(number: int, genesis: Genesis) -> Market:
+    """Return the last known revision, from ``number`` on, before the market's next halt."""
+    last = genesis.revisions[number]
+    for revision in _revisions_like(number, genesis, start=number):
+        if revision.closes == HALTED:
+            break
+        last = revision
+    return last
+
+
+def _revisions_like(number: int, genesis: Genesis, *, start: int = 0) -> list[Market]:
+    """Return the revisions, from ``start`` on, of the market that has revision ``number``."""
+    symbol = genesis.revisions[number].symbol
+    return [revision for revision in genesis.revisions[start:] if revision.symbol == symbol]
 
 
 def _outlasts(command: Placement | Replacement, closes_ms: int) -> bool:

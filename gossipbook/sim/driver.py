@@ -317,7 +317,11 @@ class Driver:
         pending = PendingSubmit(token, peer, instructions)
         self._pending[peer.index, token] = pending
         self.scheduler.record(peer.index, SUBMIT, token)
-        self.give(peer, interface.Submit(token, instructions, approval, call, is_urgent))
+        called_ms = peer.running.clock.present_ms(peer.now(self.scheduler.now_us).wall_us)
+        request = interface.Submit(
+            token, instructions, approval, call, is_urgent, called_ms=called_ms
+        )
+        self.give(peer, request)
         return pending
 
     def complete_submit(self, pending: PendingSubmit) -> list[Receipt]:

@@ -19,7 +19,7 @@ from campaigns.blackbox.history import Attempt, History, Intent, Sample, require
 from campaigns.blackbox.ledger_checks import LedgerChecker
 from campaigns.blackbox.readers import book_rows
 from campaigns.blackbox.reference import Logged, Reference
-from campaigns.blackbox.round_checks import RoundChecker, check_terms, known_revisions, with_cap
+from campaigns.blackbox.round_checks import RoundChecker, check_terms, signed_forms
 from campaigns.blackbox.settlement import SettlementChecker
 from campaigns.blackbox.tap import Tap
 from campaigns.blackbox.trader import FAR_FUTURE
@@ -195,10 +195,7 @@ class Checker:
         with suppress(gb.InvalidCommand, gb.UnknownMarket):
             wanted = to_instructions(intent.command, genesis, intent.author)
             (wanted,) = dated(wanted, command.signed_ms)
-            return any(
-                command.instruction == with_cap(wanted, revisions[number], command.signed_ms)
-                for number in known_revisions(command, self._tap, self.reference)
-            )
+            return command.instruction in signed_forms(wanted, command, self._tap, self.reference)
         return False
 
     def _check_acknowledged(self, intent: Intent, attempt: Attempt, logged: list[Logged]) -> None:

@@ -23,6 +23,7 @@ from gossipbook.book.payload import Instruction, decode_calls
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry
 from gossipbook.log.seal import NO_SEAL
 from gossipbook.market_data import Position
+from gossipbook.replica.approval_payload import Tag, decode_approvals
 from gossipbook.replica.final_position import unpack_position
 
 END_OF_TIME_MS = 1 << 46
@@ -93,6 +94,7 @@ class Reference:
             for order in naive.all_statuses().values()
         }
         """The last status of each order."""
+        self.listings = list(decode_approvals(entries, [Tag.LISTING]))
         approvals = {entry.payload for entry in entries if entry.kind != KIND_COMMANDS}
         length = len(self.seals) + len(entries) + sum(map(len, self.commands.values()))
         self.is_short = (

@@ -97,13 +97,16 @@ class RoundChecker:
                 self._counts["fills of capped orders"] += 1
 
     def _open_revisions(self, command: Logged) -> list[int]:
-        """Return the revisions in which a limit order can have been signed, if all were open."""
+        """Return the revisions in which a limit order can have been signed, if all were open, and
+        its author was extending none.
+        """
         order = command.instruction
         if not (isinstance(order, Placement) and order.price):
             return []
         known = known_revisions(command, self._tap, self._reference)
         is_open = all(self._closes_ms(number) > command.signed_ms for number in known)
-        return known if is_open else []
+        is_extended = any(follows_extension(command, number, self._reference) for number in known)
+        return known if is_open and not is_extended else []
 
     def _closes_ms(self, revision: int) -> int:
         return self._reference.revisions[revision].closes_ms
@@ -136,12 +139,41 @@ def known_revisions(command: Logged, tap: Tap, reference: Reference) -> list[int
     ]
 
 
-def with_cap(wanted: Instruction, market: gb.Market, signed_ms: int) -> Instruction:
-    """Return a dated command as it must be signed while its market has these hours."""
-    if isinstance(wanted, Cancellation) or market.closes is None:
+def signed_forms(
+    wanted: Instruction, command: Logged, tap: Tap, reference: Reference
+) -> list[Instruction]:
+    """Return the forms in which a dated command can have been signed in the place of another."""
+    known, revisions = known_revisions(command, tap, reference), reference.revisions
+    closes_ms = [revisions[number].closes_ms for number in known]
+    caps_ms = [close_ms if close_ms > command.signed_ms else 0 for close_ms in closes_ms]
+    if any(follows_extension(command, number, reference) for number in known):
+        caps_ms.append(0)
+    earlier = [m for m in revisions[: known[-1] + 1] if m.symbol == command.command_id.market]
+    if any(market.closes == gb.HALTED for market in earlier):  # the call may have waited
+        caps_ms += [close_ms for close_ms in closes_ms if close_ms > ms_at(gb.HALTED)]
+    return [with_cap(wanted, cap_ms) for cap_ms in caps_ms]
+
+
+def follows_extension(command: Logged, revision: int, reference: Reference) -> bool:
+    """Return whether a command's author had approved longer hours than those of a revision, before
+    it knew of a later revision.
+    """
+    market, own = reference.revisions[revision], command.entry
+    return any(
+        not 0 < listing.market.closes_ms <= market.closes_ms
+        for entry, listing in reference.listings
+        if (entry.author, listing.market.symbol) == (own.author, market.symbol)
+        and listing.market.closes != reference.revisions[listing.base or 0].closes
+        and entry.seq < own.seq
+        and (listing.base or 0) <= revision
+    )
+
+
+def with_cap(wanted: Instruction, cap_ms: int) -> Instruction:
+    """Return a dated command as it must be signed with this cap; 0 is none."""
+    if isinstance(wanted, Cancellation) or not cap_ms:
         return wanted
-    closes_ms, expires_ms = ms_at(market.closes), wanted.expires_ms
     is_limit_order = isinstance(wanted, Placement) and wanted.price > 0
-    if closes_ms <= signed_ms or not (is_limit_order or expires_ms):
+    if not (is_limit_order or wanted.expires_ms):
         return wanted
-    return wanted._replace(expires_ms=min(expires_ms or closes_ms, closes_ms))
+    return wanted._replace(expires_ms=min(wanted.expires_ms or cap_ms, cap_ms))

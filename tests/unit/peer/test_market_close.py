@@ -219,7 +219,7 @@ async def test_order_waits_for_the_listing_that_its_witness_has_approved(tick_si
         assert (await ann.submit(order)).order_id.market == market.symbol
 
 
-async def test_quick_reopening_does_not_end_the_wait_before_late_orders_have_traded():
+async def test_wait_follows_overtime_and_covers_the_late_orders_of_the_old_close():
     async with cluster_of() as cluster:
         host, buyer, seller = cluster.peers
         await trio.sleep_until(3)
@@ -230,11 +230,11 @@ async def test_quick_reopening_does_not_end_the_wait_before_late_orders_have_tra
         async with trio.open_nursery() as nursery:
             nursery.start_soon(buyer.wait_until_closed, "ONE")
             await trio.sleep_until(5.1)
-            await host.approve(gb.ListMarket(gb.Market("ONE", closes=at(60))), wait=True)
+            await host.approve(gb.ListMarket(gb.Market("ONE", closes=at(9))), wait=True)
             await trio.sleep_until(5.5)
             cluster.heal()
         assert len(await buyer.ledger("ONE")) == 1
-        assert 7 < trio.current_time() < 8.2
+        assert 11 < trio.current_time() < 12.2
 
 
 @pytest.mark.parametrize(("called_s", "has_returned"), [(3, True), (9, False)])

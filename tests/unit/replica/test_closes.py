@@ -27,9 +27,9 @@ class Host:
         self.cluster.run_for(1)
         self.watch = CloseWatch(self.cluster.peers[0].replica, "TEA")
 
-    def list_at(self, seconds, **terms):
+    def list_at(self, seconds, clear=(), **terms):
         self.cluster.run_for(seconds - self.cluster.now)
-        self.cluster.approve(0, gb.ListMarket(gb.Market("TEA", **terms)))
+        self.cluster.approve(0, gb.ListMarket(gb.Market("TEA", **terms), clear=clear))
         self.cluster.run_for(0.2)
 
     def has_closed_after_seal_at(self, seconds):
@@ -47,6 +47,21 @@ def test_round_of_a_halt_ends_two_seconds_after_its_seal_if_the_market_has_reope
     assert host.has_closed_after_seal_at(5.2)
 
 
+@pytest.mark.parametrize(("listed_s", "has_closed"), [(10.1, False), (11.8, False), (12.1, True)])
+@pytest.mark.parametrize("closes", [at(60), None], ids=["postponed", "cleared"])
+def test_close_that_moves_before_it_is_final_is_overtime(closes, listed_s, has_closed):
+    host = Host()
+    host.list_at(listed_s, closes=closes, clear=() if closes else "closes")
+    assert host.has_closed_after_seal_at(20) == has_closed
+
+
+def test_close_before_a_halt_counts_at_its_own_time():
+    host = Host()
+    host.list_at(11, closes=gb.HALTED)
+    host.list_at(11.5, closes=at(60))
+    assert host.has_closed_after_seal_at(12.2)
+
+
 @pytest.mark.parametrize(("opens_s", "has_closed"), [(10, True), (9.999, False)])
 def test_later_opening_keeps_late_orders_out_at_once(opens_s, has_closed):
     host = Host()
@@ -57,7 +72,7 @@ def test_later_opening_keeps_late_orders_out_at_once(opens_s, has_closed):
 @pytest.mark.parametrize(("since_s", "has_closed"), [(10, True), (10.001, False)])
 def test_rounds_that_ended_before_a_time_can_be_skipped(since_s, has_closed):
     host = Host()
-    host.list_at(11, closes=at(60))
+    host.list_at(12.5, closes=at(60))
     host.watch.skip_ends_before(at_ms(since_s))
     assert host.has_closed_after_seal_at(15) == has_closed
 

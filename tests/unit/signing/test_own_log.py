@@ -28,7 +28,9 @@ class Harness:
         self.clock.update([0])
         standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED
         guard = SigningGuard(self.author.author, self.replica, self.clock, standing)
-        self.own = OwnLog(self.author.keypair, self.replica, self.clock, GossipConfig(), guard)
+        self.own = OwnLog(
+            self.author.keypair, self.replica, self.clock, GossipConfig(), guard, lambda _: None
+        )
 
     def take(self, now: Instant = NOW) -> InFlight:
         batch, refused = self.own.take_batch(now)

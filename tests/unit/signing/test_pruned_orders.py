@@ -101,15 +101,14 @@ def test_retry_of_the_last_pruned_order_must_match_every_field(
         order(expires=HOUR, quantity=3),
         order(expires=HOUR, post_only=True),
         order(expires=HOUR / 2),
-        order(),
         gb.MarketOrder("ONE", "buy", quantity=5),
         gb.CancelOrder(receipt.order_id),
         gb.ReplaceOrder(receipt.order_id, price=10),
     ):
         assert is_refused(cluster, other), other
-    assert is_refused(cluster, order(expires=2 * HOUR)) == (
-        drop_history is not continue_in_finer_units
-    )
+    # A continuation drops the closes, one of which may have shortened the expiry.
+    for longer in order(expires=2 * HOUR), order():
+        assert is_refused(cluster, longer) == (drop_history is not continue_in_finer_units)
 
 
 def test_retry_of_a_replaced_order_must_match_only_its_immutable_fields(cluster: Cluster) -> None:

@@ -8,7 +8,10 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.book.payload import Placement
+from gossipbook.genesis import ms_at
 from gossipbook.signing import own_log
+from gossipbook.signing.round_cap import capped
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 CLOSE_S = 20
@@ -71,7 +74,7 @@ def test_repeated_call_matches_its_order_in_a_later_round(monkeypatch, expires, 
     cluster = cluster_of()
     with monkeypatch.context() as patch:
         if first_signer == "0.6":
-            patch.setattr(own_log, "capped", lambda commands, *_: commands)
+            patch.setattr(own_log, "capped", lambda commands, *_, **__: commands)
         first = cluster.submit(0, bid(expires=expires), client_id=1)
     cluster.approve(0, gb.ListMarket(gb.Market("TEA", closes=at(50))))
     cluster.run_for(1)
@@ -112,3 +115,117 @@ async def test_late_order_does_not_trade_in_the_next_round(time_in_force):
         cluster.heal()
         assert (await guest.wait_until_final(late)).reason == "expired"
         assert not await host.ledger("TEA")
+
+
+def listing(closes_s, symbol="TEA"):
+    """Return the listing that moves the close; None clears it, and 0 halts the market."""
+    if closes_s is None:
+        return gb.ListMarket(gb.Market(symbol), clear="closes")
+    return gb.ListMarket(gb.Market(symbol, closes=at(closes_s) if closes_s else gb.HALTED))
+
+
+@pytest.mark.parametrize(
+    ("change", "expected_s"),
+    [
+        (listing(50), 0),
+        (listing(None), 0),
+        (listing(10), CLOSE_S),
+        (listing(0), CLOSE_S),
+        (listing(50, "JAM"), CLOSE_S),
+        (gb.ListMarket(gb.Market("TEA", tick_size="0.5")), CLOSE_S),
+    ],
+    ids=["later", "cleared", "earlier", "halt", "other market", "other term"],
+)
+def test_close_that_the_signer_is_postponing_caps_nothing(change, expected_s):
+    genesis = gb.Genesis("rounds", [gb.Market("TEA", closes=at(CLOSE_S)), gb.Market("JAM")])
+    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=2, seed=1)
+    cluster.run_for(1)
+    cluster.approve(0, change)
+    cluster.submit(0, bid())
+    assert signed_expiries_s(cluster) == [expected_s]
+
+
+@pytest.mark.parametrize(
+    ("closes_s", "called_s", "pending_s", "expected_s"),
+    [
+        ([0, 20], 10, 20, 20),
+        ([0, 20, 0, 60], 10, 60, 20),
+        ([0, 20, 25, 0, 60], 10, 60, 25),
+        ([0, 20, 0], 10, 60, 20),
+        ([0, 20, 60], 10, 60, 60),
+        ([0, 20, None], 10, None, 0),
+        ([0, 20], 10, 60, 0),
+        ([0, 20, 0, 60], 20, 60, 60),
+        ([5, 20], 10, 20, 0),
+    ],
+    ids=[
+        "closed",
+        "next round",
+        "next round after overtime",
+        "own reopening",
+        "overtime",
+        "cleared",
+        "own overtime",
+        "called after the close",
+        "never halted",
+    ],
+)
+def test_call_that_has_waited_past_its_round_is_capped_at_that_close(
+    closes_s, called_s, pending_s, expected_s
+):
+    """The call names the second revision, and is signed at 30 s."""
+    first, *later = [listing(close_s).market for close_s in closes_s]
+    genesis = gb.Genesis("rounds", [first]).with_revisions(later)
+    (signed,) = capped(
+        [Placement(1, 0, 10, 1, 0)],
+        genesis,
+        lambda _: listing(pending_s).market,
+        called_ms=ms_at(at(called_s)),
+        signed_ms=ms_at(at(30)),
+    )
+    assert signed.expires_ms == (expected_s and ms_at(at(expected_s)))
+
+
+@virtual_time
+@pytest.mark.long
+async def test_order_that_is_retried_until_the_next_round_does_not_trade_in_it():
+    genesis = gb.Genesis("rounds", [gb.Market("TEA", closes=gb.HALTED)])
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
+        host = cluster.peers[0]
+        await host.approve(listing(8), wait=True)
+        await trio.sleep(1)
+        await cluster.leave(1)
+        cluster.partition([1])
+        guest = await cluster.restart(1)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lambda: guest.place(bid(), client_id=1, retry=True))
+            await host.wait_until_closed("TEA")
+            for closes_s in 0, 60:
+                await host.approve(listing(closes_s), wait=True)
+            await host.place(gb.LimitOrder("TEA", "sell", price=10, quantity=1))
+            cluster.heal()
+        assert (await guest.place(bid(), client_id=1)).reason == "expired"
+        assert not await host.ledger("TEA")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("history", ["unsealed", "sealed", "expired"])
+def test_repeated_call_matches_its_order_after_a_continuation_without_that_close(history):
+    genesis = gb.Genesis("rounds", [gb.Market("TEA", closes=at(8))])
+    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1, seed=1)
+    cluster.run_for(1)
+    if history == "unsealed":
+        cluster.partition({1})
+    first = cluster.submit(1, bid(), client_id=1)
+    cluster.run_for(12 if history == "expired" else 0.5)
+    for index in 0, 1:
+        cluster.crash(index)
+    network = cluster.continue_network(0, cluster.genesis.changed(markets=[gb.Market("TEA")]))
+    cluster.heal()
+    for index in 0, 1:
+        cluster.restart(index, network=network)
+    cluster.run_for(5)
+    assert cluster.submit(1, bid(), client_id=1).order_id == first.order_id
+    if history != "expired":
+        with pytest.raises(gb.UsageError, match="different commands"):
+            cluster.submit(1, bid(expires=at(7)), client_id=1)
