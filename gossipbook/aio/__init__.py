@@ -293,6 +293,7 @@ class Peer:
     events = _subscribed(on_trio.Peer.events)
     wait_until_caught_up = _awaited(on_trio.Peer.wait_until_caught_up)
     wait_until_final = _awaited(on_trio.Peer.wait_until_final)
+    wait_until_listed = _awaited(on_trio.Peer.wait_until_listed)
     wait_until_closed = _awaited(on_trio.Peer.wait_until_closed)
     now = _awaited(on_trio.Peer.now)
     join = _awaited(on_trio.Peer.join)

@@ -44,18 +44,29 @@ class ListingGoal:
             change = MarketChange({**required, **optional})
         return ListingGoal(market, change, len(genesis.revisions))
 
+    @property
+    def symbol(self) -> str:
+        return self.signed.symbol
+
     def remaining(self, genesis: Genesis) -> MarketChange:
         """Return the terms that no revision has had since. A later one may have changed the others
         again before the waiting task could look.
         """
         change = self.change
         for revision in genesis.revisions[self.first_revision :]:
-            if revision.symbol == self.signed.symbol:
+            if revision.symbol == self.symbol:
                 change = change.lacking_in(revision)
         return change
 
 
-Goal: TypeAlias = ListingGoal | MemberChange | Statement | Upgrade
+@dataclass(frozen=True, slots=True)
+class SymbolGoal:
+    """That a symbol is listed, with any terms."""
+
+    symbol: str
+
+
+Goal: TypeAlias = ListingGoal | SymbolGoal | MemberChange | Statement | Upgrade
 
 
 def goal_of(payload: Payload | None, genesis: Genesis) -> Goal:
@@ -82,12 +93,59 @@ def is_in_effect(change: MemberChange | Name | ListMarket | Upgrade, replica: Re
     return is_reached(change, replica)
 
 
+def is_permanent(change: MemberChange | Name | ListMarket | Upgrade, replica: Replica) -> bool:
+    """Return whether a change is in effect, and no later seal can undo it. Even a peer that is
+    behind may rely on that.
+    """
+    match change:
+        case ListMarket(if_absent=True) | Upgrade():
+            return is_in_effect(change, replica)
+        case Remove(old) | Replace(old):
+            return replica.is_retired(old) and is_in_effect(change, replica)
+    return False
+
+
+def has_missed(
+    change: object, goal: Goal, replica: Replica, called_ms: int, is_restarted: bool
+) -> bool:
+    """Return whether a listing has reached its goal only because that was derived from an outdated
+    revision: the market had changed before ``called_ms``, and has not been as wanted since.
+
+    A state sync hides the times of revisions. At a peer that ``is_restarted``, they are taken to
+    precede the call.
+    """
+    if not (isinstance(change, ListMarket) and isinstance(goal, ListingGoal)):
+        return False
+    revisions = replica.genesis.revisions
+    hidden_ms = 0 if is_restarted else called_ms
+    for number in reversed(range(goal.first_revision, len(revisions))):
+        if revisions[number].symbol != goal.symbol:
+            continue
+        if _has_stated_terms(revisions[number], change):
+            return False
+        if replica.sealed.revised_ms.get(number, hidden_ms) < called_ms:
+            return True
+    return False
+
+
+def _has_stated_terms(revision: Market, change: ListMarket) -> bool:
+    try:
+        wanted = change.market.amending(revision, clear=change.clear)
+    except UsageError:
+        return False
+    return all(
+        term in change.market._omitted for term in MarketChange.between(revision, wanted).values
+    )
+
+
 def is_reached(goal: Goal, replica: Replica) -> bool:
     """Return whether a goal has been reached at this replica."""
     witnesses = replica.sealed.membership.witnesses
     match goal:
         case ListingGoal():
             return not goal.remaining(replica.genesis)
+        case SymbolGoal(symbol):
+            return replica.genesis.lists(symbol)
         case Upgrade():
             return replica.is_upgraded and replica.table.level >= goal.level
         case Statement(kind, key, claim):

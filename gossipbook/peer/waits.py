@@ -150,6 +150,12 @@ def _symbols_in(command: Command | Sequence[Command]) -> list[str]:
     return [*dict.fromkeys(symbols)]
 
 
+async def until_listed(driver: Driver, symbol: str) -> None:
+    await driver.waits.until(
+        lambda: _final_replica(driver).genesis.lists(symbol), on=Change.FINALITY
+    )
+
+
 async def until_own_listings_are_known(driver: Driver) -> None:
     """Wait for the listings that our log refers to. After a lost store, the log can arrive before
     their seals. Raises OwnHeadUnconfirmed.

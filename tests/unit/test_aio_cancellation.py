@@ -70,6 +70,7 @@ class Bench:
             "market": "TEA",
             "order_id": receipt.order_id,
             "receipt": receipt,
+            "symbol": "TEA",
         }
 
     async def place(self, quantity):

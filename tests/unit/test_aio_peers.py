@@ -35,6 +35,9 @@ async def test_witness_can_wait_for_a_listing():
     async with aio.open_peers(GENESIS, 1, witnesses=1) as (host,):
         await host.approve(gb.ListMarket(gb.Market("JAM")), wait=True)
         assert (await host.genesis()).lists("JAM")
+        await host.approve(gb.ListMarket(gb.Market("RICE"), if_absent=True))
+        await host.wait_until_listed("RICE")
+        assert (await host.genesis()).lists("RICE")
 
 
 @asyncio_test

@@ -39,6 +39,7 @@ cancel_orders         ok       waits     waits        ok       ok       member  
 receipts              ok       waits     waits        ok       ok       member   closed   closed
 wait_until_caught_up  ok       waits     waits        waits    member   member   closed   closed
 wait_until_final      ok       ok        waits        ok       ok       ok       ok       ok
+wait_until_listed     ok       ok        ok           ok       ok       ok       closed   closed
 wait_until_closed     ok       waits     waits        ok       ok       member   ok       ok
 bill                  ok       waits     waits        waits    member   member   closed   closed
 subscribe             ok       ok        ok           ok       ok       ok       closed   closed
@@ -92,6 +93,7 @@ class World:
             "order": limit(price=1),
             "order_id": self.receipt.order_id,
             "receipt": self.receipt,
+            "symbol": "ONE",
         }
         parameters = [*inspect.signature(method).parameters.values()] if callable(method) else []
         return [values[each.name] for each in parameters[1:] if each.default is each.empty]
