@@ -1,11 +1,12 @@
 """Billing: decides when a member's bill is complete, and warns of reads that may not be.
 
-A bill would be short if this peer lacked any of these, so ``Peer.bill`` waits for each in turn::
+A bill would be short if this peer lacked any of these, so ``Peer.bill`` waits until it has
+all of them at once::
 
     the latest seals      unless none of them can concern its own bill (``_is_own_bill_settled``)
     its own orders        those that it had signed by then must be sealed
     the member's keys     a state sync skips successions, until the witnesses repeat the roster
-    the trades            the totals of the pruned ones, or the ledger up to ``start``
+    the trades            the totals of the pruned ones, or the ledger up to a range's bounds
 """
 
 from collections.abc import Callable
@@ -26,6 +27,7 @@ from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.own_orders import exposure_of
+from gossipbook.util.limits import drop_oldest
 
 PATIENCE_S = 10.0
 """How long a bill waits before it logs why. Catching up and sealing normally take less."""
@@ -34,6 +36,8 @@ NEW_MEMBER_S = 2.0
 """How long a bill waits for an unknown member. The seal with its admission may be in transit, and
 after a state sync the one that repeats its name.
 """
+
+MAX_CLAIMANTS = 1_024
 
 
 class Billing:
@@ -45,13 +49,18 @@ class Billing:
         self._protocol = driver.protocol
         self._replica = driver.protocol.replica
         self._stored_seal = self._replica.sealed.number
+        self._unbacked: dict[PeerId, int] = {}  # seal numbers that were announced, and never sent
         self._warned_of_keys: set[str] = set()
         self._warned_of_ledger_s: dict[str, float] = {}
 
-    async def bill(self, symbol: str, start: int | None, member: PeerId | str | None) -> Position:
+    async def bill(
+        self, symbol: str, start: int | None, end: int | None, member: PeerId | str | None
+    ) -> Position:
         """Run ``Peer.bill``."""
         peer = self._peer
         start = Query(start=start).start or 0  # the query validates it
+        if end is not None and (type(end) is not int or end < start):
+            raise UsageError(f"invalid end={end!r:.80}: give an integer, {start} (start) or more")
         if not (member is None or isinstance(member, str) or _is_key(member)):
             raise UsageError(f"invalid member={member!r:.80}: give a member's peer_id or name")
         peer._require_witnesses()
@@ -59,22 +68,69 @@ class Billing:
         self._driver.apply_pending(with_tail=False)  # which notices a sleep
 
         def is_settled() -> bool:
-            return peer.peer_id in self._keys_if_known(member) and self._is_own_bill_settled(symbol)
+            is_own = peer.peer_id in self._keys_if_known(member)
+            return is_own and self._is_own_bill_settled(symbol)
 
         def lacks_seals() -> str | None:
             return None if self.has_caught_up or is_settled() else "this peer has not caught up"
 
         await self._wait(symbol, lacks_seals)
-        if not is_settled():
-            length = await self._length_to_seal(symbol)
-            await self._wait(symbol, lambda: self._lacks_trades(symbol, start, length))
+        was_settled = is_settled()
+        length = 0 if was_settled or end is not None else await self._length_to_seal(symbol)
+
+        def lacks_history() -> str | None:
+            if was_settled and end is None and is_settled():
+                return None  # no trade of this member can follow, wherever the range begins
+            return lacks_seals() or self._lacks_own(length) or self._lacks_range(symbol, start, end)
+
+        await self._wait_until_current(symbol, lacks_history, unless=is_settled)
         await self._driver.waits.at_most(NEW_MEMBER_S, lambda: self._keys_if_known(member))
         key = self._key_of(member)
-        await self._wait(symbol, lambda: self._lacks_totals(symbol, key))
-        if start:
-            return await self._sum_of_ledger(symbol, start, key)
+        await self._wait_until_current(
+            symbol, lambda: lacks_history() or self._lacks_totals(symbol, key), unless=is_settled
+        )
+        if start or end is not None:
+            return await self._sum_of_ledger(symbol, start, end, key)
         self._require_all_totals(symbol)
         return peer._position_over(symbol, peer.keys_of(key), final=True)
+
+    async def _wait_until_current(
+        self, symbol: str, obstacle: Callable[[], str | None], *, unless: Callable[[], bool]
+    ) -> None:
+        """Wait until there is no obstacle, and the seals that links had announced by then have
+        arrived. After a brief outage a peer still counts as caught up, while it fetches them.
+        """
+        while True:
+            await self._wait(symbol, obstacle)
+            claims = self._later_seals()
+            if not claims or unless():
+                return
+            if await self._await_seals(claims) and obstacle() is None:
+                return
+
+    async def _await_seals(self, claims: dict[PeerId, int]) -> bool:
+        """Wait for the seals that these peers have announced, and return whether they came. A peer
+        that sends none in time is not believed again before they do, unless it is the sole witness.
+        """
+        newest = max(claims.values())
+        with trio.move_on_after(PATIENCE_S):
+            await self._driver.waits.until(lambda: self._replica.sealed.number >= newest)
+            return True
+        trusted = self._protocol.sole_witness.key
+        self._unbacked |= {key: number for key, number in claims.items() if key != trusted}
+        drop_oldest(self._unbacked, MAX_CLAIMANTS)
+        return False
+
+    def _later_seals(self) -> dict[PeerId, int]:
+        """Return the latest seal of each linked peer that has announced more than we hold."""
+        protocol, ours = self._protocol, self._replica.sealed.number
+        if protocol.sole_witness.makes_all_seals and not protocol.own.guard.has_copy_sealed:
+            return {}
+        return {
+            link.peer_id: link.seal_number
+            for link in protocol.links
+            if self._unbacked.get(link.peer_id, 0) <= ours < link.seal_number
+        }
 
     async def _wait(self, symbol: str, obstacle: Callable[[], str | None]) -> None:
         """Wait until there is no obstacle, and log one that lasts."""
@@ -169,12 +225,17 @@ class Billing:
         log = self._replica.logs.get(self._peer.peer_id)
         return 0 if log is None else log.sealed_length
 
-    def _lacks_trades(self, symbol: str, start: int, length: int) -> str | None:
-        """Return why the own log is not sealed up to ``length``, or the ledger up to ``start``."""
+    def _lacks_own(self, length: int) -> str | None:
+        """Return why the own log is not sealed up to ``length``, or None."""
         if self._sealed_length < length and not self._replica.is_closed(self._peer.peer_id):
             return "the witnesses have not sealed this peer's latest entries"
-        if start and (end := self._snapshot(symbol).end) < start:
-            return f"start={start} lies beyond this peer's ledger, which has {end} trades"
+        return None
+
+    def _lacks_range(self, symbol: str, start: int, end: int | None) -> str | None:
+        """Return why the ledger does not reach to the bounds of a range, or None."""
+        name, bound = ("start", start) if end is None else ("end", end)
+        if bound and (count := self._snapshot(symbol).end) < bound:
+            return f"{name}={bound} lies beyond this peer's ledger, which has {count} trades"
         return None
 
     # ---------------------------------------------------------------- keys and totals
@@ -208,11 +269,13 @@ class Billing:
                 "ledger begins"
             )
 
-    async def _sum_of_ledger(self, symbol: str, start: int, key: PeerId) -> Position:
+    async def _sum_of_ledger(
+        self, symbol: str, start: int, end: int | None, key: PeerId
+    ) -> Position:
         directory = self._replica.roster.directory  # immutable, unlike the roster
         keys = directory.keys_of(key)
         bills = Bills(directory.keys_of)
-        reading = Reading(self._snapshot(symbol), Query(start=start, keys=keys))
+        reading = Reading(self._snapshot(symbol), Query(start=start, end=end, keys=keys))
         while True:
             reference = reading.advance()
             bills.add(trade for _, trade in reading.take())

@@ -303,9 +303,27 @@ async def until_closed(driver: Driver, market: str) -> None:
             recheck_in_s=seal_due_in_s,
         )
         if has_closed():
-            return
+            break
         attempted_s = trio.current_time()
         await _cause_seal(driver)
+    await _until_orders_have_expired(driver, market)
+
+
+async def _until_orders_have_expired(driver: Driver, market: str) -> None:
+    """Wait a few seconds for the seal that finalizes the expiry of a halted market's orders.
+
+    Until then a reopening could let them trade, so a guest could not bill them without the host.
+    She waits too, since she may stop as soon as this returns.
+    """
+
+    def have_expired() -> bool:
+        replica = _final_replica(driver)
+        final_ms = replica.sealed.not_before_ms
+        if not 0 < replica.genesis.market(market).closes_ms <= final_ms:
+            return True  # it has been reopened
+        return replica.market(market).engine.next_expiry(final_ms) is None
+
+    await driver.waits.at_most(CLOSING_SEAL_MS / 1_000 + SEALED_WITHIN_S, have_expired)
 
 
 async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:

@@ -402,3 +402,93 @@ async def test_ledger_warns_of_a_page_that_may_be_short(caplog):
         await bob.ledger("ONE", before=trade.time)
         await bob.ledger("TWO")
         assert len(logged(caplog, "may lack")) == 3
+
+
+# ------------------------------------------------------------------ ranges, outages and halts
+
+
+async def test_bill_with_an_end_is_the_same_at_every_peer_and_time(caplog):
+    async with classroom("ann", "bob") as (room, ann, bob):
+        for price in (40, 41, 42):
+            await room.trade("bob", 1, price)
+        assert await bob.bill("ONE", end=2) == bought(2, 81)
+        assert await ann.bill("ONE", 1, end=2, member="bob") == bought(1, 41)
+        assert await bob.bill("ONE", 2, end=2) == await bob.bill("ONE", end=0) == NOTHING
+        assert await waits(bob.bill("ONE", 2, end=4))
+        assert logged(caplog, "end=4 lies beyond this peer's ledger, which has 3 trades")
+        for price in (43, 44):
+            await room.trade("bob", 1, price)
+        assert await bob.bill("ONE", 2, end=4) == bought(2, 85)
+        for end in (1, -1, 2.0, "3"):
+            with pytest.raises(gb.UsageError, match="invalid end="):
+                await bob.bill("ONE", 2, end=end)
+
+
+@pytest.mark.long
+async def test_bill_with_an_end_reads_no_later_block(monkeypatch):
+    async with classroom("ann") as (_, ann):
+        for _ in range(8):
+            await ann.place([limit("sell", 5), limit("buy", 5)] * 8)
+            await trio.sleep(1)
+        load, loaded = ann._driver.ledger.load, []
+
+        async def watched(reference):
+            loaded.append(reference.span.first)
+            return await load(reference)
+
+        monkeypatch.setattr(ann._driver.ledger, "load", watched)
+        assert await ann.bill("ONE", 3, end=13) == Position(10, 10, 50, 50)
+        assert loaded and max(loaded) < 13
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("outage_s", [3, 30])
+async def test_bill_that_waits_through_an_outage_covers_all_its_trades(outage_s):
+    genesis = CLASS.changed(checkpoint_every=16_384)
+    async with classroom("ann", "bob", genesis=genesis) as (room, ann, bob):
+        bid = await bob.submit(limit("buy", 10, 100))
+        while ann.order(bid.order_id) is None:
+            await trio.sleep(0.0005)
+        room.network.partition(["bob"])
+
+        async def trade_and_heal():
+            for _ in range(40):
+                await ann.place(limit("sell", 10))
+            await trio.sleep(outage_s)
+            room.network.heal()
+
+        assert not bob.is_final(bid)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trade_and_heal)
+            assert await bob.bill("ONE") == bought(40, 400)
+
+
+@pytest.mark.long
+async def test_member_that_announces_seals_and_sends_none_delays_one_bill(monkeypatch):
+    async with classroom("ann", "bob", "cat") as (room, _, bob, cat):
+        await room.trade("bob", 1, 40)
+        honest = cat.running._anti_entropy.comparison
+        monkeypatch.setattr(
+            cat.running._anti_entropy, "comparison", lambda: honest()._replace(seal_number=10**6)
+        )
+        await until(lambda: bob.running.link_to(cat.peer_id).seal_number == 10**6, "cat has lied")
+        times_s = [trio.current_time()]
+        for _ in range(2):
+            assert await bob.bill("ONE") == bought(1, 40)
+            times_s.append(trio.current_time())
+        assert 9 < times_s[1] - times_s[0] < 11 and times_s[2] - times_s[1] < 0.1
+
+
+async def test_guest_that_has_awaited_a_halt_bills_its_resting_order_without_the_host():
+    async with classroom("ann", "bob") as (room, ann, bob):
+        await ann.place(limit("sell", 40, 3))
+        await bob.place(limit("buy", 50, 5))
+        await ann.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)), wait=True)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(bob.wait_until_closed, "ONE")
+            await ann.wait_until_closed("ONE")
+            await room.close("ann")
+        await room.close("bob")
+        bob = await room.start("bob")
+        with trio.fail_after(1):
+            assert await bob.bill("ONE") == bought(3, 120)
