@@ -115,9 +115,9 @@ the treasurer comes online
   alice owes bob 16\.00
 """,
     "classroom_auction.py": r"""
-(round (1, from trade 0|2, from trade 3)
-  sid oversells: sell 1000 at 7 in MUG: REJECTED, your available funds do not cover it
-  sid is late: sell 1 at 1 in MUG: REJECTED, the market is closed
+(round MUG-[12]
+  sid oversells: sell 1000 at 7 in MUG-[12]: REJECTED, your available funds do not cover it
+  sid is late: sell 1 at 1 in MUG-[12]: REJECTED, the market is closed
   bea: mugs \+2 \(2 left\), cash -15 \(0 left\), profit 5
   ben: mugs \+1 \(1 left\), cash -7 \(8 left\), profit 1
   sam: mugs -2 \(0 left\), cash \+15 \(15 left\), profit 7

@@ -1,0 +1,30 @@
+"""The guide's loops for rounds keep every bill exact, and the check notices a removed rule."""
+
+import pytest
+from campaigns.blackbox.history import Violation
+from campaigns.blackbox.round_markets import check_case, guide_loops
+from campaigns.blackbox.run import case_of
+
+import gossipbook as gb
+
+
+def test_each_loop_has_at_most_ten_lines():
+    _, *loops = guide_loops().strip().split("\n\n\n")
+    assert [len(loop.splitlines()) <= 10 for loop in loops] == [True, True]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("peers", "witnesses"), [(4, 1), (5, 4)])
+def test_bills_equal_the_ledger_despite_a_killed_host_and_cut_off_billers(peers, witnesses):
+    counts = check_case(case_of(peers=peers, witnesses=witnesses, has_guests=witnesses == 1))
+    assert counts["kill the host"] == counts["cut off a biller"] == 1
+    assert counts["trades"] and counts["bills of bots"] > counts["rounds"] > 1
+
+
+@pytest.mark.long
+def test_check_finds_a_host_that_lists_a_round_again(monkeypatch):
+    list_market = gb.ListMarket
+    monkeypatch.setattr(gb, "ListMarket", lambda market, **_: list_market(market))
+    with pytest.raises((Violation, ExceptionGroup)) as raised:
+        check_case(case_of(peers=3, witnesses=1))
+    assert "listed once" in repr(raised.value) or "rounds go on" in repr(raised.value)
