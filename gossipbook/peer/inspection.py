@@ -30,7 +30,7 @@ from gossipbook.ledger.tree import Reference
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.log.frontier import Head
 from gossipbook.market_data.positions import Position
-from gossipbook.peer import waits
+from gossipbook.peer import approving, waits
 from gossipbook.peer.invitation import Invitation
 from gossipbook.peer.invitation_table import Issued
 from gossipbook.peer.peer import Peer
@@ -183,6 +183,10 @@ def require_can_approve(peer: PeerView, change: MemberChange, *, force: bool) ->
 
 def has_request_ended(peer: PeerView, requested_change: Hashable) -> bool:
     return peer.running.approval_requests.has_ended(requested_change)
+
+
+def is_cut_off(peer: Peer) -> bool:
+    return approving.is_cut_off(peer._driver)
 
 
 def expected_market(peer: PeerView, symbol: str) -> Market | None:

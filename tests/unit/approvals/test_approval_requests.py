@@ -209,6 +209,50 @@ def test_answer_to_an_overruled_request_signs_nothing(winner):
     assert cluster.peers[3].replica.head(cluster.peers[3].peer_id).length == 1
 
 
+def cut_off(cluster, index):
+    cluster.partition({index})
+    while cluster.peers[index].caught_up:
+        cluster.run_for(1)
+
+
+@pytest.mark.long
+def test_cut_off_witness_signs_only_the_answers_that_are_still_asked_for():
+    cluster = cluster_of()
+    first, *_, late, _ = cluster.peers
+    jam, rice = gb.ListMarket(gb.Market("JAM")), gb.ListMarket(gb.Market("RICE"))
+    approve(cluster, [0], HALT, gb.Remove(KEY), gb.Name(OTHER, "lee"), jam)
+    approve(cluster, [0, 1], rice, gb.Remove(OTHER))
+    answers = [request.change for request in requests(late)]
+    cut_off(cluster, 3)
+    for subject in ("TEA", KEY, "JAM"):
+        cluster.withdraw_approvals(0, subject)
+    approve(cluster, [0, 1, 2], RAISE)  # after which the halt might only await its renewal
+    for change in answers:
+        cluster.approve(3, change, force=True)
+    assert len(late.listings) == 3 and late.replica.head(late.peer_id).length == 0
+    cluster.withdraw_approvals(3, OTHER)
+    asked = requests(first)
+    cluster.heal()
+    cluster.run_for(15)
+    assert requests(first) == asked and not first.listings
+    assert first.genesis.lists("RICE") and not first.replica.is_closed(OTHER)
+    assert late.replica.head(late.peer_id).length == 2  # the withdrawal, and the answer for RICE
+
+
+@pytest.mark.long
+def test_held_answer_gives_way_to_a_later_listing_of_the_same_term():
+    cluster = cluster_of(2)
+    caps = [gb.ListMarket(gb.Market("TEA", max_open_orders=cap)) for cap in (5, 6)]
+    approve(cluster, [0], caps[0], HALT)
+    cut_off(cluster, 1)
+    approve(cluster, [1], *[request.change for request in requests(cluster.peers[1])])
+    cluster.approve(1, caps[1], force=True)
+    cluster.heal()
+    cluster.run_for(15)
+    market = cluster.peers[0].genesis.market("TEA")
+    assert (market.closes, market.max_open_orders) == (gb.HALTED, None)
+
+
 def restart(cluster, index):
     cluster.crash(index)
     cluster.restart(index)

@@ -283,12 +283,17 @@ async def test_invalid_listing_is_refused_immediately(line: str, message: str) -
         (f"admit {DAVE_KEY} no-witness", DAVE_KEY),
     ],
 )
-async def test_command_in_a_notice_answers_only_its_request(command: str, subject: str) -> None:
+async def test_command_in_a_notice_answers_only_its_request(
+    command: str, subject: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with linked(ALICE, BOB, CAROL) as (alice, bob, carol):
         await trio.sleep(2)
         await alice.do(command)
         await trio.sleep(1)
         (answer,) = [notice.fields["answer"] for notice in bob.notices if notice.kind == "members"]
+        with monkeypatch.context() as patch, pytest.raises(gb.UsageError, match="has no link"):
+            patch.setattr("gossipbook.peer.approving.is_cut_off", lambda _: True)
+            await bob.do(answer)
         assert "1 more needed" in (await bob.output(answer))[0]
         for witness in (alice, bob):
             await witness.do(f"withdraw {subject}")
