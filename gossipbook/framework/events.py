@@ -1,7 +1,7 @@
 """Events and status values that the protocol reports to the user."""
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal, TypeAlias
 
@@ -13,6 +13,8 @@ from gossipbook.replica.market import Update
 from gossipbook.replica.member_changes import MemberChange
 from gossipbook.replica.names.roster import Name
 from gossipbook.util.pickles import with_defaults_for_old_pickles
+
+_NAMED_MARKETS = 4  # for each kind of change, so that the text fits into two lines
 
 
 class _DescribedEvent:
@@ -462,18 +464,41 @@ class MembersChanged(_DescribedEvent):
         return f"the members have changed: there are {len(self.members)}, and {witness_count}"
 
 
+@with_defaults_for_old_pickles(_changes="")
 @dataclass(frozen=True, slots=True)
 class NetworkContinued(_DescribedEvent):
     """The witnesses have listed or revised a market. ``genesis`` has the current markets.
 
-    The network keeps its id, links, orders and history.
+    The network keeps its id, links, orders and history. ``str()`` names the markets that changed.
     """
 
     genesis: Genesis
+    _changes: str = field(default="", init=False, repr=False, compare=False)
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
-        markets = ", ".join(market.symbol for market in self.genesis.markets)
-        return f"the markets of {self.genesis.name!r} have changed, and are now {markets}"
+        text = f"the markets of {self.genesis.name!r} have changed"
+        return f"{text}: {self._changes}" if self._changes else text
+
+
+def markets_changed(*, before: Genesis, now: Genesis) -> NetworkContinued:
+    """Return the event for a change of the markets, with a text that names the changed ones."""
+    symbols: dict[str, list[str]] = {"listed": [], "halted": [], "revised": []}
+    for market in now.markets:
+        if not before.lists(market.symbol):
+            symbols["listed"].append(market.symbol)
+        elif market != (old := before.market(market.symbol)):
+            is_halt = market.closes == HALTED and old.closes != HALTED
+            symbols["halted" if is_halt else "revised"].append(market.symbol)
+    changes = [f"{verb} {_latest(changed)}" for verb, changed in symbols.items() if changed]
+    event = NetworkContinued(now)
+    object.__setattr__(event, "_changes", "; ".join(changes))
+    return event
+
+
+def _latest(symbols: list[str]) -> str:
+    """Join the last few symbols, since a peer that catches up may learn of hundreds at once."""
+    named, earlier = ", ".join(symbols[-_NAMED_MARKETS:]), symbols[:-_NAMED_MARKETS]
+    return f"{named} and {len(earlier):,} more" if earlier else named
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,12 @@ is restored on exit, including on a signal.
 
 Ctrl-C clears the line, or interrupts the running command. Ctrl-D exits, as does Ctrl-C twice on an
 empty line.
+
+The prompt follows to the next round only while it waits at an empty line. So a line always runs in
+the market in which it was begun, even if it was typed ahead during another command.
 """
 
+import asyncio
 import signal
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -33,6 +37,7 @@ from gossipbook.cli.prompt.session import Session
 from gossipbook.util.terminal import unescaped
 
 REFRESH_S = 0.5
+FOLLOW_S = 0.5  # between checks for the next round; input that was typed ahead is read by then
 COST_FACTOR = 50  # limits toolbar refreshes to 2 % of the time, however large the books are
 RESTORE_TIMEOUT_S = 1.0  # how long cancellation waits for the terminal to be restored
 
@@ -44,7 +49,7 @@ async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store:
         patch_stdout(raw=True),  # output appears above the line that is being typed
     ):
         session = Session(peer, store, lambda notice: print_lines([notice.line]))
-        session.prefer_open_market()
+        session.selection.begin()
         print_lines((await session.answer("whoami")).lines)
         print_lines(
             [Line(f"store    {store}: {peer.entry_count:,} entries"), *map(Line, startup_messages)]
@@ -127,10 +132,15 @@ class LineEditor(Completer):
         """Return the next line. Raises KeyboardInterrupt for Ctrl-C, and EOFError for Ctrl-D."""
         app, is_reading = self.prompt.app, True
 
+        def follow() -> None:
+            app.create_background_task(self._follow_rounds())
+
         def read() -> str:
             nonlocal is_reading
             try:
-                return self.prompt.prompt(f"{self._session.market}> ", handle_sigint=False)
+                return self.prompt.prompt(
+                    lambda: f"{self._session.market}> ", pre_run=follow, handle_sigint=False
+                )
             finally:
                 is_reading = False
 
@@ -149,6 +159,22 @@ class LineEditor(Completer):
                             loop.call_soon_threadsafe(end)
                     await trio.sleep(0.01)
             raise
+
+    async def _follow_rounds(self) -> None:
+        """Follow to the next round while the line is empty. This runs in the editor's loop, which
+        handles no key between the check of the line and the change of the market.
+        """
+        app = self.prompt.app
+        while True:
+            await asyncio.sleep(FOLLOW_S)
+            if not (self.prompt.default_buffer.text or app.layout.is_searching or app.is_done):
+                trio.from_thread.run_sync(self._follow)
+
+    def _follow(self) -> None:
+        last = self._session.market
+        if self._session.selection.follow():
+            print_lines([Line(f"{last} is over; now trading in {self._session.market}", "good")])
+            self.prompt.app.invalidate()
 
     def get_completions(self, document: Document, complete_event: object) -> Iterator[Completion]:
         """Yield the session's completions. prompt_toolkit calls this outside trio's thread."""

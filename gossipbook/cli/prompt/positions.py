@@ -1,11 +1,14 @@
-"""The prompt's `position` and `fills`, with the same fields as the HTTP API."""
+"""The prompt's `position`, `funds` and `fills`, with the same fields as the HTTP API."""
 
+from collections.abc import Iterable
 from typing import Any
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, table
 from gossipbook.cli.prompt.ledger_page import with_page_hints
+from gossipbook.cli.prompt.rounds import folded_table
 from gossipbook.services.json_fields import (
+    available_fields,
     extent_fields,
     fill_fields,
     other_keys_fields,
@@ -24,7 +27,7 @@ FILL_HEADS = "time (UTC)", "order", "side", ">price", ">quantity", "role", "coun
 
 
 def answer_position(
-    peer: gb.Peer, symbol: str | None, author: gb.PeerId | None, *, final: bool
+    peer: gb.Peer, symbol: str | None, author: gb.PeerId | None, *, final: bool, current: str
 ) -> Answer:
     """Return a member's position in one or all markets. The table covers all its keys, like the
     JSON field `all_keys`. Raises the errors of ``position_fields``.
@@ -33,9 +36,26 @@ def answer_position(
     positions = [position_fields(peer, listed, author, final=final) for listed in symbols]
     totals = [position | position.get("all_keys", {}) for position in positions]
     rows = [[total[key] for key in POSITION_COLUMNS.values()] for total in totals]
-    lines = table(list(POSITION_COLUMNS), rows)
+    lines = folded_table(peer, list(POSITION_COLUMNS), rows, "position in", keep=symbol or current)
     fields = {"positions": positions} if symbol is None else positions[0]
     return Answer(lines, fields | other_keys_fields(peer, author or peer.peer_id))
+
+
+def answer_funds(
+    peer: gb.Peer, keys: Iterable[gb.PeerId], symbol: str | None, *, current: str
+) -> Answer:
+    """Return the output of the prompt command `funds`: each key's available funds per market."""
+    names, funded = Names(peer), [market.symbol for market in peer.genesis.markets if market.funds]
+    symbols = [listed for listed in funded if symbol in (None, listed)]
+    if not symbols:
+        none = f"{symbol} has no funds" if symbol else "no market has funds"
+        return Answer([Line(f"{none}: orders are not limited", "dim")], {"available": []})
+    keys = sorted(keys, key=names.peer)
+    found = [(key, available_fields(peer, listed, key)) for listed in symbols for key in keys]
+    rows = [(row["market"], names.peer(key), row["quantity"], row["cash"]) for key, row in found]
+    heads = ("market", "member", ">available quantity", ">available cash")
+    lines = folded_table(peer, heads, rows, "funds in", keep=symbol or current)
+    return Answer(lines, {"available": [row for _, row in found]})
 
 
 async def answer_fills(

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Names
-from gossipbook.cli.common.terms import state_of
 from gossipbook.cli.prompt.notifications import News, Notice
+from gossipbook.cli.prompt.rounds import Selection
 from gossipbook.peer import inspection
 
 
@@ -17,26 +17,20 @@ class SessionState:
     ) -> None:
         self.peer = peer
         self.store = store
-        self.market = self.symbols[0]
+        self.selection = Selection(peer)
         self.names = Names(peer)
         self.news = News(peer, self.names, notify)
         self.verb = ""  # the name of the running command
 
     @property
+    def market(self) -> str:
+        """The symbol of the current market."""
+        return self.selection.symbol
+
+    @property
     def symbols(self) -> list[str]:
         """The symbols of the markets that are currently listed."""
         return [market.symbol for market in self.peer.genesis.markets]
-
-    def prefer_open_market(self) -> None:
-        """Leave a halted or closed market for the first open one. This is only for a user who sees
-        the selection: a script's orders must not go to another market during a halt.
-        """
-        states = {
-            market.symbol: state_of(self.peer, market) for market in self.peer.genesis.markets
-        }
-        open_symbols = [symbol for symbol, state in states.items() if state == "open"]
-        if open_symbols and states[self.market] in ("halted", "closed"):
-            self.market = open_symbols[0]
 
     def best_prices(self, symbol: str) -> list[str | None]:
         return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]

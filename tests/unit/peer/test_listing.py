@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from support.trio_peers import drain_events, keypair, linked_peers, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.framework.events import markets_changed
 
 pytestmark = virtual_time
 
@@ -24,6 +26,20 @@ CLUB = gb.Genesis("club", [TEA], {f"p{n}": key for n, key in enumerate(IDS)}, wi
 async def list_market(peers: list[gb.Peer], market: gb.Market) -> None:
     for peer in peers[:3]:
         await peer.approve(gb.ListMarket(market))
+
+
+async def test_text_of_a_listing_names_only_the_markets_that_changed() -> None:
+    rounds = [gb.Market(f"MUG-{number}") for number in range(9)]
+    before = gb.Genesis("club", [TEA, SOL, *rounds[:3]])
+    halted = gb.Market("MUG-2", closes=gb.HALTED)
+    now = gb.Genesis("club", [TEA, gb.Market("SOL", "0.001"), *rounds[:2], halted, *rounds[3:]])
+    event = markets_changed(before=before, now=now)
+    assert str(event) == (
+        "the markets of 'club' have changed: listed MUG-5, MUG-6, MUG-7, MUG-8 and 2 more; "
+        "halted MUG-2; revised SOL"
+    )
+    assert event == gb.NetworkContinued(now)
+    assert str(pickle.loads(pickle.dumps(event))) == str(event)
 
 
 @pytest.mark.long

@@ -8,11 +8,7 @@ import click
 import gossipbook as gb
 from gossipbook.book.order_book import LADDER_HEADS, ladder_row
 from gossipbook.cli.common.output import Answer, Line, Tone, table
-from gossipbook.cli.common.terms import (
-    answer_funds,
-    answer_terms,
-    state_of,
-)
+from gossipbook.cli.common.terms import answer_terms, state_of
 from gossipbook.cli.prompt.arguments import (
     COUNT,
     Command,
@@ -30,7 +26,8 @@ from gossipbook.cli.prompt.ledger_page import answer_ledger
 from gossipbook.cli.prompt.members import (
     require_not_retired,
 )
-from gossipbook.cli.prompt.positions import answer_fills, answer_position
+from gossipbook.cli.prompt.positions import answer_fills, answer_funds, answer_position
+from gossipbook.cli.prompt.rounds import folded_table
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
 from gossipbook.peer.member_lookup import find_key, known_keys
@@ -46,14 +43,19 @@ optional_market = click.argument(
 @click.command(cls=Command)
 @optional_market
 async def market(session: SessionState, market: str | None) -> Answer:
-    """Select the current market, or show it."""
-    session.market = market or session.market
+    """Select the current market, or show it.
+
+    At a terminal, the prompt follows from a round that is over to the next: from MUG-1 to MUG-2. It
+    stays in a market that was already over when you selected it.
+    """
+    if market is not None:
+        session.selection.choose(market)
     return Answer([Line(f"trading in {session.market}")], {"market": session.market})
 
 
 @click.command(cls=Command)
 async def markets(session: SessionState) -> Answer:
-    """List all markets with their units, best prices and trade counts."""
+    """List the markets with their units, best prices and trade counts."""
     heads = ("", "market", ">tick", ">lot", ">best bid", ">best ask", ">trades", ">own open")
     has_terms = any(market.has_terms for market in session.peer.genesis.markets)
     rows, fields = [], []
@@ -70,7 +72,8 @@ async def markets(session: SessionState) -> Answer:
             row["state"] = state_of(session.peer, market)
         rows.append(("*" if symbol == session.market else "", *row.values()))
         fields.append(row | market_fields(market))
-    lines = table((*heads, "state") if has_terms else heads, rows)
+    shown_heads = (*heads, "state") if has_terms else heads
+    lines = folded_table(session.peer, shown_heads, rows, "terms", keep=session.market)
     return Answer(lines, {"markets": fields, "current": session.market})
 
 
@@ -96,12 +99,11 @@ async def funds(session: SessionState, who: str | None, market: str | None) -> A
     if who is not None and who.lower() == "all" and not is_name:
         named = {key for listed in peer.genesis.markets for key in listed.funds or () if key}
         keys = peer.membership.members or {*known_keys(peer), *named}
-        return answer_funds(
-            peer, [key for key in keys if not inspection.is_log_closed(peer, key)], market
-        )
+        active = [key for key in keys if not inspection.is_log_closed(peer, key)]
+        return answer_funds(peer, active, market, current=session.market)
     key = peer.peer_id if who is None else find_key(peer, who)
     require_not_retired(peer, key)
-    return answer_funds(peer, [key], market)
+    return answer_funds(peer, [key], market, current=session.market)
 
 
 @click.command(cls=Command)
@@ -253,7 +255,9 @@ async def position(
     member's keys. Tentative trades count, unless you write `position final`. `member bob` shows
     bob's.
     """
-    return answer_position(session.peer, market, author, final=which == "final")
+    return answer_position(
+        session.peer, market, author, final=which == "final", current=session.market
+    )
 
 
 @click.command(cls=Command)

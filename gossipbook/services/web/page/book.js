@@ -4,7 +4,8 @@ import { grouped, subtract } from "./decimals.js";
 import { $, fill, make, write } from "./elements.js";
 import { isOpen } from "./market_view.js";
 
-const LEVELS_ON_PHONE = 6;
+// Always this many rows, so that the form below never moves, and begins on the first screen.
+const LEVELS_ON_PHONE = 3;
 const onPhone = matchMedia("(max-width: 700px)");
 
 // `choose` is called with the price of a clicked row.
@@ -17,8 +18,7 @@ export function setUpBook(choose) {
 }
 
 export function drawBook({ view }) {
-  const isEmpty = !view?.asks.size && !view?.bids.size;
-  const count = isEmpty && onPhone.matches ? 0 : levelsThatFit();
+  const count = levelsThatFit();
   const best = { asks: view?.best("asks", count) ?? [], bids: view?.best("bids", count) ?? [] };
   const own = new Set(
     view ? [...view.orders.values()].filter(isOpen).map(({ price }) => price) : [],

@@ -16,6 +16,8 @@ const form = $("#ticket form");
 
 let answer = { text: "" }; // the latest result: { text, isBad } or { order }
 let isSending = false;
+let isEdited = false; // since the last order was read from the form
+let interruptedIn = null; // the round that ended while an order was being typed
 
 export function setUpTicket(state, redraw) {
   form.onsubmit = async (event) => {
@@ -30,7 +32,10 @@ export function setUpTicket(state, redraw) {
     isSending = false;
     redraw();
   };
-  form.oninput = redraw;
+  form.oninput = () => {
+    isEdited = true;
+    redraw();
+  };
   form.quantity.onkeydown = (event) => stepByKey(event, state.market?.lot_size);
   form.price.onkeydown = (event) =>
     stepByKey(event, state.market?.tick_size, firstPrice(state.view));
@@ -54,7 +59,10 @@ export function drawTicket(state) {
 }
 
 export function startOrder(side) {
-  if (side) form.elements.side.value = side;
+  if (side) {
+    form.elements.side.value = side;
+    interruptedIn = null;
+  }
   form.quantity.focus();
   form.quantity.select();
 }
@@ -70,6 +78,18 @@ export function fillInPrice(price) {
 export function clearTicket() {
   form.quantity.value = form.price.value = "";
   answer = { text: "" };
+  isEdited = false;
+  interruptedIn = null;
+}
+
+// Clear the form, as the page has left the round `last` by itself. A user who has not noticed types
+// the rest of the order into the empty form, so that order needs a confirmation.
+export function leaveRound(last, next) {
+  const interrupted = isEdited ? last : interruptedIn;
+  const unsent = isEdited ? " The order that you were typing was not sent." : "";
+  clearTicket();
+  interruptedIn = interrupted;
+  answer = { text: `${last} is over; now trading in ${next}.${unsent}`, isBad: !!unsent };
 }
 
 // Show this order and its state below the form.
@@ -105,9 +125,14 @@ async function send(market) {
   const order = read(market);
   const typed = form.quantity.value;
   const warnings = commaWarnings(form.quantity, form.price);
+  const lastRound = interruptedIn;
+  if (lastRound) warnings.push(`You began to type an order in ${lastRound}, which is over.`);
+  isEdited = false;
   warnings.push(...(await priceWarnings(order, market)));
   const question = `${whatOf(order).replace(/^./, (first) => first.toUpperCase())} in ${order.market}?`;
-  if (!(await isConfirmed(question, warnings))) {
+  const maySend = await isConfirmed(question, warnings);
+  if (interruptedIn === lastRound) interruptedIn = null;
+  if (!maySend) {
     answer = { text: "Not sent." };
     return;
   }

@@ -56,7 +56,9 @@ class Terminal:
 
 
 @asynccontextmanager
-async def open_terminal(history: Path = Path(os.devnull)) -> AsyncIterator[Terminal]:
+async def open_terminal(
+    history: Path = Path(os.devnull), genesis: gb.Genesis = GENESIS
+) -> AsyncIterator[Terminal]:
     shown: list[str] = []
     ended = trio.Event()
     with (
@@ -67,8 +69,10 @@ async def open_terminal(history: Path = Path(os.devnull)) -> AsyncIterator[Termi
         ),
         patch.object(line_editor, "RESTORE_TIMEOUT_S", 60.0),  # the machine may be busy
     ):
-        async with gb.open_peer(GENESIS, keypair(1)) as peer, trio.open_nursery() as nursery:
-            editor = LineEditor(Session(peer), str(history))
+        async with gb.open_peer(genesis, keypair(1)) as peer, trio.open_nursery() as nursery:
+            session = Session(peer)
+            session.selection.begin()
+            editor = LineEditor(session, str(history))
 
             async def run() -> None:
                 await editor.run()
@@ -117,6 +121,34 @@ async def test_only_a_terminal_leaves_a_closed_first_market(states: str, selecte
         ):
             await line_editor.run_at_terminal(peer, [], "me.db")
         assert (editor.call_args.args[0].market, Session(peer).market) == (selected, "A")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_typed_ahead", [False, True])
+async def test_prompt_follows_to_next_round_after_the_line_that_was_begun_in_the_last(
+    is_typed_ahead: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(line_editor, "FOLLOW_S", 0.001)
+    own = keypair(1).peer_id
+    genesis = gb.Genesis("class", [gb.Market("MUG-1")], [own], witnesses=[own])
+    async with open_terminal(genesis=genesis) as terminal:
+        peer, line = terminal.peer, terminal.editor.prompt.default_buffer
+        if is_typed_ahead:
+            usual = signal.getsignal(signal.SIGINT)
+            await terminal.type("wait peers 1 within 120" + ENTER)
+            await until(lambda: signal.getsignal(signal.SIGINT) != usual, "it waits", within_s=60)
+        await terminal.type("buy 1 5")
+        await until(lambda: is_typed_ahead or line.text == "buy 1 5", "it is typed", within_s=60)
+        for market in (gb.Market("MUG-1", closes=gb.HALTED), gb.Market("MUG-2")):
+            await peer.approve(gb.ListMarket(market), wait=True)
+        if is_typed_ahead:
+            os.kill(os.getpid(), signal.SIGINT)
+        await until(lambda: line.text == "buy 1 5", "the line is shown", within_s=60)
+        await trio.sleep(0.05)  # many checks for the next round
+        await terminal.type("0" + ENTER, until_shown="MUG-1 is over; now trading in MUG-2")
+        assert "buy 1 at 50 in MUG-1: REJECTED" in "".join(terminal.shown)
+        await terminal.type("buy 2 7" + ENTER, until_shown="buy 2 at 7 in MUG-2: resting")
+        assert terminal.editor.prompt.message() == "MUG-2> "
 
 
 async def test_tab_completes_command_name() -> None:

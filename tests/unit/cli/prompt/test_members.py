@@ -238,7 +238,7 @@ async def test_market_listed_by_three_witnesses_can_be_traded(tmp_path: Path) ->
         )[0].replace("1.0", "1")
         assert "SOL-USD" in " ".join(await bob.output("markets"))
         await until(lambda: len(bob.notice_texts("network")) > 0, "bob is notified")
-        assert bob.notice_texts("network")[0].endswith("are now BTC-USD, eth-usd, SOL-USD")
+        assert bob.notice_texts("network")[0].endswith("have changed: listed SOL-USD")
         file = tmp_path / "today.network"
         assert await bob.output(f"network {file}") == [f"wrote {file}"]
         written = gb.Genesis.load(file)

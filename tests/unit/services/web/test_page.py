@@ -6,6 +6,7 @@ import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from time import time
 from typing import TYPE_CHECKING
 
@@ -186,6 +187,74 @@ def test_page_opens_on_an_open_market_with_the_trades_and_totals_of_earlier_roun
         page.reload()
         expect(page.locator("#position")).to_have_text("+3.5")
         expect(page.locator("#trades tbody tr.final")).to_have_count(2)
+
+
+def test_page_follows_the_rounds_without_the_order_that_was_being_typed(browser: Browser) -> None:
+    own = keypair(1).peer_id
+    over = [gb.Market(f"MUG-{number}", closes=gb.HALTED) for number in range(4)]
+    markets = [*over, gb.Market("MUG-4"), gb.Market("MUG-100"), gb.Market("TEA", closes=gb.HALTED)]
+    opening = gb.open_peer(gb.Genesis("class", markets, [own], witnesses=[own]), keypair(1))
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(opening) as peer,
+        portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
+        pages(browser, link, link) as (page, looking_back),
+    ):
+        menu = page.locator("#market")
+
+        def relist(*markets: gb.Market) -> None:
+            for market in markets:
+                portal.call(partial(peer.approve, gb.ListMarket(market), wait=True))
+
+        looking_back.locator("#market").select_option("MUG-0")
+        expect(menu).to_have_value("MUG-4")
+        page.keyboard.type("b1")
+        relist(gb.Market("MUG-4", closes=gb.HALTED), gb.Market("PEN-5"), gb.Market("MUG-5"))
+        expect(menu).to_have_value("MUG-5")
+        expect(menu.locator("optgroup option")).to_have_text(["MUG-1", "MUG-0"])
+        expect(page.locator("#answer")).to_contain_text("you were typing was not sent")
+        expect(page.locator("#send")).to_be_enabled()
+        for key in ("5", "Tab", "9", "Enter"):  # the rest of 15 at 9
+            page.keyboard.press(key)
+        expect(page.get_by_role("alertdialog")).to_contain_text("Buy 5 at 9 in MUG-5?")
+        page.keyboard.press("Enter")
+        expect(page.locator("#answer")).to_have_text("Not sent.")
+        place(page, "buy", "2", "9")
+        expect(page.locator("#bids [data-price='9'] td")).to_have_text(["9", "2"])
+
+        expect(looking_back.locator("#market option", has_text="MUG-5")).to_be_attached()
+        looking_back.reload()
+        expect(looking_back.locator("#market")).to_have_value("MUG-0")
+
+        looking_back.locator("#market").select_option("MUG-5")
+        looking_back.goto("about:blank")  # as when a phone unloads a hidden page
+        relist(gb.Market("MUG-5", closes=gb.HALTED), gb.Market("MUG-6"))
+        looking_back.go_back()
+        expect(looking_back.locator("#market")).to_have_value("MUG-6")
+        expect(page.locator("#answer")).to_have_text("MUG-5 is over; now trading in MUG-6.")
+
+
+def test_order_form_on_a_phone_stays_where_it_is_as_the_book_fills_and_empties(
+    browser: Browser,
+) -> None:
+    phone = {"viewport": {"width": 390, "height": 664}, "is_mobile": True}
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(gb.open_peers(CO_OP, 2, witnesses=1)) as (seller, buyer),
+        portal.wrap_async_context_manager(web.serve(buyer, port=0)) as link,
+        pages(browser, link, **phone) as (page,),
+    ):
+        price = page.get_by_role("textbox", name="Price")
+        expect(page.locator("#notice")).to_be_empty()
+        box = price.bounding_box()
+        assert box["y"] + box["height"] <= 664
+        portal.call(seller.place, [tea("sell", str(10 + step), 1) for step in range(8)])
+        expect(page.locator("#spread")).to_have_text("No bids")
+        assert price.bounding_box() == box
+        portal.call(buyer.place, tea("buy", "20", 8))
+        expect(page.locator("#spread")).to_have_text("No orders yet")
+        expect(page.locator("#position")).to_have_text("+8")
+        assert price.bounding_box() == box
 
 
 def test_page_shows_funds_and_uses_the_peers_clock_for_trading_hours(

@@ -449,11 +449,11 @@ def test_phone_shows_the_best_bid_and_ask_without_scrolling(browser: Browser, sh
         buttons = page.locator("#jump").bounding_box()
         for row in ("#asks [data-price='101.00']", "#bids [data-price='99.00']"):
             box = page.locator(row).bounding_box()
-            assert 0 < box["y"] < box["y"] + box["height"] <= buttons["y"] < 800
+            assert 0 < box["y"] < box["y"] + box["height"] <= buttons["y"] < 664
 
     asks = [tea("sell", str(101 + step), 1) for step in range(20)]
     shop.place(shop.alice, *asks, *(tea("buy", str(99 - step), 1) for step in range(20)))
-    screen = {"viewport": {"width": 390, "height": 800}}
+    screen = {"viewport": {"width": 390, "height": 664}}
     with pages(browser, shop.link, tolerated=(FAILED_REQUEST,), **PHONE | screen) as (page,):
         expect(page.locator("#available")).to_be_visible()
         expect_best_prices_on_the_first_screen()
