@@ -138,7 +138,7 @@ def check_own_orders(peer: SimulatedPeer, replay: Replay, *, known_from: int = 0
             allowed = [outcome]
             if expected.state in ("cancelled", "rejected"):
                 allowed.append(("cancelled", None))
-            elif expected.expires is not None and expected.expires <= now:
+            elif expected.state == "open" and expected.expires and expected.expires <= now:
                 allowed = [("cancelled", "expired")]  # the replay waits for the next command
             is_right = (status.state, status.reason) in allowed and status.filled == expected.filled
             is_right = is_right or _is_filled_after_final_expiry(peer, status, expected)

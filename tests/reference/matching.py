@@ -240,6 +240,7 @@ class NaiveMarket:
             self.statuses[key] = OrderStatus(
                 self.id(key), "rejected", ["buy", "sell"][command.side], self.price(command.price),
                 self.size(command.quantity), self.size(0), self.size(0), reason, self.time,
+                self.expiry(command.expires_ms),
             )  # fmt: skip
 
     def _place(self, key: Key, placement: Placement) -> None:
@@ -250,7 +251,7 @@ class NaiveMarket:
         order = NaiveOrder(key, side, price, quantity, quantity, -1, time_in_force == 3, expires_ms)
         self.statuses[key] = OrderStatus(
             self.id(key), "open", side, self.price(price), self.size(quantity),
-            self.size(quantity), self.size(0), None, self.time,
+            self.size(quantity), self.size(0), None, self.time, self.expiry(placement.expires_ms),
         )  # fmt: skip
         cap = self.market.max_open_orders
         is_full = cap and sum(resting.key[0] == key[0] for resting in self.resting) >= cap
@@ -424,7 +425,8 @@ class NaiveMarket:
                     filled = self.size(order.quantity)
                     self.statuses[order.key] = replace(
                         self.statuses[order.key], state="filled", quantity=filled,
-                        filled=filled, remaining=self.size(0), expires=None,
+                        filled=filled, remaining=self.size(0),
+                        expires=self.expiry(order.expires_ms),
                     )  # fmt: skip
                 else:
                     self._open(order)
@@ -458,9 +460,8 @@ class NaiveMarket:
         self.now.append(cancelled)
         self._open(order)
         self.statuses[order.key] = replace(
-            self.statuses[order.key], state="cancelled", remaining=self.size(0), reason=reason,
-            expires=None,
-        )  # fmt: skip
+            self.statuses[order.key], state="cancelled", remaining=self.size(0), reason=reason
+        )
         order.remaining = 0
 
     def _reject(self, reason: str) -> None:

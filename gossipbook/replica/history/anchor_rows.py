@@ -4,9 +4,9 @@ Release 0.4 knows only the first form, and skips a row without a reference. So l
 further payloads in the place of a symbol::
 
     [symbol, reference]      an anchor of that market's ledger
-    [base64(payload), b""]   the roster, or the consent to a level
+    [base64(payload), b""]   the roster, the consent to a level, or the closed orders' expiries
 
-Release 0.5 takes the consent for an empty roster.
+A release takes a payload that it does not know for an empty roster.
 """
 
 from base64 import b64decode, b64encode

@@ -18,7 +18,7 @@ from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
-from gossipbook.book.payload import Cancellation, Placement, Replacement, in_finer_units
+from gossipbook.book.payload import Cancellation, Placement, Replacement, expiry, in_finer_units
 from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import MAX_INTEGER, Encodable, decode, encode
 from gossipbook.errors import EncodingError, UsageError
@@ -265,6 +265,7 @@ class MissedOrders:
             filled=to_quantity(order.filled),
             reason=reason,
             time=time_at(order.time_ms),
+            expires=expiry(order.expires_ms),
             final=True,
         )
 

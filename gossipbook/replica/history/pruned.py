@@ -10,6 +10,8 @@ are unknown until the peer adopts certified ones (``sync/totals_download.py``).
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from decimal import Decimal
 from functools import cache
 from heapq import merge
@@ -21,6 +23,7 @@ from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.payload import expiry
 from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import Encodable, decode, encode
 from gossipbook.errors import EncodingError, RemoteError
@@ -57,6 +60,11 @@ MAX_ANCHORS: Final = 256
 _STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
 _TENTATIVE: Final = len(_STATES)
 """What is added to the stored number of an order's state if that state is not final."""
+
+_EXPIRIES: Final = b"expiries"
+"""The tag of the closed orders' expiries. They are stored apart, since older releases accept no
+further field in an order's row.
+"""
 
 
 class _Summary(NamedTuple):
@@ -385,22 +393,30 @@ class PrunedHistory:
                 encoded,
                 *map(self._packed, closed),
                 *reissued,
-                *self._packed_appendix(),
+                *self._packed_appendix(closed),
             ]
         )
 
-    def _packed_appendix(self) -> list[bytes]:
-        """Return the metadata's optional last item: missed orders, anchors, roster and consent."""
+    def _packed_appendix(self, closed: Sequence[OrderStatus]) -> list[bytes]:
+        """Return the metadata's optional last item: missed orders, anchors, roster, consent, and
+        the expiries of the ``closed`` orders.
+        """
         missed: list[Encodable] = [gap.encode() for gap in self.missed]
         payloads = []
         if roster := self.roster.encode():
             payloads.append(roster)
         if self.has_consented:
             payloads.append(CONSENT)
+        expiries_ms = [ms_at(order.expires) if order.expires else 0 for order in closed]
+        if any(expiries_ms):
+            payloads.append(encode([_EXPIRIES, *expiries_ms]))
         rows = encode_anchor_rows(self.anchors, payloads)
         return [encode([missed, rows])] if missed or rows else []
 
-    def _read_appendix(self, data: bytes) -> None:
+    def _read_appendix(
+        self, data: bytes, closed: tuple[OrderStatus, ...]
+    ) -> tuple[OrderStatus, ...]:
+        """Restore what the appendix has, and return the ``closed`` orders with their expiries."""
         fields: Any = decode(data, max_size=len(data))
         missed, rows = fields
         if owner := self.owner:
@@ -411,8 +427,14 @@ class PrunedHistory:
                 self.add_anchors(row.symbol, row.roots)
             elif row == CONSENT:
                 self.has_consented = True
-            else:
+            elif (expiries_ms := _expiries_in(row)) is None:
                 self.roster.restore(row)
+            elif closed:  # a replica without an owner reads none
+                closed = tuple(
+                    replace(order, expires=expiry(expires_ms))
+                    for order, expires_ms in zip(closed, expiries_ms, strict=True)
+                )
+        return closed
 
     def _read(self, checkpoint: Checkpoint) -> _Summary | None:
         """Decode a checkpoint's local metadata; None if it is absent or invalid."""
@@ -430,7 +452,7 @@ class PrunedHistory:
                     self.to_reissue = [ReissuedEntry(*row) for row in reissued]
                     self.is_certified = bool(is_certified)
                     for appendix in appendixes:
-                        self._read_appendix(appendix)
+                        orders = self._read_appendix(appendix, orders)
                     return _Summary(trade_totals, orders, self._genesis.markets)
         except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError, AttributeError):
             pass
@@ -477,6 +499,15 @@ def _amount(text: str) -> Decimal:
     if not amount.is_finite():
         raise EncodingError(f"invalid closed order: {text!r:.40} is not an amount")
     return amount
+
+
+def _expiries_in(payload: bytes) -> list[Any] | None:
+    """Return the expiries in a payload of the appendix; None if it has something else."""
+    with suppress(EncodingError):
+        match decode(payload, max_size=len(payload)):
+            case [bytes(tag), *expiries_ms] if tag == _EXPIRIES:
+                return expiries_ms
+    return None
 
 
 def _split_items(items: list[Any]) -> tuple[list[Any], list[Any], list[bytes]]:

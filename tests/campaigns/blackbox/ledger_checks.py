@@ -142,7 +142,7 @@ def _is_outcome_of(shown: gb.OrderStatus, expected: gb.OrderStatus) -> bool:
     reference replay. The replay may still list an expired order as open, until the next command.
     """
     outcomes = [(expected.state, expected.reason)] if expected.state != "open" else []
-    if expected.expires is not None:
+    if expected.state == "open" and expected.expires is not None:
         outcomes.append(("cancelled", "expired"))
     if outcomes and expected.state != "filled":
         outcomes.append(("cancelled", None))  # the ledger shows neither reasons nor rejections

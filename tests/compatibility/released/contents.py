@@ -159,9 +159,12 @@ def member_differences(expected: dict, found: dict) -> list[str]:
 
 def differences(expected: Any, found: Any, where: str = "") -> list[str]:
     """Return one line per difference between two JSON values. Additional object keys in ``found``
-    are allowed, but additional list items are not.
+    are allowed, but additional list items are not. Until 0.7, a closed order lost its expiry.
     """
     if isinstance(expected, dict) and isinstance(found, dict):
+        is_closed_order = expected.get("kind") == "OrderStatus" and expected["state"] != "open"
+        if is_closed_order and expected["expires"] is None:
+            expected = expected | {"expires": found.get("expires")}
         lost = [f"{where}.{key} is gone" for key in expected if key not in found]
         return lost + [
             line

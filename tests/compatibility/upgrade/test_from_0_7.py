@@ -274,3 +274,18 @@ async def test_both_versions_close_a_forked_log_at_the_same_entry(
         )
         await network.trade("alice", "dave")
         assert await network.check_settlement() == 0
+
+
+async def test_old_release_reads_closed_orders_that_are_stored_with_their_expiries(
+    old: ModuleType, tmp_path: Path
+) -> None:
+    async with mixed_network(old, tmp_path, members=["alice"], witnesses=1) as network:
+        await network.start(gb, "alice")
+        order = gb.LimitOrder("TEA", "buy", price=1, quantity=1, expires=timedelta(hours=1))
+        order_id = (await network["alice"].submit(order)).order_id
+        await network["alice"].cancel_orders()
+        await network.pass_checkpoints("alice", 3)
+        await network.start(old, "alice")
+        status = network["alice"].order(old.OrderId.parse(str(order_id)))
+        assert (status.reason, status.expires) == ("requested", None)
+        assert not network["alice"].commands("TEA"), "nothing was pruned"

@@ -2,12 +2,14 @@
 
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 from support.repetition import repeated
 from support.scenario import trade
 
 import gossipbook as gb
+from gossipbook.genesis import time_at
 from gossipbook.replica.history import pruned
 
 GENESIS = gb.Genesis("past", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
@@ -194,3 +196,29 @@ def test_tentatively_closed_order_is_kept_only_if_placed_before_the_checkpoint()
     closed = replace(before, final=False), replace(after, final=False)
     history = pruned.PrunedHistory(member.replica.genesis, member.peer_id)
     assert history._still_closed(closed, member.replica.checkpoints[-1]) == closed[:1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_offline", [False, True], ids=["pruned", "state sync"])
+def test_closed_orders_keep_their_expiries(is_offline: bool) -> None:
+    cluster = two_peers()
+    now = time_at((cluster.epoch_us + cluster.now_us) // 1_000)
+    expiries = [now + timedelta(seconds=seconds) for seconds in (60, 61, 2, 63, -1, 65)]
+    bids = [
+        gb.LimitOrder("ONE", "buy", price=9 - rank, quantity=1, expires=expires)
+        for rank, expires in enumerate([*expiries[:3], None, expiries[4], None])
+    ]
+    ids = [receipt.order_id for receipt in cluster.submit(1, bids)]
+    cluster.submit(1, [gb.ReplaceOrder(ids[3], expires=expiries[3]), gb.CancelOrder(ids[3])])
+    cluster.submit(1, [gb.CancelOrder(ids[1]), gb.CancelOrder(ids[5])])
+    cluster.run_for(0.5)
+    if is_offline:
+        cluster.crash(1)
+    cluster.submit(0, gb.MarketOrder("ONE", "sell", quantity=1))
+    cluster.run_for(5)
+    expected = [*expiries[:5], None]
+    seen = [cluster.peers[0].order(order_id) for order_id in ids]
+    assert [order.expires for order in seen] == expected
+    assert {order.state for order in seen} == {"filled", "cancelled", "rejected"}
+    prune_and_restart(cluster)
+    assert [cluster.peers[1].order(order_id).expires for order_id in ids] == expected
