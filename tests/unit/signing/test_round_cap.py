@@ -229,3 +229,14 @@ def test_repeated_call_matches_its_order_after_a_continuation_without_that_close
     if history != "expired":
         with pytest.raises(gb.UsageError, match="different commands"):
             cluster.submit(1, bid(expires=at(7)), client_id=1)
+
+
+@virtual_time
+async def test_order_follows_an_extension_whose_seal_has_just_arrived():
+    genesis = gb.Genesis("rounds", [gb.Market("TEA", closes=at(CLOSE_S))])
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
+        host, guest = cluster.peers
+        await host.approve(listing(50))
+        while not guest.running.replica.sealed.checkpoint_is_due:
+            await trio.sleep(0.005)
+        assert (await guest.place(bid())).order.expires == at(50)
