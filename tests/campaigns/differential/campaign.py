@@ -1,0 +1,71 @@
+"""The differential campaign: a program has the same results today as in the two previous releases,
+except for those in ``corrections.py``. It needs git and the project's history.
+"""
+
+import atexit
+import shutil
+from collections import Counter
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+from tempfile import mkdtemp
+from types import ModuleType
+
+from campaigns.differential.corrections import CORRECTIONS, Difference
+from campaigns.differential.player import Results, play
+from campaigns.differential.programs import Program, draw_program
+from compatibility.upgrade.mixed_network import RELEASE_0_6, RELEASE_0_7, import_release
+
+import gossipbook
+
+RELEASES = {"0.6": RELEASE_0_6, "0.7": RELEASE_0_7}
+ABSENT = "no such result"
+
+
+class ChangedResult(AssertionError):
+    """A result differs from that of a release, and no correction explains it."""
+
+
+def play_seed(seed: int) -> Counter[str]:
+    return check_program(draw_program(seed), _package_of)
+
+
+def check_program(program: Program, package_of: Callable[[str], ModuleType]) -> Counter[str]:
+    """Compare today's results with those of each release, whose commit ``package_of`` imports."""
+    today = play(program, gossipbook)
+    counts = Counter(trades=sum(map(len, _last_ledgers(today))))
+    for release, commit in RELEASES.items():
+        counts += compare(program, release, old=play(program, package_of(commit)), new=today)
+    return counts
+
+
+def compare(program: Program, release: str, *, old: Results, new: Results) -> Counter[str]:
+    """Count the equal and the corrected results. Raises ChangedResult for any other."""
+    counts = Counter[str]()
+    corrections = [correction for correction in CORRECTIONS if release in correction.releases]
+    for place in new | old:
+        difference = Difference(program, place, old.get(place, ABSENT), new.get(place, ABSENT))
+        if difference.old == difference.new:
+            counts["equal results"] += 1
+            continue
+        is_in_both = place in old and place in new
+        found = [each for each in corrections if is_in_both and each.explains(difference)]
+        if not found:
+            change = f"{place} is {difference.new!r}, and was {difference.old!r} in {release}"
+            raise ChangedResult(f"{change}:\n{program}")
+        counts[f"{found[0].explains.__name__} in {release}"] += 1
+        if found[0].changes_state:
+            break
+    return counts
+
+
+def _last_ledgers(results: Results) -> list[list]:
+    by_name = {place.name: value for place, value in results.items()}
+    return [by_name[name] for name in by_name if name.startswith("host") and "ledger" in name]
+
+
+@cache
+def _package_of(commit: str) -> ModuleType:
+    folder = Path(mkdtemp())
+    atexit.register(shutil.rmtree, folder)
+    return import_release(commit, folder / commit)
