@@ -4,24 +4,21 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from datetime import datetime
 from typing import TypeAlias
+from weakref import WeakKeyDictionary
 
 import trio
 
 from gossipbook.framework.events import NetworkContinued, PeerUp, is_merely_unlinked
-from gossipbook.genesis import Market
 from gossipbook.identity import PeerId, short
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.subscriptions import next_despite_exclusion
 from gossipbook.services.json_fields import (
     Fields,
-    cap_fields,
     exact,
     link_fields,
     market_fields,
-    market_state,
     peer_fields,
     pick,
     reachability_fields,
@@ -30,6 +27,7 @@ from gossipbook.services.json_fields import (
 )
 from gossipbook.services.recent_trades import Recent, read_recent
 from gossipbook.services.web.feed import CHARTED_TRADES, MarketFeed
+from gossipbook.services.web.market_summaries import MarketSummaries, status_fields
 
 PAUSE_S = 0.1
 """The minimum interval between change messages. The first change is sent at once."""
@@ -134,10 +132,11 @@ class PeerSubject(Subject):
         """Return the trio time of the next status poll: in ``PEER_S`` seconds, or sooner if a
         market opens or closes.
         """
-        now, markets = inspection.local_time(self._peer), self._peer.genesis.markets
-        hours = [time for market in markets for time in (market.opens, market.closes) if time]
-        ahead_s = [(time - now).total_seconds() for time in hours if time > now]
-        return trio.current_time() + min([PEER_S, *ahead_s])
+        now, summaries = inspection.local_time(self._peer), _summaries_of(self._peer)
+        summaries.at(self._peer.genesis.markets, now)
+        if summaries.next_change is None:
+            return trio.current_time() + PEER_S
+        return trio.current_time() + min(PEER_S, (summaries.next_change - now).total_seconds())
 
     def _name_of(self, peer_id: PeerId) -> str:
         return self._peer.all_names.get(peer_id, short(peer_id))
@@ -151,7 +150,7 @@ def describe(peer: Peer) -> Fields:
     votes = ("seal", "present", "needed", "witnesses", "stalled")
     return {
         **peer_fields(peer),
-        "markets": [_summary(market, now) for market in peer.genesis.markets],
+        "markets": _summaries_of(peer).at(peer.genesis.markets, now),
         "entries": peer.entry_count,
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
@@ -172,21 +171,14 @@ def describe_market(peer: Peer, symbol: str) -> Fields:
     """Return a market's definition, funds, trading hours and state. Raises UnknownMarket."""
     market = peer.genesis.market(symbol)
     fields = market_fields(market.without_terms()) | pick(market, "self_trade")
-    return fields | _status(market, inspection.local_time(peer)) | terms_fields(market)
+    return fields | status_fields(market, inspection.local_time(peer)) | terms_fields(market)
 
 
-def _summary(market: Market, now: datetime) -> Fields:
-    """Return a market's JSON fields without its table of funds. The table is too large to send
-    every second.
-    """
-    fields = market_fields(market.without_terms())
-    return fields | _status(market, now) if market.has_terms else fields
+def _summaries_of(peer: Peer) -> MarketSummaries:
+    return _SUMMARIES.setdefault(peer, MarketSummaries())
 
 
-def _status(market: Market, now: datetime) -> Fields:
-    status = {"state": market_state(market, now), "has_funds": market.funds is not None}
-    return status | pick(market, "opens", "closes") | cap_fields(market)
-
+_SUMMARIES: WeakKeyDictionary[Peer, MarketSummaries] = WeakKeyDictionary()
 
 LINK = (
     *("peer_id", "name", "address", "round_trip_s"),
