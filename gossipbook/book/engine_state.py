@@ -114,7 +114,7 @@ class EngineState(Reports):
         """Return (lots bought, lots sold, cash spent, cash received) by author, counting only final
         trades. Authors without a final trade are omitted.
         """
-        return self.accounts.final_totals()
+        return self.accounts.final_totals() if self._history.codes else {}
 
     def available(self, author: PeerId, now_ms: int = 0) -> Funds | None:
         """Return an author's available funds at `now_ms`, or None in a market without funds."""

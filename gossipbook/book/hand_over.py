@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from heapq import heapify
 from typing import Any, Self
 
 from gossipbook.book.book_trees import BookTrees
@@ -11,6 +12,7 @@ from gossipbook.book.engine_state import EngineState
 from gossipbook.book.journal import REMOVED
 from gossipbook.book.level import Key, RestingOrder
 from gossipbook.book.order_book import OrderBook
+from gossipbook.book.snapshot import encode_sides
 from gossipbook.book.tentative import TentativeChanges
 
 
@@ -57,6 +59,33 @@ class CheckpointedState(EngineState):
         self._balances = self._expired = None
         self._other_changes += 1  # a `Book` taken earlier must not ask for the digest any more
         return snapshot, engine
+
+    def renew(self, begin: bytes) -> bytes | None:
+        """Return a new snapshot for a checkpoint if this engine needs no successor: it has applied
+        no command, and is still in its initial state `begin`. Otherwise return None.
+
+        This checks all that `hand_over` reads, so it exposes the same memory corruption. Raises an
+        exception if the book is corrupt.
+        """
+        holdings = self._balances.unchanged_holdings() if self._balances else {}
+        if self.applied_count or holdings is None:
+            return None
+        totals = self.totals
+        carry_over = CarryOver.of(self._book, totals, self._next_ticket, self._encoded)
+        self._encoded = self._expired = self._view = self._digest = None
+        snapshot = encode_sides(totals, self._next_ticket, *carry_over.orders.sides, holdings)
+        return snapshot if snapshot == begin and self._has_tables_of(carry_over) else None
+
+    def _has_tables_of(self, carry_over: CarryOver) -> bool:
+        """Return whether the lookup tables equal those that a successor would start with."""
+        orders = carry_over.orders
+        heapify(carry_over.expiries)
+        return (
+            self._states == carry_over.states
+            and self._history.command_keys == self._initial_orders.keys == orders.keys
+            and self._initial_orders.sides == orders.sides
+            and self._expiries == carry_over.expiries
+        )
 
     def successor(self, closed_state: Callable[[Key], int | None] | None = None) -> Self:
         """Return a new engine with this engine's book and cumulative totals, but no history.

@@ -81,10 +81,11 @@ def inherited(
 
 def pack_holdings(holdings: Holdings) -> bytes:
     """Encode holdings, in 128 bytes each."""
-    return b"".join(
-        _ROW.pack(author, source or _NO_SOURCE, _signed(cash), _signed(lots))
-        for author, (source, cash, lots) in holdings.items()
-    )
+    fields: list[bytes] = []
+    for author, (source, cash, lots) in holdings.items():
+        fields += author, source or _NO_SOURCE, cash.to_bytes(_AMOUNT_BYTES, signed=True)
+        fields.append(lots.to_bytes(_AMOUNT_BYTES, signed=True))
+    return b"".join(fields)
 
 
 def unpack_holdings(data: bytes) -> Holdings:
@@ -104,7 +105,3 @@ def unpack_holdings(data: bytes) -> Holdings:
     if any(holding == Holding(author) for author, holding in holdings.items()):
         raise EncodingError("holdings must omit authors whose holding is the default")
     return holdings
-
-
-def _signed(amount: int) -> bytes:
-    return amount.to_bytes(_AMOUNT_BYTES, signed=True)

@@ -32,9 +32,8 @@ NOTHING: Final[AuthorTotals] = (0, 0, 0, 0)
 
 NO_AUTHORS: Final[TotalsByAuthor] = {}
 
-_SIZES = (16, 16, 32, 32)  # the same widths as a market's totals
-ROW_BYTES: Final = 32 + sum(_SIZES)
-_ROW = Struct(">32s16s16s32s32s")
+_ROW = Struct(">32s16s16s32s32s")  # the same widths as a market's totals
+ROW_BYTES: Final = _ROW.size
 _TAG = b"gossipbook/1 trade sums"
 _FIRST_TAG = b"gossipbook/1 first trade sums"
 
@@ -95,6 +94,9 @@ class TradeTotals:
             table = self.markets[place]
             ticks, lots = factors[place]
             value = lots * ticks
+            if value == 1:
+                tables.append(table)
+                continue
             tables.append(
                 {
                     author: (bought * lots, sold * lots, spent * value, received * value)
@@ -194,10 +196,11 @@ def _added(table: TotalsByAuthor, more: TotalsByAuthor, sign: int) -> dict[PeerI
 
 
 def _packed(table: TotalsByAuthor) -> bytes:
-    return b"".join(
-        author + b"".join([n.to_bytes(size, "big") for n, size in zip(totals, _SIZES, strict=True)])
-        for author, totals in sorted(table.items())
-    )
+    fields: list[bytes] = []
+    for author, (bought, sold, spent, received) in sorted(table.items()):
+        fields += author, bought.to_bytes(16), sold.to_bytes(16)
+        fields += spent.to_bytes(32), received.to_bytes(32)
+    return b"".join(fields)
 
 
 def _unpacked(packed: Any) -> dict[PeerId, AuthorTotals]:

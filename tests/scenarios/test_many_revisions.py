@@ -32,7 +32,7 @@ def calls(monkeypatch):
 
         monkeypatch.setattr(owner, name, counted)
 
-    count(market_module, "is_valid_peer_id")
+    count(market_module, "_is_valid_key")
     count(gb.Market, "fields")
     count(Units, "between")
     count(Checkpoint, "encode")

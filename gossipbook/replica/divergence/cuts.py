@@ -59,6 +59,7 @@ class Cuts:
 
     _markets: Sequence[MarketReplica]
     _settings: ReplicaSettings
+    _dirty: Iterable[int] = ()  # the replica's own indices of the markets with pending changes
     _recorded: dict[int, _Recorded] = field(default_factory=dict)  # by number, ascending
     _scrubbed_second: int | None = None
     _next_scrubbed: int = 0  # the index of the next market to scrub
@@ -128,11 +129,14 @@ class Cuts:
         """Return whether the markets have applied every entry that ``recent`` needs for its next
         cuts.
         """
-        return not any(market.order.has_changed for market in self._markets)
+        return not any(self._markets[index].order.has_changed for index in self._dirty)
 
     def record_from(self, local_ms: int) -> int:
         """Return the first second for which markets must record digests during matching."""
         return NEVER
+
+    def on_market_change(self, market: MarketReplica) -> None:
+        """Handle a market that is new, has applied or sealed entries, or has another engine."""
 
     def on_log_change(self, log: AuthorLog, entries: Iterable[Entry], *, has_forked: bool) -> None:
         """Handle new entries in a log, or a new proof that the log has forked."""
@@ -157,6 +161,8 @@ class Cuts:
 class SealCuts(Cuts):
     """Cuts for a network with witnesses: at the first seal of each second, and at the latest seal
     if all markets are idle after its second has ended.
+
+    A cut reads only the markets that have changed or were scrubbed since the previous one.
     """
 
     _sealed: SealedHistory
@@ -164,6 +170,13 @@ class SealCuts(Cuts):
 
     def __post_init__(self) -> None:
         self._recorded_ms = self._sealed.time_ms
+        # By market index, as of the latest cut.
+        self._digests: dict[int, MarketDigest] = {}
+        self._counts: dict[int, int] = {}
+        self._unread: set[int] = set()  # markets that have changed since, or were not all final
+
+    def on_market_change(self, market: MarketReplica) -> None:
+        self._unread.add(market.index)
 
     @property
     def is_due(self) -> bool:
@@ -171,7 +184,7 @@ class SealCuts(Cuts):
 
     def on_all_applied(self) -> None:
         if self.is_due:
-            self._retain_seal([market.as_sealed(MatchingEngine.digest) for market in self._markets])
+            self._retain_seal()
 
     def _record(self, newest_second: int, count: int) -> None:
         local_second = newest_second + self._settings.cut_delay_s
@@ -181,14 +194,15 @@ class SealCuts(Cuts):
             and self._sealed.number not in self._recorded
             and not self._sealed.checkpoint_is_due
             and not self._waiting_tail.command_count
-            and all(market.is_all_final for market in self._markets)
+            and all(self._markets[index].is_all_final for index in chain(self._dirty, self._unread))
         ):
-            self._retain_seal([market.engine.digest() for market in self._markets])
+            self._retain_seal()
 
     def _on_scrubbed(self, market: MarketReplica) -> None:
         """Update the latest cut with the market's rehashed digest, so that peers detect corruption
         even while there are no new seals.
         """
+        self._unread.add(market.index)
         recorded = self._recorded.get(self._sealed.number)
         if recorded is None or self._sealed.checkpoint_is_due or not market.is_all_final:
             return
@@ -197,9 +211,15 @@ class SealCuts(Cuts):
             digests[market.index] = digest
             self._retain(self._sealed.number, self._sealed.id, digests, recorded.counts)
 
-    def _retain_seal(self, digests: list[MarketDigest]) -> None:
+    def _retain_seal(self) -> None:
         self._recorded_ms = self._sealed.time_ms
-        counts = [market.order.sealed_count for market in self._markets]
+        for index in sorted(self._unread):  # so that new markets are appended in order
+            market = self._markets[index]
+            self._digests[index] = market.as_sealed(MatchingEngine.digest)
+            self._counts[index] = market.order.sealed_count
+            if market.is_all_final:
+                self._unread.remove(index)
+        digests, counts = [*self._digests.values()], [*self._counts.values()]
         self._retain(self._sealed.number, self._sealed.id, digests, counts)
 
 
@@ -213,7 +233,7 @@ class SecondCuts(Cuts):
 
     def are_up_to_date(self, local_ms: int) -> bool:
         newest_second = local_ms // 1000 - self._settings.cut_delay_s
-        marks = [market.order.mark for market in self._markets]
+        marks = [self._markets[index].order.mark for index in self._dirty]
         return all(mark is None or second_of(mark) >= newest_second for mark in marks)
 
     def record_from(self, local_ms: int) -> int:

@@ -39,6 +39,8 @@ class LedgerState:
         ledgers = list(self._ledgers)
         blocks = []
         for index, later in enumerate(segments):
+            if not later:
+                continue
             roots, new_blocks = append(ledgers[index].roots, later, sealed_ms=sealed_ms)
             ledgers[index] = ledgers[index]._replace(roots=roots)
             blocks += new_blocks

@@ -240,6 +240,8 @@ class PrunedHistory:
 
         placements, closings = [], []
         for index, engine in enumerate(engines):
+            if not engine.applied_count:
+                continue
             placements.append(zip(engine.closed_keys(self.owner), repeat(index)))
             closings.append(zip(engine.closings(self.owner), repeat(index)))
         placed = (status(key, index) for key, index in merge(*placements, reverse=True))

@@ -58,7 +58,7 @@ async def test_fills_can_be_filtered_by_count_cursor_and_finality() -> None:
 async def test_checkpoint_preserves_fills_but_invalidates_a_pruned_cursor() -> None:
     async with linked_peers(1, genesis=network_of(20)) as (peer,):
         made = 0
-        while not peer.replica.market("ONE").pruned_history:
+        while not peer.replica.market("ONE")._retired:
             made += 1
             await peer.submit([limit("sell", 10, made), limit("buy", 10, made)])
             await trio.sleep(0.5)

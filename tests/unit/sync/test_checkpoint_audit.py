@@ -183,7 +183,7 @@ def test_replay_keeps_no_history():
         pass_checkpoint(club)
     second = club.peers[HOST].running.checkpoints.audit._replay._second
     assert len(second.checkpoints) == 1 and not (second.seals or second.unwritten)
-    assert second.market("TEA").pruned_history is None
+    assert not second.market("TEA")._retired
 
 
 @pytest.mark.parametrize("corrupted", [HOST, 2])
