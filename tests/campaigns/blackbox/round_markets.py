@@ -181,6 +181,9 @@ class _MishapPlayer(Player):
     def __init__(self, run, *arguments):
         super().__init__(*arguments)
         self._counts = run.counts
+        offsets_s = [it.seconds for it in self._schedule.faults if type(it) is testing.ClockOffset]
+        # What was dated by a fast clock becomes final only at that time.
+        self._patience_s = PATIENCE_S + max([0, *offsets_s])
 
     @property
     def _host(self):
@@ -206,7 +209,7 @@ class _MishapPlayer(Player):
         def is_listing():
             return approvals.unsealed_listings() or len(host.genesis.markets) > count
 
-        with trio.move_on_after(PATIENCE_S):
+        with trio.move_on_after(self._patience_s):
             await host._driver.waits.until(is_listing)
         require(is_listing(), "the rounds go on", str(host.listings))
         await trio.sleep(random.choice((0, 0.001, 0.01, 0.1)))
@@ -229,7 +232,7 @@ class _MishapPlayer(Player):
         self._cluster.heal()
 
     async def _until(self, condition, poll_s):
-        with trio.move_on_after(PATIENCE_S):
+        with trio.move_on_after(self._patience_s):
             while not condition():
                 await self._cluster._pause(poll_s)
             return
