@@ -23,6 +23,7 @@ from gossipbook.errors import (
     UnknownMarket,
     WriteUndecided,
 )
+from gossipbook.genesis import Market
 from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.mesh import mesh_digest
 from gossipbook.log.entry import Entry
@@ -335,19 +336,19 @@ async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
     watch = CloseWatch(protocol.replica, market)
     called_ms = driver.local_ms()
 
-    def is_listing() -> bool:
-        unsealed = protocol.own_approvals.unsealed_listings()
-        return any(listing.market.symbol == market for listing in unsealed)
+    def unsealed() -> set[Market]:
+        listings = protocol.own_approvals.unsealed_listings()
+        return {listing.market for listing in listings if listing.market.symbol == market}
 
-    has_own_listing = is_listing()
+    own_listings = unsealed()  # later ones must not move the beginning past a close
 
     def is_current() -> bool:
         _final_replica(driver)
-        return not _is_behind(driver) and not (has_own_listing and is_listing())
+        return not _is_behind(driver) and not (own_listings and own_listings & unsealed())
 
     await driver.waits.until(is_current)
     protocol.genesis.market(market)  # raises UnknownMarket
-    if has_own_listing:
+    if own_listings:
         return CloseWatch(protocol.replica, market)
     watch.skip_ends_before(called_ms)
     return watch

@@ -117,3 +117,20 @@ async def test_self_trade_in_a_gap_is_not_shown_as_an_expiry(later):
         await trio.sleep(5)  # for the ledger's blocks with its fills
         shown = member.order(order_id)
         assert shown.state == "cancelled" and shown.reason in ("self-trade", None)
+
+
+async def test_wait_after_an_own_halt_is_not_put_off_by_the_listings_that_follow():
+    async with testing.open_cluster(GENESIS, 1, witnesses=1, store_delay=(0.2, 0.2)) as cluster:
+        (host,) = cluster.peers
+
+        async def revise(**terms):
+            await host.approve(gb.ListMarket(gb.Market("ONE", **terms)), force=True)
+
+        await revise(closes=gb.HALTED)
+        with trio.fail_after(30):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(host.wait_until_closed, "ONE")
+                for cap in range(1, 9):  # each is signed before the previous one is sealed
+                    await revise(max_open_orders=cap)
+                assert host.genesis.market("ONE").closes == gb.HALTED
+                await revise(closes=host.now() + timedelta(hours=1))
