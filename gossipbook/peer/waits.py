@@ -303,11 +303,13 @@ async def until_closed(driver: Driver, market: str) -> None:
             on=Change.FINALITY,
             recheck_in_s=seal_due_in_s,
         )
-        if has_closed():
-            break
-        attempted_s = trio.current_time()
-        await _cause_seal(driver)
-    await _until_orders_have_expired(driver, market)
+        if not has_closed():
+            attempted_s = trio.current_time()
+            await _cause_seal(driver)
+            continue
+        await _until_orders_have_expired(driver, market)
+        if has_closed():  # a reopening meanwhile may let late orders trade with those
+            return
 
 
 async def _until_orders_have_expired(driver: Driver, market: str) -> None:

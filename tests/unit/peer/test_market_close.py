@@ -296,3 +296,22 @@ async def test_replacement_waits_for_the_finer_tick_that_its_witness_has_approve
         await host.approve(gb.ListMarket(gb.Market("ONE", tick_size="0.5")))
         await host.submit(gb.ReplaceOrder(receipt.order_id, price="1.5", quantity=1))
         assert host.genesis.market("ONE").tick_size == 0.5
+
+
+async def test_reopening_during_the_expiry_of_a_halt_prolongs_the_wait():
+    genesis = gb.Genesis("close", [gb.Market("ONE")])
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
+        host, guest = cluster.peers
+        await guest.place(limit("buy", 5))
+        await trio.sleep(3)
+        began_s = trio.current_time()
+
+        async def halt_and_reopen():
+            await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)), wait=True)
+            await trio.sleep(0.5)
+            await host.approve(gb.ListMarket(gb.Market("ONE"), clear="closes"))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(halt_and_reopen)
+            await guest.wait_until_closed("ONE")
+        assert trio.current_time() - began_s > 2
