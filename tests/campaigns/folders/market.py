@@ -203,8 +203,11 @@ class Market:
         machine.restore_store(self.draw.choice(self._old_stores[member]))
         if not self.judge.has_all_recorded(machine):
             await self._check_alone_is_refused(machine)
-        elif machine in self._crashed_as_host:
+        elif machine in self._crashed_as_host and self._shows_sole_witness(machine):
             self._untouched.add(machine)
+
+    def _shows_sole_witness(self, machine):
+        return machine.history().sealed.membership.witnesses == (self.key_of(machine.member),)
 
     async def _check_alone_is_refused(self, machine):
         try:
