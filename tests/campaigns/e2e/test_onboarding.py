@@ -102,7 +102,7 @@ def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
     for _ in "lost", "still lost, though the file exists now":
         ann = club.run("ann", *start, address)
         assert not ann.ask("status")["can_sign"]
-        assert "is lost or incomplete" in ann.logged()
+        assert "is lost or old" in ann.logged()
         club.stop_all()
     club.run("ann", *start, address)
     club.run("bob", "join", first)

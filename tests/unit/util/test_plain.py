@@ -217,7 +217,8 @@ async def peers(call):
         await call(peer.withdraw_approvals, "TEA")
         await peer.approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
         await call(peer.wait_until_closed, "TEA")
-        await call(peer.bill, "TEA", 0, member=peer.peer_id.hex())
+        await call(peer.wait_until_listed, "TEA")
+        await call(peer.bill, "TEA", 0, end=0, member=peer.peer_id.hex())
         call(peer.join, "elsewhere")
 
 
