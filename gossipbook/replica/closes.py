@@ -23,7 +23,7 @@ from gossipbook.replica.replica import Replica
 
 
 class _End(NamedTuple):
-    """The end of a round. The two bounds differ only if a state sync has hidden a halt's time."""
+    """The end of a round. The two bounds differ only if the watch has not seen a halt's time."""
 
     earliest_ms: int
     latest_ms: int
@@ -42,6 +42,8 @@ class CloseWatch:
             market = replica.genesis.market(symbol)
             self._opens_ms, self._closes_ms = market.opens_ms, market.closes_ms
         self._end = _End(self._closes_ms, self._closes_ms)  # of the latest revision's round
+        if self._closes_ms == ms_at(HALTED):  # at the latest seal, or some time before it
+            self._end = _End(self._closes_ms, max(self._closes_ms, self._sealed_ms))
         self._past_ends: list[_End] = []
 
     def has_closed(self) -> bool:

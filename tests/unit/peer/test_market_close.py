@@ -315,3 +315,21 @@ async def test_reopening_during_the_expiry_of_a_halt_prolongs_the_wait():
             nursery.start_soon(halt_and_reopen)
             await guest.wait_until_closed("ONE")
         assert trio.current_time() - began_s > 2
+
+
+async def test_reopening_prolongs_a_wait_that_began_in_the_halt():
+    genesis = gb.Genesis("close", [gb.Market("ONE")])
+    async with testing.open_cluster(genesis, 1, witnesses=1) as cluster:
+        (host,) = cluster.peers
+        await host.place(limit("buy", 5))
+        await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)), wait=True)
+        halted_s = trio.current_time()
+
+        async def reopen():
+            await trio.sleep(0.5)
+            await host.approve(gb.ListMarket(gb.Market("ONE"), clear="closes"))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(reopen)
+            await host.wait_until_closed("ONE")
+        assert 1.9 < trio.current_time() - halted_s < 4
