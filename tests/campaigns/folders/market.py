@@ -10,6 +10,8 @@ from campaigns.folders.judge import MARKET, Run, Violation
 from campaigns.folders.machines import Machine, Process
 
 import gossipbook as gb
+from gossipbook.folder.member_folder import MemberFolder
+from gossipbook.folder.watermark import Watermark
 
 LINK = gb.Link(latency=(0.005, 0.02))
 CLOCK_ERRORS_S = (-30, -3, 3, 30)
@@ -203,11 +205,20 @@ class Market:
         machine.restore_store(self.draw.choice(self._old_stores[member]))
         if not self.judge.has_all_recorded(machine):
             await self._check_alone_is_refused(machine)
-        elif machine in self._crashed_as_host and self._shows_sole_witness(machine):
+        elif machine in self._crashed_as_host and self._looks_current(machine):
             self._untouched.add(machine)
 
-    def _shows_sole_witness(self, machine):
-        return machine.history().sealed.membership.witnesses == (self.key_of(machine.member),)
+    def _looks_current(self, machine):
+        """Return whether a store shows the sole witness, and has all that its watermark names.
+        That may be more than the watermark must have recorded.
+        """
+        key, replica = self.key_of(machine.member), machine.history()
+        named = Watermark.read(MemberFolder(machine.folder))
+        return (
+            replica.sealed.membership.witnesses == (key,)
+            and replica.sealed.number >= named.seal_number
+            and replica.head(key).length >= named.log_length
+        )
 
     async def _check_alone_is_refused(self, machine):
         try:

@@ -49,6 +49,10 @@ GUARDS = {
 """For each sabotage, a story that finds it, and the violation."""
 
 REGRESSIONS = [
+    (
+        "2 guests, seed 87422317720: old_store ann, start ann, stop bob, copy ann, "
+        "start_copy ann, stop ann, start_copy ann"
+    ),
     "2 guests, seed 87422317188: replace, old_store bob, copy bob, clock bob, start bob",
     "2 guests, seed 7: start cat, copy ann, stop ann, start_copy ann, start ann",
 ]
