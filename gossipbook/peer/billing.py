@@ -28,6 +28,7 @@ from gossipbook.peer_view import PeerView
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.own_orders import exposure_of
 from gossipbook.util.limits import drop_oldest
+from gossipbook.util.plain import plain
 
 PATIENCE_S = 10.0
 """How long a bill waits before it logs why. Catching up and sealing normally take less."""
@@ -59,6 +60,7 @@ class Billing:
         """Run ``Peer.bill``."""
         peer = self._peer
         start = Query(start=start).start or 0  # the query validates it
+        end = plain(end)
         if end is not None and (type(end) is not int or end < start):
             raise UsageError(f"invalid end={end!r:.80}: give an integer, {start} (start) or more")
         if not (member is None or isinstance(member, str) or _is_key(member)):
