@@ -74,7 +74,7 @@ def _unsealed(driver: Driver) -> Sequence[Entry]:
     return () if log is None else log.between(log.sealed_length, log.length)
 
 
-def _final_replica(driver: Driver) -> Replica:
+def final_replica(driver: Driver) -> Replica:
     """Return the replica, after applying what is sealed."""
     if driver.protocol.replica.has_work_before_tail:
         driver.apply_pending(with_tail=False)
@@ -99,7 +99,7 @@ async def instructions_for(
 
     def is_decided() -> bool:
         try:
-            to_instructions(command, _final_replica(driver).genesis, protocol.own_id)
+            to_instructions(command, final_replica(driver).genesis, protocol.own_id)
         except (UnknownMarket, InvalidCommand) as error:
             if retry and isinstance(error, UnknownMarket) and may_lack_seals(driver):
                 return False
@@ -153,7 +153,7 @@ def _symbols_in(command: Command | Sequence[Command]) -> list[str]:
 
 async def until_listed(driver: Driver, symbol: str) -> None:
     await driver.waits.until(
-        lambda: _final_replica(driver).genesis.lists(symbol), on=Change.FINALITY
+        lambda: final_replica(driver).genesis.lists(symbol), on=Change.FINALITY
     )
 
 
@@ -163,7 +163,7 @@ async def until_own_listings_are_known(driver: Driver) -> None:
     """
 
     def are_known() -> bool:
-        return not awaits_listing(_final_replica(driver), driver.protocol.own_id)
+        return not awaits_listing(final_replica(driver), driver.protocol.own_id)
 
     with trio.move_on_after(_catch_up_s(driver)):
         await driver.waits.until(are_known, on=Change.FINALITY)
@@ -257,7 +257,7 @@ async def until_log_is_sealed(driver: Driver) -> bool:
     length = driver.protocol.replica.head(own_id).length
 
     def is_sealed() -> bool:
-        log = _final_replica(driver).logs.get(own_id)
+        log = final_replica(driver).logs.get(own_id)
         return log is None or log.sealed_length >= length or log.is_closed
 
     await trio.lowlevel.checkpoint()
@@ -288,7 +288,7 @@ async def until_closed(driver: Driver, market: str) -> None:
     attempted_s = -inf
 
     def has_closed() -> bool:
-        _final_replica(driver)
+        final_replica(driver)
         return watch.has_closed()
 
     def seal_due_in_s() -> float:
@@ -320,7 +320,7 @@ async def _until_orders_have_expired(driver: Driver, market: str) -> None:
     """
 
     def have_expired() -> bool:
-        replica = _final_replica(driver)
+        replica = final_replica(driver)
         final_ms = replica.sealed.not_before_ms
         if not 0 < replica.genesis.market(market).closes_ms <= final_ms:
             return True  # it has been reopened
@@ -345,7 +345,7 @@ async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
     own_listings = unsealed()  # later ones must not move the beginning past a close
 
     def is_current() -> bool:
-        _final_replica(driver)
+        final_replica(driver)
         return not _is_behind(driver) and not (own_listings and own_listings & unsealed())
 
     await driver.waits.until(is_current)
