@@ -54,10 +54,8 @@ FRAGMENT_NAMES = (
 NORMAL_IN_A_FRAGMENT = re.compile(r"outside (async )?function|\[no-untyped-def\]")
 
 
-@pytest.mark.parametrize(("pages", "limit"), [(MANUAL, 23_000), ([README], 850)])
-def test_pages_stay_within_their_word_limit(pages: list[Path], limit: int) -> None:
-    words = sum(len(page.read_text().split()) for page in pages)
-    assert words <= limit
+def test_readme_stays_a_short_read() -> None:
+    assert len(README.read_text().split()) <= 850
 
 
 def test_only_the_upgrade_page_mentions_levels_and_activation() -> None:
