@@ -74,6 +74,7 @@ class Outbox:
         self._actions: dict[str, Callable[[], None]] = {}
         self._due_us: dict[str, int] = {}
         self._announced_us = _NEVER_US
+        self._expected_us = _NEVER_US  # the same, or when it was announced if that is later
         self._is_sooner = False  # a timer may be due before `_announced_us`
         self._due_at_once: list[str] = []
         self._last_token = 0
@@ -89,6 +90,13 @@ class Outbox:
         self.now_us = now.monotonic_us
         if change_us := self.clock.detect_jump(now):
             self.on_clock_change(change_us)
+
+    @property
+    def overdue_us(self) -> int:
+        """The time by which the driver's timer is overdue at this input, of whatever kind. Only
+        this process causes it: a deadline counts from the step that sets it at the earliest.
+        """
+        return max(0, self.now_us - self._expected_us)
 
     @property
     def local_ms(self) -> int:
@@ -127,6 +135,7 @@ class Outbox:
             earliest_us = min(self._due_us.values(), default=_NEVER_US)
             if earliest_us < self._announced_us:
                 self._announced_us = earliest_us
+                self._expected_us = min(self._expected_us, max(earliest_us, self.now_us))
                 self._outputs.append(SetTimer(earliest_us))
         outputs, self._outputs = self._outputs, []
         return outputs
@@ -162,9 +171,9 @@ class Outbox:
 
     def run_timers(self) -> None:
         """Run all timers that are due. Call this when the driver's timer fires."""
-        self._announced_us = _NEVER_US  # the driver needs a new deadline
+        self.late_us = self.overdue_us
+        self._announced_us = self._expected_us = _NEVER_US  # the driver needs a new deadline
         self._is_sooner = True
-        self.late_us = self.now_us - min(self._due_us.values(), default=self.now_us)
         self._run([name for name, at_us in self._due_us.items() if at_us <= self.now_us])
 
     def run_at_once(self) -> bool:

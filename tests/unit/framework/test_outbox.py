@@ -1,6 +1,7 @@
-"""The outbox: encodes the messages of a step."""
+"""The outbox: encodes the messages of a step, and measures how late the timers are."""
 
 from gossipbook.framework.outbox import Outbox
+from gossipbook.log.clock import Instant
 from gossipbook.protocol.messages import Ping, Pong, encode_message
 
 
@@ -17,3 +18,33 @@ def test_message_for_several_links_is_encoded_once():
     frames = [send.data.hex() for send in outbox.take()]
     assert frames == ["83080102", "83080102", "83090102", "83090103"]
     assert len(encoded) == 3
+
+
+def outbox_with_timer(*, now_us, due_us):
+    outbox = Outbox(encode_message)
+    outbox.add_timer("test", lambda: None)
+    set_time(outbox, now_us)
+    outbox.at("test", due_us)
+    outbox.take()
+    return outbox
+
+
+def set_time(outbox, now_us):
+    outbox.now = Instant(monotonic_us=now_us, wall_us=now_us)
+
+
+def test_any_input_shows_that_the_timer_is_overdue():
+    outbox = outbox_with_timer(now_us=100, due_us=500)
+    set_time(outbox, 400)
+    assert outbox.overdue_us == 0
+    set_time(outbox, 900)
+    assert outbox.overdue_us == 400
+    outbox.run_timers()
+    assert (outbox.late_us, outbox.overdue_us) == (400, 0)
+
+
+def test_deadline_in_the_past_is_no_lateness():
+    outbox = outbox_with_timer(now_us=1_000, due_us=1)
+    set_time(outbox, 1_010)
+    outbox.run_timers()
+    assert outbox.late_us == 10
