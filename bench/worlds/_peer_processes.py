@@ -78,9 +78,9 @@ class PeerProcesses:
         """All processes started so far, oldest first, including those that have exited."""
         self._nursery = nursery
 
-    async def start(self, name: str) -> PeerProcess:
+    async def start(self, name: str, *, group: int | None = None) -> PeerProcess:
         """Start a process, and return once it accepts requests. The process has no peer until it
-        receives an ``open`` request.
+        receives an ``open`` request. ``group`` is its group id, by default ours.
         """
         settings = {
             "name": name,
@@ -94,6 +94,7 @@ class PeerProcesses:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=stderr,
+                group=group,
             )
         process = PeerProcess(name, popen, self.folder)
         self.all.append(process)

@@ -8,6 +8,7 @@ from typing import Any
 
 import gossipbook as gb
 from bench.worlds import Measures, percentile
+from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds._cluster import member_keypairs
 from gossipbook.experiments.worlds._flow import SYMBOL, random_order
 from gossipbook.experiments.worlds._watching import Finality, Submit, Trades
@@ -118,7 +119,7 @@ def _open_class(settings: dict[str, Any], seed: int) -> Any:
         cluster.set_dialable(guest.index, shape == "listen")
     if uplink:
         cluster.on_message(lambda message: _share_uplink(cluster.peers[0], message))
-    cluster.run_for(8)
+    cluster.run_for(8 + (random_phase_s(seed) if settings["crashed"] else 0))
     return cluster
 
 

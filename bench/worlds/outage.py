@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from math import inf
 from random import Random
 from statistics import mean
 from typing import Any
@@ -10,37 +9,26 @@ from unittest.mock import patch
 
 import gossipbook as gb
 from bench.worlds import Measures
+from bench.worlds._orders import GENESIS, delivery_s
+from bench.worlds._phase import random_phase_s
 
 SETTINGS: dict[str, Any] = {"peers": 100, "partition_s": 60.0, "offline_minutes": 60}
 
 WARM_S = 4
-DEADLINE_S = 300
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Split the network in halves and heal it. Then cut one peer off from all others."""
     count = settings["peers"]
-    genesis = gb.Genesis("outage", [gb.Market("TEA")])
-    cluster = gb.sim.Cluster(genesis, peers=count, seed=seed, track_arrivals=True)
+    cluster = gb.sim.Cluster(GENESIS, peers=count, seed=seed, track_arrivals=True)
     cluster.run_for(WARM_S)
     half = Random(seed).sample(range(count), count // 2)
     cluster.partition(half)
-    cluster.run_for(settings["partition_s"])
+    cluster.run_for(settings["partition_s"] + random_phase_s(seed))
     cluster.heal()
-    measures: Measures = {"healed_s": _delivery_s(cluster, author=half[0])}
+    measures: Measures = {"healed_s": delivery_s(cluster, author=half[0])}
     dials = _offline_dials(cluster, half[0], minutes=settings["offline_minutes"])
     return measures | {"dials_per_min": mean(dials), "peak_dials_per_min": max(dials)}
-
-
-def _delivery_s(cluster: gb.sim.Cluster, *, author: int) -> float:
-    """Submit an order, and return the time until all peers have it."""
-    began_s = cluster.now
-    receipt = cluster.submit(author, gb.LimitOrder("TEA", "buy", price=1, quantity=1))
-    while len(cluster.arrivals(receipt)) < len(cluster.peers):
-        if cluster.now > began_s + DEADLINE_S:
-            return inf
-        cluster.run_for(0.05)
-    return cluster.arrivals(receipt)[-1].at_s - began_s
 
 
 def _offline_dials(cluster: gb.sim.Cluster, index: int, *, minutes: int) -> list[int]:

@@ -155,12 +155,15 @@ def print_list(options: argparse.Namespace) -> bool:
 
 
 def run_all(options: argparse.Namespace) -> bool:
-    """Run every scenario in sequence. Return whether all runs succeeded."""
+    """Run every scenario that this machine can run. Return whether all runs succeeded."""
     succeeded = True
     results = {}
     names = options.only or scenario.names()
     for name in names:
         print(f"{'=' * 78}\n{name}: {scenario.load(name).about}\n{'=' * 78}", flush=True)
+        if reason := scenario.why_unavailable(scenario.load(name).world):
+            print(f"skipped: {reason}", end="\n\n")
+            continue
         run_options = parser().parse_args(["run", name])
         run_options.small = options.small
         run_options.jobs = options.jobs

@@ -194,6 +194,30 @@ MEASURES = {
     "met_s": Caption("time to link witnesses", "s"),
     "mean_degree": Caption("mean links per peer"),
     "highest_degree": Caption("maximum links"),
+    # Beside Serf
+    "idle_bytes": Caption("idle", "bytes/s"),
+    "idle_packets": Caption("idle", "packets/s"),
+    "idle_cpu_ms": Caption("idle CPU time", "ms/s"),
+    "resident_mb": Caption("memory", "MB"),
+    "slow_s": Caption("time to all, 1 event/s", "s"),
+    "slow_bytes": Caption("sent, 1 event/s", "bytes per event and node"),
+    "slow_packets": Caption("sent, 1 event/s", "packets per event and node"),
+    "slow_cpu_ms": Caption("CPU time, 1 event/s", "ms per event and node"),
+    "serf_slow_bytes": Caption("Serf, 1 event/s", "bytes per event and node"),
+    "slow_bytes_times": Caption("bytes, ratio to Serf"),
+    "slow_packets_times": Caption("packets, ratio to Serf"),
+    "slow_cpu_ms_times": Caption("CPU time, ratio to Serf"),
+    "fast_s": Caption("time to all, 20 events/s", "s"),
+    "fast_bytes": Caption("sent, 20 events/s", "bytes per event and node"),
+    "fast_packets": Caption("sent, 20 events/s", "packets per event and node"),
+    "fast_cpu_ms": Caption("CPU time, 20 events/s", "ms per event and node"),
+    "first_s": Caption("time to all, first event", "s"),
+    "serf_first_s": Caption("Serf, first event", "s"),
+    "during_s": Caption("time to all during a fault", "s"),
+    "merged_s": Caption("time to merge", "s"),
+    # Slow markets and shared cores
+    "frames_per_s": Caption("frames", "per peer and s"),
+    "pings_per_s": Caption("pings and pongs", "per peer and s"),
 }
 """The axis label and unit of each measure."""
 SETTINGS = {

@@ -179,6 +179,12 @@ def import_world(name: str) -> Any:
     return import_module(module_of(name))
 
 
+def why_unavailable(world: str) -> str | None:
+    """Return why this machine cannot run a harness, if the harness can tell beforehand."""
+    ask = getattr(import_world(world), "why_unavailable", None)
+    return ask() if ask else None
+
+
 def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     _check_shapes(document)
     smaller = document.pop("small", {})

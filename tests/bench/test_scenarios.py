@@ -21,6 +21,8 @@ def test_scenario_produces_every_measure_that_it_shows(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     loaded = scenario.load(name, small=True)
+    if reason := scenario.why_unavailable(loaded.world):
+        pytest.skip(reason)
     if loaded.own is not None:
         spec = importlib.util.spec_from_file_location(PYTHON_FILE, loaded.own)
         assert spec is not None and spec.loader is not None
@@ -40,7 +42,7 @@ def test_scenario_produces_every_measure_that_it_shows(
 @pytest.mark.parametrize("name", scenario.names())
 def test_scenarios_with_non_default_witnesses_mention_them(name: str) -> None:
     loaded = scenario.load(name)
-    runs = loaded.combinations() if loaded.world == "simulated" else []
+    runs = loaded.combinations() if loaded.world in ("simulated", "phased") else []
     assert "witness" in loaded.about or all(run["members"] and not run["witnesses"] for run in runs)
 
 

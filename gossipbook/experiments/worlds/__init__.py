@@ -4,7 +4,7 @@
 optional settings, as does ``...``; and ``[{}]`` declares a list of tables, which ``tables`` reads.
 ``run(settings, seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or
 lists for time series and distributions. What never happened is infinite, and None means
-unavailable.
+unavailable. A harness that needs system programs also has ``why_unavailable()``.
 """
 
 from collections.abc import Sequence
