@@ -2,11 +2,15 @@
 
 Written data stays in the kernel's cache until ``fsync``. A new or renamed file survives a power
 loss only if its directory was synced, too. macOS needs F_FULLFSYNC, because its ``fsync`` does not
-flush the drive's cache.
+flush the drive's cache. The files of a ``scratch_folder`` need none of this.
 """
 
 import errno
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 try:
     import fcntl
@@ -18,6 +22,8 @@ CANNOT_SYNC = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EBADF)
 """Errors that mean that directory sync is unsupported, not that the disk has failed. Windows cannot
 open any directory, and some network and FUSE file systems cannot sync one.
 """
+
+_scratch_folders: set[Path] = set()
 
 
 def sync_descriptor(descriptor: int) -> None:
@@ -38,6 +44,8 @@ def sync_folder(folder: str | os.PathLike[str]) -> None:
 
     Does nothing if this system cannot sync folders. Raises OSError if the disk fails.
     """
+    if is_scratch(folder):
+        return
     try:
         descriptor = os.open(folder, os.O_RDONLY)
     except OSError as error:
@@ -51,3 +59,22 @@ def sync_folder(folder: str | os.PathLike[str]) -> None:
             raise
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def scratch_folder() -> Iterator[Path]:
+    """Yield a new folder, which is deleted when the ``with`` block ends. Nothing in it has to
+    survive a power loss, so its stores do not wait for the drive.
+    """
+    with TemporaryDirectory(prefix="gossipbook-") as name:
+        folder = Path(name).resolve()
+        _scratch_folders.add(folder)
+        try:
+            yield folder
+        finally:
+            _scratch_folders.remove(folder)
+
+
+def is_scratch(folder: str | os.PathLike[str]) -> bool:
+    """Return whether this path is that of an open ``scratch_folder``."""
+    return Path(folder) in _scratch_folders

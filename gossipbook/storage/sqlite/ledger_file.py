@@ -50,7 +50,7 @@ from gossipbook.storage.sqlite.files import (
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
 from gossipbook.storage.sqlite.snapshot import temporary_copy
 from gossipbook.storage.sqlite.worker import Worker
-from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.disk import is_scratch, sync_descriptor, sync_folder
 
 APPLICATION_ID = 0x67626C31
 LEDGER_VERSION = 1
@@ -370,7 +370,7 @@ def _connect(path: Path, access: Access = "write", wait_s: float = 0) -> sqlite3
     try:
         connection.text_factory = bytes  # a corrupt type byte must not become a decoding error
         for setting in (
-            "synchronous = FULL",
+            "synchronous = OFF" if is_scratch(path.parent) else "synchronous = FULL",
             "trusted_schema = OFF",
             "cell_size_check = ON",
             "cache_size = -256",

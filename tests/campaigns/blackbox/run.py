@@ -13,9 +13,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import count
-from pathlib import Path
 from random import Random
-from tempfile import TemporaryDirectory
 from typing import NamedTuple
 from unittest.mock import patch
 
@@ -44,6 +42,7 @@ from gossipbook import testing
 from gossipbook.book.payload import Placement
 from gossipbook.sim import filler
 from gossipbook.sim.schedule import Step
+from gossipbook.util.disk import scratch_folder
 
 MARKETS = (gb.Market("TEA"), gb.Market("RICE", self_trade="cancel-resting"))
 PLACEHOLDER_MEMBER = gb.Keypair.from_seed(bytes(32)).peer_id
@@ -348,11 +347,11 @@ def check_case(case: Case) -> Counter[str]:
     cluster_type = GuestCluster if case.has_guests else testing.LiveCluster
     counts["schedules with guests"] = int(case.has_guests)
     with (
-        TemporaryDirectory() as folder,
+        scratch_folder() as folder,
         patch("gossipbook.testing.cluster.open_peer", endings.open),
         patch("gossipbook.testing.cluster.LiveCluster", cluster_type),
     ):
-        paths = (Path(folder, f"{number}.db") for number in count())
+        paths = (folder / f"{number}.db" for number in count())
         is_on_disk = case.store == "sqlite"
         tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
         history.keys, history.running = tap.owners, tap.running

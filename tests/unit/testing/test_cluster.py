@@ -1,7 +1,9 @@
 """``open_cluster`` and ``LiveCluster``: crashes, restarts and partitions of real peers."""
 
 import logging
+from contextlib import closing
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 import trio
@@ -12,6 +14,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.storage.sqlite.ledger_file import _connect
 
 pytestmark = virtual_time
 
@@ -231,3 +234,20 @@ async def test_peers_can_be_read_while_another_is_joining():
         while len(cluster.peers) == 1:
             await trio.lowlevel.checkpoint()
         assert cluster.peers == cluster.members
+
+
+async def test_only_the_clusters_own_stores_skip_flushing_the_drive(tmp_path, monkeypatch):
+    def levels(peer):
+        """Return SQLite's `synchronous` for the logs and the ledger: 0 is off, and 2 is full."""
+        opened = peer._driver.writer._store
+        with closing(_connect(opened.ledger.file.path)) as ledger:
+            files = opened._file._connection, ledger
+            return [file.execute("PRAGMA synchronous").fetchone()[0] for file in files]
+
+    synced = []
+    monkeypatch.setattr("gossipbook.util.disk.sync_descriptor", synced.append)
+    own_store = partial(gb.SqliteStore, tmp_path / "own.db")
+    async with testing.open_cluster(GENESIS, 1, store="sqlite") as cluster:
+        assert levels(cluster.peers[0]) == [0, 0] and not synced
+        async with testing.open_cluster(GENESIS, 1, store=own_store) as other:
+            assert levels(other.peers[0]) == [2, 2]
