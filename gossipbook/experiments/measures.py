@@ -71,6 +71,7 @@ MEASURES = {
     "seals": Caption("seals"),
     "undone": Caption("rollbacks per order"),
     "settled_s": Caption("time to converge", "s"),
+    "rested_s": Caption("time at rest", "s"),
     "roots": Caption("distinct books"),
     "roots_at_cut": Caption("distinct books, 2 s ago"),
     "lacking": Caption("missing entries"),

@@ -24,7 +24,7 @@ MOST_REAL_PEERS = 1_000
 FOR_PROGRAMS = (
     *("case", "peers", "witnesses", "warm_s", "disk_ms", "gossip.*", "genesis", "params.*"),
     *("link.*", "regions", "apart_ms", "between", "between.*", "at", "at.*"),
-    *("load.programs", "load.seconds", "load.rest_s", "watch", "measures"),
+    *("load.programs", "load.seconds", "load.rest_s", "load.rest", "watch", "measures"),
 )
 """The patterns of the settings that apply to ``load.programs``."""
 REPLACED = {
@@ -83,7 +83,18 @@ def _check_load(settings: Settings, given: list[str]) -> None:
                 f"genesis = {settings['genesis']!r} applies only to load.programs; set that, or "
                 "give genesis only to the cases that have it"
             )
+        if settings["load.rest"]:
+            raise ScenarioError(
+                "load.rest = true applies only to load.programs, since other runs measure the "
+                "traffic that it would stop; remove it, or give it only to the cases with programs"
+            )
         return
+    is_lossy = settings["link.loss"] and not _has_function(settings, "link.function")
+    if settings["load.rest"] and is_lossy:
+        raise ScenarioError(
+            f"load.rest = true does not apply with link.loss = {settings['link.loss']}, since "
+            "peers must keep repairing; remove it, or give it only to the cases without loss"
+        )
     for name in given:
         if not _matches(name, FOR_PROGRAMS) and settings[name] not in DEFAULTS:
             raise ScenarioError(

@@ -222,6 +222,16 @@ class LoadBlock(NamedTuple):
     reference: Reference
 
 
+class HoldRoutine(NamedTuple):
+    """Compares with every link, and then holds the routine timers (``protocol/routine.py``). The
+    driver must release them if a message may be lost, or at any output that is not routine.
+    """
+
+
+class ReleaseRoutine(NamedTuple):
+    """Lets the held timers run again, each with the delay that it had left."""
+
+
 class Depart(NamedTuple):
     """Prepares for ``Leave``: hands this peer's entries over to the links that lack them."""
 
@@ -250,6 +260,8 @@ Input = (
     | BlocksWritten
     | LedgerDamaged
     | LoadBlock
+    | HoldRoutine
+    | ReleaseRoutine
     | Depart
     | Leave
 )

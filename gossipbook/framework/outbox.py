@@ -77,6 +77,7 @@ class Outbox:
         self._expected_us = _NEVER_US  # the same, or when it was announced if that is later
         self._is_sooner = False  # a timer may be due before `_announced_us`
         self._due_at_once: list[str] = []
+        self._held_us: dict[str, int] = {}  # the delays left to the held timers
         self._last_token = 0
 
     @property
@@ -130,6 +131,8 @@ class Outbox:
         """Return and clear the outputs of this protocol step. If a timer is now due before the
         driver's current deadline, the last output is a ``SetTimer``.
         """
+        if self._held_us:
+            self._keep_holding()
         if self._is_sooner:
             self._is_sooner = False
             earliest_us = min(self._due_us.values(), default=_NEVER_US)
@@ -195,3 +198,23 @@ class Outbox:
 
     def stop_timers(self) -> None:
         self._due_us.clear()
+        self._held_us.clear()
+
+    def hold(self, names: Iterable[str]) -> None:
+        """Stop time for these timers until ``release``. One still runs if a step asks for it at
+        once. Held timers are never overdue, because the driver does not learn of them.
+        """
+        for name in names:
+            self._held_us.setdefault(name, _NEVER_US)
+
+    def release(self) -> None:
+        """Set each held timer to the shortest delay that it had left, or was given meanwhile."""
+        held_us, self._held_us = self._held_us, {}
+        for name, delay_us in held_us.items():
+            if delay_us < _NEVER_US:
+                self.after(name, delay_us)
+
+    def _keep_holding(self) -> None:
+        for name, delay_us in self._held_us.items():
+            if name in self._due_us:
+                self._held_us[name] = min(delay_us, max(self._due_us.pop(name) - self.now_us, 0))

@@ -5,5 +5,6 @@ Modules, in reading order::
     dispatching each input to its component  machine.py
     constructing the components              wiring.py
     numbering and encoding the messages      messages.py
+    what repeats while nothing changes       routine.py
     checking what a witness approves         approvals.py
 """

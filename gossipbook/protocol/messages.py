@@ -76,6 +76,13 @@ def encode_message(message: Message) -> bytes:
     return encode([NUMBERS[type(message)], *fields])
 
 
+def kind_of(data: bytes) -> type:
+    """Return the class of the message in a frame that ``encode_message`` has made."""
+    fields: Any = decode(data, max_size=len(data))
+    kind: type = KINDS[fields[0]]
+    return kind
+
+
 def decode_message(data: bytes, *, max_size: int) -> Message:
     """Parse a frame. Raise ``EncodingError`` or ``ProtocolViolation`` if it is malformed."""
     fields = decode(data, max_size=max_size)

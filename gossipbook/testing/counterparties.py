@@ -13,7 +13,7 @@ calls of its tasks.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import wraps
@@ -78,6 +78,7 @@ class Counterparties:
         self._races: list[RaceProgram] = []
         self._pending: list[SubmitAtCounterparty | TradeWithProgram] = []
         self._immediate_orders: dict[tuple[str, Side], LimitOrder | MarketOrder] = {}
+        self._searched: dict[Peer, object] = {}  # the versions of books without a program's order
 
     async def submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
         """Submit at the peer with this index, unless it is down, asleep or runs a program."""
@@ -141,11 +142,12 @@ class Counterparties:
         for target in targets:
             if isinstance(target, LimitOrder | MarketOrder):
                 self._immediate_orders[target.market, target.side] = target
+                self._cluster._rest.end()  # a pending step needs it even if the order is refused
         if not (targets and self._races):
             return
         race = self._races[0]
-        for peer in self._ready(race.counterparty):
-            if self._oppose(peer, targets, race.nth):
+        for peer in _rotated(self._counterparties, race.counterparty):
+            if self._is_ready(peer) and self._oppose(peer, targets, race.nth):
                 host = self._host_of(peer)
                 host.head_start_s = HEAD_START_S
                 self._cluster.timeline.add("races a command of a program", host.index)
@@ -159,6 +161,8 @@ class Counterparties:
         while self._pending:
             await self._cluster._pause(POLL_S)
             self._play_pending()
+            if not any(map(self._may_trade, self._counterparties)):
+                await self._cluster._rest.wait_until_ended()  # any new order ends it
 
     def _play_pending(self) -> None:
         """Try the pending steps, oldest first. A step tries every counterparty and target, so once
@@ -173,15 +177,35 @@ class Counterparties:
 
     def _try(self, step: SubmitAtCounterparty | TradeWithProgram) -> bool:
         """Play a step at the first counterparty that can, and return whether there was one."""
-        programs = {peer.peer_id for peer in self._program_peers}
-        for peer in self._ready(step.counterparty):
-            if isinstance(step, SubmitAtCounterparty):
+        peers = _rotated(self._counterparties, step.counterparty)
+        if isinstance(step, SubmitAtCounterparty):
+            peer = next(filter(self._is_ready, peers), None)
+            if peer is not None:
                 self._start_submit(self._submit_intents, peer, step.intents)
-                return True
-            targets = [*resting_orders(peer, programs), *self._immediate_orders.values()]
-            if self._oppose(peer, targets, step.nth, step.percent):
-                return True
-        return False
+            return peer is not None
+        return any(
+            self._oppose(peer, self._targets(peer), step.nth, step.percent)
+            for peer in peers
+            if self._may_trade(peer)
+        )
+
+    def _targets(self, peer: Peer) -> list[Target]:
+        """Return the programs' orders with which a counterparty could trade."""
+        resting = resting_orders(peer, self._program_ids)
+        if not resting and not peer.replica.has_pending_work:
+            self._searched[peer] = self._version(peer)
+        return [*resting, *self._immediate_orders.values()]
+
+    def _may_trade(self, peer: Peer) -> bool:
+        """Return whether a counterparty is ready, and may find an order of a program."""
+        is_searched = not self._immediate_orders and self._searched.get(peer) == self._version(peer)
+        return not is_searched and self._is_ready(peer)
+
+    def _version(self, peer: Peer) -> object:
+        """Return a value that changes whenever a program's order may enter a peer's books."""
+        replica = peer.replica
+        counts = replica.entry_count, replica.delivery.held_count, replica.sealed.number
+        return counts, self._program_ids
 
     def _oppose(self, peer: Peer, targets: Sequence[Target], nth: int, percent: int = 100) -> bool:
         """Trade with the first possible target from the n-th on. Return whether there was one."""
@@ -198,14 +222,19 @@ class Counterparties:
         cluster = self._cluster
         return [peer for index, peer in enumerate(cluster.peers) if cluster.runs_program(index)]
 
-    def _ready(self, first: int) -> Iterator[Peer]:
-        """Yield the counterparties that would sign at once, beginning with number ``first``."""
-        members = self._cluster.members
+    @property
+    def _program_ids(self) -> set[PeerId]:
+        return {peer.peer_id for peer in self._program_peers}
+
+    @property
+    def _counterparties(self) -> list[Peer]:
         programs = self._program_peers
-        for peer in _rotated([peer for peer in self._cluster.peers if peer not in programs], first):
-            is_free = peer in members and peer not in self._busy and self._host_of(peer).is_awake
-            if is_free and peer.can_submit:
-                yield peer
+        return [peer for peer in self._cluster.peers if peer not in programs]
+
+    def _is_ready(self, peer: Peer) -> bool:
+        """Return whether a counterparty would sign at once."""
+        is_free = peer not in self._busy and peer in self._cluster.members
+        return is_free and self._host_of(peer).is_awake and peer.can_submit
 
     def _start_submit(
         self, submit: Callable[[Peer, _T], Awaitable[None]], peer: Peer, batch: _T

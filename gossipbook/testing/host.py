@@ -76,6 +76,11 @@ class Host:
         return self.is_up and self._suspension is None
 
     @property
+    def is_healthy(self) -> bool:
+        """Whether the peer runs, with room on its disk and the right time."""
+        return self.is_awake and not self.disk.is_full and not self.clock_offset_s
+
+    @property
     def peer(self) -> Peer:
         """The most recently started ``Peer``, which is closed while the host is down."""
         return self._process.peer

@@ -58,6 +58,7 @@ def run_programs(
     store: StoreKind = "memory",
     grace: float = 5.0,
     deadline: float = 240.0,
+    rest: bool = False,
     **options: Any,
 ) -> str:
     """Run programs on real peers under the faults of a schedule, in virtual time.
@@ -72,6 +73,9 @@ def run_programs(
     - ``grace``: the seconds for which programs keep running once the peers have recovered. It
       ends early if all programs have returned, and nothing else can change the books.
     - ``deadline``: the virtual seconds allowed for the peers to recover, and again to converge.
+    - ``rest``: whether a healthy cluster that has converged stops pinging and comparing until
+      something happens. Idle time then costs almost nothing, and no clock jumps. The peers'
+      traffic counters are then no measure of a real network.
     - ``genesis``, ``store`` and the ``options`` (``config``, ``settings``): as for
       ``open_cluster``. If the schedule has an ``Absence``, the checkpoint interval is limited to
       256 commands.
@@ -82,7 +86,7 @@ def run_programs(
     Hypothesis events. Warns once for a test whose programs never had an order accepted, and
     interrupts a program that keeps virtual time from passing.
     """
-    _check_arguments(schedule, grace, deadline, options)
+    _check_arguments(schedule, grace, deadline, rest, options)
     if trio.lowlevel.in_trio_task():
         raise UsageError(
             "run_programs starts trio itself; call it from a plain def, or use open_cluster here"
@@ -107,6 +111,8 @@ def run_programs(
             timeline=timeline,
             **options,
         ) as cluster:
+            if rest:
+                cluster._rest.allow()
             async with open_counterparties(cluster) as counterparties:
                 await Player(schedule, cluster, counterparties).play()
                 timeline.add("all faults have ended")
@@ -117,6 +123,8 @@ def run_programs(
             await cluster.stop_programs()
             await cluster.wait_until_converged(deadline)
             timeline.add("the peers have converged")
+            if rest:
+                timeline.add(f"the peers have rested for {cluster._rest.total_s:.0f} s")
             if check is not None:
                 await _run_check(check, cluster.members)
 
@@ -143,7 +151,7 @@ def run_programs(
 
 
 def _check_arguments(
-    schedule: Schedule, grace: float, deadline: float, options: Mapping[str, Any]
+    schedule: Schedule, grace: float, deadline: float, rest: bool, options: Mapping[str, Any]
 ) -> None:
     if not isinstance(schedule, Schedule):
         raise UsageError(
@@ -153,6 +161,8 @@ def _check_arguments(
     for name, seconds in (("grace", grace), ("deadline", deadline)):
         if not isinstance(seconds, int | float) or not seconds >= 0:
             raise UsageError(f"{name}={seconds!r}; give a number of seconds, 0 or more")
+    if not isinstance(rest, bool):
+        raise UsageError(f"rest={rest!r}; give True or False")
     for name in ("peers", "witnesses", "link", "dialable", "store_delay"):
         if name in options:
             raise UsageError(f"{name}={options[name]!r} is part of the schedule; set it there")

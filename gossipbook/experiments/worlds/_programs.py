@@ -2,7 +2,7 @@
 
 ::
 
-    start, link --> programs run --> cancel --> rest --> end faults, converge --> measures
+    start, link --> programs run --> cancel --> wait --> end faults, converge --> measures
       warm_s        load.seconds             load.rest_s
 """
 
@@ -29,6 +29,7 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.testing.cluster import LiveCluster, open_cluster
 from gossipbook.testing.determinism import run_deterministically
 from gossipbook.testing.host import Program
+from gossipbook.testing.rest import AFTER_FAULT_S
 from gossipbook.testing.runner import SPARE_TIME_S
 from gossipbook.testing.watchdog import ProgramSpins, interrupting_spins
 
@@ -68,6 +69,7 @@ class ProgramLoad:
         self._moments.sort(key=lambda moment: moment.at_s)
         self._end_s = max(stop_s + settings["load.rest_s"], self._moments[-1].at_s)
         self._warm_s = settings["warm_s"]
+        self._may_rest = settings["load.rest"]
         self._seed = seed
         self._started = trio.Event()
         self._has_stopped = False
@@ -101,11 +103,15 @@ class ProgramLoad:
                 self._nursery = nursery
                 self._cluster.attach(live, nursery, self._watchers)
                 await self._warm_up(genesis)
+                if self._may_rest:
+                    live._rest.allow()
                 started_s = process_time()
                 await self._play()
                 self._measures = await self._converge()
                 self._measures["cpu_s"] = process_time() - started_s
                 self._measures["total_cpu_s"] = process_time() - created_s
+                if self._may_rest:
+                    self._report_rest(live._rest.total_s)
                 await self._observe(live)
                 nursery.cancel_scope.cancel()
 
@@ -162,6 +168,15 @@ class ProgramLoad:
             "orders": len(self._cluster.commands),
             "trace": live.members[0].frontier_root.hex()[:16],
         }
+
+    def _report_rest(self, rested_s: float) -> None:
+        self._measures["rested_s"] = round(rested_s, 6)
+        if not rested_s:
+            print(
+                "warning: load.rest had no effect; peers rest only between orders, on links "
+                f"without loss, and from {AFTER_FAULT_S:.0f} s after the end of a fault",
+                file=sys.stderr,
+            )
 
     async def _observe(self, live: LiveCluster) -> None:
         """Add the measures of the watchers and of the user."""

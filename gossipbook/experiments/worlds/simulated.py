@@ -71,6 +71,7 @@ SETTINGS: dict[str, Any] = {
         "lead_s": 0.0,  # duration of the load before traffic is counted
         "seconds": 0.0,
         "rest_s": 0.0,  # time for which watchers continue after the last order
+        "rest": False,  # programs only: a converged cluster holds its routine timers
     },
     "load.programs": ...,  # replaces the random orders, and the simulator: see _programs.py
     "genesis": ...,  # for the programs

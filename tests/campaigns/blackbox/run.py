@@ -7,6 +7,7 @@ every kind of fault should occur in these schedules.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack, contextmanager
@@ -126,6 +127,7 @@ class Case(NamedTuple):
     has_guests: bool = False
     """Whether the genesis lists only the first peer, who admits the others."""
     rounds: Rounds | None = None
+    rests: bool = False
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -185,11 +187,14 @@ def with_rounds(case: Case) -> Case:
 
 @st.composite
 def idle_cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
-    """Draw a case whose steps begin in an idle network. The traders begin then, or later."""
+    """Draw a case whose steps begin in an idle network. Half of these networks rest. The traders
+    begin with the steps, or later.
+    """
     case = draw(cases(faults) | cases(faults, behind_nat=True))
     steps = testing.RunFor(IDLE_S * 1_000), *case.schedule.steps
     begins_s = IDLE_S + draw(st.sampled_from((0, 2, 8)))
-    return case._replace(schedule=replace(case.schedule, steps=steps), trading_begins_s=begins_s)
+    case = case._replace(schedule=replace(case.schedule, steps=steps), trading_begins_s=begins_s)
+    return case._replace(rests=Random(repr(case)).random() < 0.5)
 
 
 def _draw_case(draw, schedule: testing.Schedule) -> Case:
@@ -362,15 +367,18 @@ def check_case(case: Case) -> Counter[str]:
             _governed(case, history, tap, counts),
             checking_wakings(schedule, tap, counts),
         ):
-            testing.run_programs(
+            timeline = testing.run_programs(
                 schedule,
                 case.genesis,
                 programs,
                 check=check,
                 seed=case.seed,
                 store=tap.new_store,
+                rest=case.rests,
                 config=config,
             )
+    if case.rests:
+        counts["seconds at rest"] = int(re.findall(r"rested for (\d+) s", timeline)[-1])
     return counts
 
 

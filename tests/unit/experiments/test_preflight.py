@@ -46,6 +46,8 @@ def unused(**document):
         ({**PROGRAMS, "cases": [{}, {"load.batch": 2}]}, "load.batch = 2 does not apply"),
         ({**PROGRAMS, "follow": 1}, "follow = 1 does not apply"),
         ({"follow": 1, "genesis": genesis}, "applies only to load.programs"),
+        ({"follow": 1, "load.rest": True}, "other runs measure the traffic"),
+        ({**PROGRAMS, "load.rest": True, "link.loss": 0.1}, "does not apply with link.loss = 0.1"),
         ({"follow": 1, "params": {"limits": {"low": 1}}}, "give a number, text or a list"),
         ({"follow": 1, "params": {"limits": [1, {"low": 1}]}}, "give a number, text or a list"),
         pytest.param({}, "nothing to do", marks=pytest.mark.long),

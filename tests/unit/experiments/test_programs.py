@@ -223,6 +223,21 @@ def test_setting_that_applies_to_programs_changes_their_run(change):
     assert check_values(study) == [] and outcome(**change) != outcome()
 
 
+def test_day_at_rest_has_the_same_trades_and_no_measure_of_traffic(capsys):
+    load = {"seconds": 86_400.0, "rest": True}
+    usual, rested = measured(witnesses=1), measured(witnesses=1, load=load)
+    assert check_values(scenario.from_mapping(settings_of(load=load))) == []
+    assert (rested["orders"], rested["trades"]) == (usual["orders"], usual["trades"]) == (3, 1)
+    assert rested["rested_s"] > 86_390 and rested.keys() - usual.keys() == {"rested_s"}
+    assert not any("bytes" in name or "messages" in name for name in rested)
+    assert "warning" not in capsys.readouterr().err
+
+
+def test_run_that_never_rests_says_so(capsys):
+    assert measured(quoters, load={"rest": True})["rested_s"] == 0
+    assert "warning: load.rest had no effect" in capsys.readouterr().err
+
+
 def test_markets_with_hours_refuse_a_late_start():
     slow = {"link": {"latency_ms": [200, 200]}, "warm_s": 0.1}
     assert "raise warm_s = 0.1" in result_of(params={"closes_s": 9}, **slow)["error"]

@@ -90,7 +90,8 @@ def outcome(base, name=None):
 
 def test_every_setting_is_tried():
     known = {name for name in scenario.known_settings("simulated") if "gossip." not in name}
-    assert known - CHANGES.keys() == {"case", "closed", "load.programs", "genesis", "params.NAME"}
+    for_programs = {"load.programs", "load.rest", "genesis"}
+    assert known - CHANGES.keys() == {"case", "closed", "params.NAME", *for_programs}
 
 
 def test_closed_markets_stop_trading():

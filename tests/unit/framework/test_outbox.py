@@ -43,6 +43,21 @@ def test_any_input_shows_that_the_timer_is_overdue():
     assert (outbox.late_us, outbox.overdue_us) == (400, 0)
 
 
+def test_held_timer_is_never_overdue_and_keeps_its_shortest_delay():
+    outbox = outbox_with_timer(now_us=0, due_us=500)
+    set_time(outbox, 100)
+    outbox.hold(["test"])
+    outbox.take()
+    set_time(outbox, 500)
+    outbox.run_timers()  # the driver still had this deadline
+    outbox.after("test", 700)
+    assert outbox.take() == []
+    set_time(outbox, 9_000_000)
+    assert outbox.overdue_us == 0
+    outbox.release()
+    assert [output.at_us for output in outbox.take()] == [9_000_400]
+
+
 def test_deadline_in_the_past_is_no_lateness():
     outbox = outbox_with_timer(now_us=1_000, due_us=1)
     set_time(outbox, 1_010)

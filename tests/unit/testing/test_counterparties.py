@@ -234,3 +234,11 @@ def test_invalid_step_is_rejected(step, options):
     ((name, value),) = options.items()
     with pytest.raises(gb.UsageError, match=f"{name}={value!r}; give a whole number"):
         step(**options)
+
+
+def test_pending_trade_searches_an_unchanged_book_once(monkeypatch):
+    searched = []
+    search = "gossipbook.testing.counterparties.resting_orders"
+    monkeypatch.setattr(search, lambda peer, _: searched.append(peer) or [])
+    testing.run_programs(schedule_of(TradeWithProgram(), RunFor(2_000)), GENESIS, {})
+    assert len(searched) == len(set(searched)) == 3

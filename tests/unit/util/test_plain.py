@@ -123,6 +123,7 @@ def schedules(call):
         store="memory",
         grace=1,
         deadline=200,
+        rest=True,
     )
     call(call(OrderFlow, GENESIS, 1).next, None)
 

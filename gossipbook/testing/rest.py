@@ -1,0 +1,147 @@
+"""Rest: holds the peers' routine timers while a healthy cluster has nothing to repair.
+
+Idle peers wake every second to ping and compare. With those timers held, the virtual clock goes
+straight to the next one that matters: a program's sleep, an expiry, a close or a fault::
+
+    running -- a round of pings has had no effect; healthy and converged --> resting
+       ^                                                                        |
+       '---------------- a fault, or any output that is not routine ------------'
+
+No clock is moved and no other timer is held, so all other work goes on, and ends the rest as soon
+as it shows. Nor is the routine needed: its last round of pings has done nothing, and each peer
+begins the rest by comparing with every link. If that finds a difference, the repair ends the rest.
+"""
+
+from collections.abc import Awaitable, Callable
+from math import inf
+
+import trio
+
+from gossipbook.framework.interface import HoldRoutine, Output, ReleaseRoutine
+from gossipbook.peer.driver import Driver
+from gossipbook.peer.peer import Peer
+from gossipbook.protocol.routine import is_routine
+
+AFTER_FAULT_S = 60.0
+"""The time after a fault in which the routine's estimates and search for peers return to normal.
+The slowest is a link's round trip: the median of five pings, which are up to 10 s apart.
+"""
+
+LONGEST_ROUND = 1.25
+"""The longest time between two rounds of pings, relative to ``ping_us``."""
+
+
+class Rest:
+    """Decides when a cluster rests. It never does before ``allow``.
+
+    ``is_calm`` returns whether no fault is in effect, and the ``members`` have converged. ``pause``
+    waits between two polls of that.
+    """
+
+    def __init__(
+        self,
+        nursery: trio.Nursery,
+        *,
+        members: Callable[[], list[Peer]],
+        is_calm: Callable[[], bool],
+        pause: Callable[[float], Awaitable[None]],
+        ping_us: int,
+    ) -> None:
+        self._nursery = nursery
+        self._members = members
+        self._is_calm = is_calm
+        self._pause = pause
+        self._round_s = LONGEST_ROUND * ping_us / 1e6
+        self._is_allowed = False
+        self._fault_s = -inf
+        self._active_s = 0.0  # the time of the latest output that was not routine
+        self._held: list[Driver] = []
+        self._ended = trio.lowlevel.ParkingLot()
+        self._began_s = 0.0
+        self._earlier_s = 0.0
+
+    @property
+    def total_s(self) -> float:
+        """The time for which the cluster has rested so far."""
+        return self._earlier_s + (trio.current_time() - self._began_s if self._held else 0)
+
+    def allow(self) -> None:
+        """From now on, rest whenever that is possible."""
+        self._is_allowed = True
+        self._active_s = trio.current_time()
+        for peer in self._members():
+            self.watch(peer)
+        self._nursery.start_soon(self._run)
+
+    def watch(self, peer: Peer) -> None:
+        """Observe a peer that has just started."""
+        if self._is_allowed:
+            peer._driver.on_outputs = self._on_outputs
+
+    def on_fault(self) -> None:
+        """End the rest. Call this before a fault begins or ends."""
+        self._fault_s = trio.current_time()
+        self.end()
+
+    def end(self) -> None:
+        """End the rest, if there is one. The next may begin after a round of pings."""
+        self._active_s = trio.current_time()
+        self._earlier_s = self.total_s
+        held, self._held = self._held, []
+        for driver in held:
+            driver.give(ReleaseRoutine())
+        self._ended.unpark_all()
+
+    async def wait_until_ended(self) -> None:
+        """Wait until the rest ends, if there is one."""
+        if self._held:
+            await self._ended.park()
+
+    async def _run(self) -> None:
+        while True:
+            due_s = max(self._active_s + self._round_s, self._fault_s + AFTER_FAULT_S)
+            if trio.current_time() < due_s:
+                await trio.sleep_until(due_s)
+            elif self._may_begin():
+                self._begin()
+                await self.wait_until_ended()
+            else:
+                await self._pause(self._round_s)
+
+    def _may_begin(self) -> bool:
+        return self._is_calm() and all(
+            self._has_proven_links(peer._driver) and _lacks_nothing(peer)
+            for peer in self._members()
+        )
+
+    def _has_proven_links(self, driver: Driver) -> bool:
+        """Return whether each link has answered a ping since the latest fault. A tunnel never
+        counts, because its relay would close it after a silence.
+        """
+        return all(
+            link.via is None
+            and link.trips.is_measured
+            and driver.deadline_s(link.trips.answered_sent_us) > self._fault_s
+            for link in driver.protocol.links
+        )
+
+    def _begin(self) -> None:
+        self._began_s = trio.current_time()
+        self._held = [peer._driver for peer in self._members()]
+        for driver in list(self._held):
+            if self._held:  # the step of an earlier peer may have ended the rest
+                driver.give(HoldRoutine())
+
+    def _on_outputs(self, outputs: list[Output]) -> None:
+        if not all(map(is_routine, outputs)):
+            self.end()
+
+
+def _lacks_nothing(peer: Peer) -> bool:
+    """Return whether a peer can sign, and has all checkpoint certificates and ledger blocks."""
+    protocol = peer.running
+    return (
+        peer.can_submit
+        and protocol.checkpoints.number >= peer.replica.checkpoints[-1].number
+        and not (protocol.backfill.is_running or protocol.backfill.missing_count)
+    )
