@@ -12,7 +12,13 @@ from gossipbook.framework.events import Divergence, Event
 from gossipbook.framework.interface import Emit, LinkId, Output, Send, SetTimer
 from gossipbook.log.clock import Instant, NetworkClock
 
+STANDSTILL_US = 2_000_000
+"""A peer that loses more time than this between two inputs has stood still. Garbage collection,
+checkpoints and NTP's steps stay below it.
+"""
+
 _NEVER_US = 1 << 62
+_BEFORE_START = Instant(0, 0)
 
 
 Message: TypeAlias = tuple[Any, ...]
@@ -61,7 +67,7 @@ class Outbox:
     def __init__(self, encode: Callable[[Message], bytes]) -> None:
         self.statistics = GossipStatistics()
         self.clock = NetworkClock()
-        self._now = Instant(0, 0)
+        self._now = _BEFORE_START
         self.now_us = 0
         """The monotonic time of ``now``. It is a plain attribute because it is read very often."""
         self.late_us = 0
@@ -71,6 +77,12 @@ class Outbox:
         self._frame = b""
         self._outputs: list[Output] = []
         self.on_clock_change: Callable[[int], None] = lambda change_us: None
+        self.standstill_callbacks: list[Callable[[int], None]] = []
+        """Called before the first input after a standstill, with the monotonic time since the input
+        before it.
+        """
+        self.can_be_paused = True
+        """False if a late timer only means that a test has moved the time of all peers."""
         self._actions: dict[str, Callable[[], None]] = {}
         self._due_us: dict[str, int] = {}
         self._announced_us = _NEVER_US
@@ -87,10 +99,28 @@ class Outbox:
 
     @now.setter
     def now(self, now: Instant) -> None:
+        has_stood_still, before_us = self.has_stood_still(now), self.now_us
         self._now = now
         self.now_us = now.monotonic_us
         if change_us := self.clock.detect_jump(now):
             self.on_clock_change(change_us)
+        if has_stood_still:
+            for callback in self.standstill_callbacks:
+                callback(self.now_us - before_us)
+
+    def has_stood_still(self, now: Instant) -> bool:
+        """Return whether this peer has stood still since its latest input, whichever clock ran on.
+
+        In a sleep the monotonic clock stands, so the wall clock gains on it. In a pause, such as
+        Ctrl-Z or a sleep on Windows, both run on, so the driver's timer is overdue.
+        """
+        before = self._now
+        monotonic_us, wall_us = now
+        lost_us = (wall_us - before.wall_us) - (monotonic_us - before.monotonic_us)
+        if monotonic_us > self._expected_us and self.can_be_paused:
+            paused_us = monotonic_us - max(self._expected_us, before.monotonic_us)
+            lost_us = max(0, lost_us) + paused_us
+        return lost_us > STANDSTILL_US and before is not _BEFORE_START
 
     @property
     def overdue_us(self) -> int:

@@ -105,8 +105,6 @@ class NetworkClock:
         """The size of an unaccepted wall clock jump, negative if backwards; otherwise 0."""
         self.is_jump_unconfirmed = False
         """Whether a jump is being checked. Nothing is signed meanwhile."""
-        self.sleep_count = 0
-        """The number of jumps forward so far, each of which may have been a sleep."""
         self.is_linked = False
         """Whether any linked peer's clock is measured."""
         self._ahead_us: int | None = None  # the wall clock's lead over the monotonic clock

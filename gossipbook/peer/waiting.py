@@ -37,10 +37,15 @@ its log, or ends the network.
 
 
 class Waits:
-    """The tasks that wait for one peer. The driver reports each step to ``after_step``."""
+    """The tasks that wait for one peer. The driver reports each step to ``after_step``.
 
-    def __init__(self, protocol: GossipProtocol) -> None:
+    ``notice_standstill`` is called before each check of a condition, because a waiting task may be
+    the first to run after a sleep or a pause.
+    """
+
+    def __init__(self, protocol: GossipProtocol, notice_standstill: Callable[[], None]) -> None:
         self._protocol = protocol
+        self._notice_standstill = notice_standstill
         self._parked: dict[Trigger, trio.lowlevel.ParkingLot] = {}
         self._seal_number = protocol.replica.sealed.number
         self._finality: object = None
@@ -61,7 +66,10 @@ class Waits:
         Raises PeerClosed if the peer closes first. Raises NotAMember or IdentityForked if the
         network excludes this key, since nothing would arrive any more.
         """
-        while not condition():
+        while True:
+            self._notice_standstill()
+            if condition():
+                return
             if self._is_closed:
                 raise PeerClosed(CLOSED)
             if error := self._protocol.own.guard.exclusion_error():

@@ -178,7 +178,7 @@ async def until_own_listings_are_known(driver: Driver) -> None:
 
 
 async def until_caught_up(driver: Driver) -> None:
-    driver.apply_pending(with_tail=False)  # which notices a sleep
+    driver.apply_pending(with_tail=False)
     await driver.waits.until(lambda: driver.protocol.caught_up, on=Change.FINALITY)
 
 

@@ -359,9 +359,10 @@ class Driver:
 
     # ================================================================ sleep
 
-    def sleep(self, peer: SimulatedPeer) -> None:
-        """Stop a running peer's monotonic clock, and hold its events back."""
+    def sleep(self, peer: SimulatedPeer, *, stops_clock: bool = True) -> None:
+        """Hold a running peer's events back, and perhaps stop its monotonic clock."""
         peer._sleep.since_us = self.scheduler.now_us
+        peer._sleep.stops_clock = stops_clock
 
     def _miss(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
         if kind == FRAME and self.network.partition.cuts(_Frame(*payload).sender, peer.index):
@@ -372,24 +373,27 @@ class Driver:
             peer._sleep.missed_events.append((kind, payload))
 
     def wake(self, peer: SimulatedPeer) -> None:
-        """Resume a sleeping peer. Its timer is postponed by the time that it has slept.
+        """Resume a sleeping peer. Its timer is postponed by the time that its clock has stood.
 
         As with TCP, a frame arrives late if its sender has kept the connection open, and the peer
-        learns of a closed connection only when it sends on it, or by its own timeout.
+        learns of a closed connection only when it sends on it, or by its own timeout. The kernel
+        of a paused peer has received frames all along, so those also arrive on closed connections.
         """
         sleep, now_us = peer._sleep, self.scheduler.now_us
         assert sleep.since_us is not None
         slept_us = now_us - sleep.since_us
         sleep.since_us = None
-        sleep.total_us += slept_us
+        lag_us = slept_us if sleep.stops_clock else 0
+        sleep.total_us += lag_us
         seals = [seal for other in self._cluster.peers for seal in other.store.all_seals]
         at_ms = (self._cluster.epoch_us + now_us) // 1_000
         sleep.wakings.append(Waking(at_ms, slept_us, frozenset(seal.id for seal in seals)))
         if peer.timer_us >= 0:
-            peer.timer_us += slept_us
+            peer.timer_us = max(peer.timer_us + lag_us, now_us)
             self.scheduler.schedule(peer.timer_us, TIMER, peer)
         for kind, payload in sleep.missed_events:
-            if kind == FRAME and _Frame(*payload).link in sleep.missed_closes:
+            is_closed = kind == FRAME and _Frame(*payload).link in sleep.missed_closes
+            if is_closed and sleep.stops_clock:
                 self._cluster.counters.messages_cut += 1
             else:
                 self.scheduler.schedule(now_us, kind, peer, payload)

@@ -39,6 +39,7 @@ __all__ = [
     "LinkQuality",
     "MarketListing",
     "Partition",
+    "Pause",
     "Sleep",
     "Undialable",
 ]
@@ -172,6 +173,17 @@ class Sleep(Fault):
 
     def end(self, cluster: Cluster) -> None:
         cluster.wake(self.peer)
+
+
+@plain_arguments
+@dataclass(frozen=True, slots=True)
+class Pause(Sleep):
+    """A sleep in which the monotonic clock runs on too, as after Ctrl-Z or on Windows."""
+
+    words = ("{who} is paused", "{who} wakes up")
+
+    def begin(self, cluster: Cluster) -> None:
+        cluster.sleep(self.peer, stops_clock=False)
 
 
 @plain_arguments

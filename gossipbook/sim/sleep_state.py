@@ -15,8 +15,10 @@ class SleepState:
 
     since_us: int | None = None
     """When the present sleep began; None while the peer is awake."""
+    stops_clock: bool = True
+    """Whether the monotonic clock stands in the present sleep. If not, it is a pause."""
     total_us: int = 0
-    """The duration of all earlier sleeps, by which the peer's monotonic clock lags."""
+    """The duration of all earlier sleeps but pauses, by which the peer's monotonic clock lags."""
     missed_events: list[tuple[int, Any]] = field(default_factory=list)
     """The kinds and payloads of the events that are held back until the peer wakes."""
     missed_closes: set[LinkId] = field(default_factory=set)

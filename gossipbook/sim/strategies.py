@@ -49,6 +49,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Pause,
     Sleep,
     Undialable,
 )
@@ -97,6 +98,7 @@ __all__ = [
     "LinkQuality",
     "MarketListing",
     "Partition",
+    "Pause",
     "RaceProgram",
     "ReplaceNth",
     "RunFor",
@@ -284,8 +286,8 @@ def fault_schedules(
     ``genesis``: the network in which the orders are placed, by default ``make_genesis(markets)``.
     ``ticks`` and ``lots`` are as for ``orders``. ``dialable``: the peers that can be dialled; all
     others stay behind NAT. The first dialable peer is never Byzantine, since it may be the only
-    route between the other peers. ``sleep``: whether peers also sleep, for half a second to eight
-    hours, and submit as soon as they wake.
+    route between the other peers. ``sleep``: whether peers also sleep or are paused, for half a
+    second to eight hours, and submit as soon as they wake.
 
     The faults are: loss of up to 50 %, duplication, reordering, low bandwidth, round trips of up to
     2.2 s, undialable peers, one-way and two-way partitions, joins, leaves, crashes with submissions
@@ -348,7 +350,8 @@ def draw_sleep(draw: st.DrawFn, state: FaultState, on_waking: Callable[[int], St
         sleepers = sleepers[:1]
     numbers = range(state.begun, state.begun + len(sleepers))
     state.begun += len(sleepers)
-    steps: list[Step] = [*(Begin(Sleep(peer)) for peer in sleepers), RunFor(duration_ms)]
+    faults = [draw(st.sampled_from((Sleep, Pause)))(peer) for peer in sleepers]
+    steps: list[Step] = [*map(Begin, faults), RunFor(duration_ms)]
     for number, peer in zip(numbers, sleepers, strict=True):
         steps += End(number), on_waking(peer), RunFor(draw(st.sampled_from(_WAKING_GAPS_MS)))
     return steps

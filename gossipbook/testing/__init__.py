@@ -33,6 +33,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Pause,
     Sleep,
     Undialable,
 )
@@ -88,6 +89,7 @@ __all__ = [
     "LiveCluster",
     "MarketListing",
     "Partition",
+    "Pause",
     "Program",
     "RaceProgram",
     "ReplaceNth",

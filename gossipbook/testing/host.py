@@ -131,10 +131,10 @@ class Host:
 
         guard.next_hlc = backdated  # type: ignore[method-assign]
 
-    def sleep(self) -> None:
+    def sleep(self, *, stops_clock: bool) -> None:
         """Suspend the running peer, its program and all their tasks until ``wake``."""
         tasks = with_descendants(self._process.nursery.parent_task)
-        self._suspension = Suspension(self.peer._driver, tasks)
+        self._suspension = Suspension(self.peer._driver, tasks, stops_clock=stops_clock)
 
     def wake(self) -> None:
         """End the sleep, if there is one."""

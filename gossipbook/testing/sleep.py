@@ -1,4 +1,4 @@
-"""The sleep of a test machine: its tasks stand still, and so does its peer's monotonic clock.
+"""The sleep of a test machine: its tasks stand still, and perhaps its peer's monotonic clock.
 
 trio cannot suspend a task from outside, but it runs each step through the task's ``context``. A
 stand-in for that context parks the task instead, and runs the step after waking. trio's own clock
@@ -18,8 +18,9 @@ from gossipbook.peer.driver import Driver
 class Suspension:
     """One sleep, which begins at once and lasts until ``end``."""
 
-    def __init__(self, driver: Driver, tasks: Iterable[Task]) -> None:
+    def __init__(self, driver: Driver, tasks: Iterable[Task], *, stops_clock: bool) -> None:
         self._driver = driver
+        self._stops_clock = stops_clock
         self._since_us = round(trio.current_time() * 1e6)
         self._timer_s = driver._timer.at_s
         self._gates = [_Gate(task) for task in tasks]
@@ -31,8 +32,11 @@ class Suspension:
         driver = self._driver
         slept_us = round(trio.current_time() * 1e6) - self._since_us
         del driver.now
-        driver.slept_us += slept_us
-        driver._timer.set(min(self._timer_s, driver._timer.at_s) + slept_us / 1e6)
+        lag_us = slept_us if self._stops_clock else 0
+        driver.slept_us += lag_us
+        driver._timer.set(min(self._timer_s, driver._timer.at_s) + lag_us / 1e6)
+        if not self._stops_clock:
+            driver.protocol.expect_pauses(True)
         for gate in self._gates:
             gate.open()
 

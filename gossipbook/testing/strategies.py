@@ -51,6 +51,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Pause,
     Sleep,
     Undialable,
 )
@@ -261,6 +262,7 @@ class _Sleeping(NamedTuple):
 
     peers: tuple[int, ...]
     milliseconds: int
+    kind: type[Sleep]
 
 
 _Drawn: TypeAlias = Fault | _Listing | _Sleeping
@@ -321,7 +323,8 @@ class _Network:
                 most = self._groups(max(1, self.peers - 1), *range(1, self.peers + 1))
                 return most.map(lambda indices: [Undialable(index) for index in indices])
             case "sleep":
-                sleeping = st.builds(_Sleeping, group, st.sampled_from(_SLEEPS_MS))
+                kinds = st.sampled_from((Sleep, Pause))
+                sleeping = st.builds(_Sleeping, group, st.sampled_from(_SLEEPS_MS), kinds)
                 return sleeping.map(lambda drawn: [drawn])
             case "bandwidth":
                 single = st.builds(LinkQuality, st.sampled_from(_NARROW_LINKS))
@@ -519,9 +522,9 @@ class _Builder:
         return numbers
 
     def _fall_asleep(self, sleeping: _Sleeping) -> list[int]:
-        peers, milliseconds = sleeping
+        peers, milliseconds, kind = sleeping
         is_nap = milliseconds <= _LONGEST_NAP_MS
-        numbers = self._begin(Sleep(peer) for peer in self._state.up if peer in peers or not is_nap)
+        numbers = self._begin(kind(peer) for peer in self._state.up if peer in peers or not is_nap)
         self._pause(_Pause(milliseconds, ()))
         return numbers
 

@@ -76,7 +76,8 @@ def test_guarantees_hold_when_a_crash_ends_a_rest():
 def test_guarantees_hold_when_a_host_and_her_guests_sleep():
     drawn = cases(("sleep", "crash"), has_guests=True)
     counts = check_cases(drawn, draws=5, draw_seed=1, shrinks=False)
-    assert counts["dates after sleeps"] > counts["Sleep"] and counts["trades"], counts
+    assert counts["dates after sleeps"] > counts["Sleep"] + counts["Pause"], counts
+    assert counts["Sleep"] and counts["Pause"] and counts["trades"], counts
 
 
 @pytest.mark.long

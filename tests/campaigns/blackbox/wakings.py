@@ -1,4 +1,6 @@
-"""The guarantee after a sleep: ``now()``, and all that a peer signs, bear the present time."""
+"""The guarantee after a sleep: ``now()``, and all that a peer signs, bear the present time, and
+the peer does not claim to be caught up.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -19,6 +21,9 @@ from gossipbook.testing.counterparties import HEAD_START_S
 from gossipbook.testing.host import Host
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
+NOTICED_US = 3_500_000
+"""The threshold of a standstill, plus the longest time until a peer's next timer."""
+
 
 @contextmanager
 def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str]) -> Iterator[None]:
@@ -28,12 +33,15 @@ def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str])
 
     def wake_and_record(host: Host) -> None:
         was_asleep, driver = host.is_up and not host.is_awake, host.peer._driver
-        before_us = driver.slept_us
+        before_us = driver.now().wall_us  # which stands during a sleep
         wake(host)
         if was_asleep:
             at_ms = round((VIRTUAL_EPOCH_S + trio.current_time()) * 1_000)
             seals = frozenset({*tap.seals, *driver.protocol.consensus.voting.seals})
-            waking = Waking(at_ms, driver.slept_us - before_us, seals)
+            waking = Waking(at_ms, driver.now().wall_us - before_us, seals)
+            if waking.slept_us >= NOTICED_US and driver.protocol.is_linked:
+                is_stale = host.peer.caught_up
+                require(not is_stale, "caught_up needs fresh answers", f"peer {host.index} woke")
             waking.dates_ms["now()"] = ms_at(host.peer.now())
             wakings.setdefault(driver, []).append(waking)
 

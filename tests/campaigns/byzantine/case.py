@@ -84,6 +84,8 @@ class World(Brief):
     """The mishaps of ``incidents.py``, in the steps "start" and "change"."""
     sleep_s: float = 10
     """How long a sleep in an incident lasts."""
+    pause_s: float = 10
+    """How long a pause lasts: a sleep in which the monotonic clock runs on."""
     copy_lacks: Literal["seals", "entries", "checkpoint"] = "seals"
     """What an old copy of the host's store lacks: seals, also entries of hers, or also so much that
     the guests have pruned its history.

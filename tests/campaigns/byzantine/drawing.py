@@ -22,7 +22,7 @@ from campaigns.byzantine.acts import (
 )
 from campaigns.byzantine.case import HOST, NEWCOMER, STEPS, TRADER, Case, Rule, World
 from campaigns.byzantine.fields import EXEMPT, FIELDS
-from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS
+from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS, PAUSES
 from campaigns.byzantine.limits import COUNTS, SIZES_BYTES
 from campaigns.byzantine.motions import MOTIONS
 from campaigns.byzantine.mutations import FLAGS, mutations_of
@@ -45,6 +45,10 @@ SIGNS_OF_COPY = (
 
 def draw_case(seed):
     """Return the case of this seed. Every third has one witness and her guests."""
+    return _with_pauses(Random(f"pauses {seed}"), draw_case_without_pauses(seed))
+
+
+def draw_case_without_pauses(seed):
     random = Random(seed)
     if seed % 3 == 1:
         case = _with_guests(random, _draw_case(random, seed, MEMBER_PATHS))
@@ -55,6 +59,15 @@ def draw_case(seed):
     else:
         case = _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
     return _with_lure(Random(f"lure {seed}"), _with_rounds(Random(f"rounds {seed}"), case))
+
+
+def _with_pauses(random, case):
+    pauses = [name for name in PAUSES if random.random() < 0.2]
+    if not pauses:
+        return case
+    incidents = sorted((*case.world.incidents, *pauses), key=lambda name: name == "slow_return")
+    pause_s = random.choice([1.5, 2.5, 3.5, 3.5, 6, 30])
+    return replace(case, world=replace(case.world, incidents=tuple(incidents), pause_s=pause_s))
 
 
 def _with_lure(random, case):

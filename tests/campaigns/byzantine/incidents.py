@@ -20,11 +20,17 @@ INCIDENTS_OF_GUESTS = ("sleep", "vigil", "power_cut", "corruption", "slow_return
 """Those for a host and her guests, besides "old_copy", which has a draw of its own. Only the last
 does not leave her the sole witness.
 """
+PAUSES = ("pause", "pause_of_liar")
+"""Those for any network, which have a draw of their own."""
 EARLY_INCIDENTS = ("relapse",)
 """They need a network that has pruned nothing yet."""
 
 LONGEST_NAP_S = 90
 """All peers take part in a longer sleep, so that it costs nothing."""
+NOTICED_PAUSE_S = 3.5
+"""The threshold of a standstill, plus the longest time until a peer's next timer."""
+DEAD_LINK_S = 30
+"""A bound for closing a silent link, even one that was at rest or awaited a large frame."""
 NEIGHBOUR, NOVICE = 1, 2
 """Two guests that have not traded yet."""
 DISTANT = gb.Link(latency=(0.1, 0.1))
@@ -47,6 +53,44 @@ class Incidents:
         pending = self._submit_after_sleep(index)
         self._scenario.await_result("sign", RECOVERY_S, lambda: pending.done)
         self._scenario.place(index, CROSSING)
+
+    def pause(self):
+        """An honest peer is paused while another one trades. It signs at once afterwards, but the
+        frames that have waited for it do not make it caught up.
+        """
+        cluster, scenario, index = self._cluster, self._scenario, self._world.restarted
+        peer, other = self._peers[index], HOST if index == TRADER else TRADER
+        scenario.await_signing(index)
+        cluster.sleep(index, stops_clock=False)
+        cluster.submit_nowait(other, BID)
+        scenario.pass_time(self._world.pause_s)
+        cluster.wake(index)
+        if self._world.pause_s >= NOTICED_PAUSE_S:
+            for moment in ("before", "after"):
+                require(
+                    not peer.caught_up, "caught up", f"it claims so {moment} reading old frames"
+                )
+                cluster.run_for(0)
+        pending = cluster.submit_nowait(index, BID)
+        scenario.disturb()
+        scenario.await_result("sign", RECOVERY_S, lambda: pending.done)
+        scenario.await_result("caught up", RECOVERY_S, lambda: peer.caught_up)
+        scenario.await_common_seal()
+
+    def pause_of_liar(self):
+        """The liar is paused. That keeps none of its links open."""
+        cluster, scenario = self._cluster, self._scenario
+        liar = cluster.liar_index
+        cluster.sleep(liar, stops_clock=False)
+        cluster.submit_nowait(TRADER, BID)
+        scenario.pass_time(self._world.pause_s)
+        if self._world.pause_s >= DEAD_LINK_S and not self._peers[liar]._is_awake:
+            for peer in cluster.correct_peers:
+                is_linked = any(other == liar for _, other in cluster.links_of(peer.index))
+                require(not is_linked, "dead link", f"{peer} is still linked to the paused liar")
+        cluster.wake(liar)
+        scenario.disturb()
+        scenario.await_common_seal()
 
     def vigil(self):
         """The host restarts with the liar as her only link, and then sleeps."""

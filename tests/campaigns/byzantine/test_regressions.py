@@ -15,7 +15,7 @@ from campaigns.byzantine.acts import (
     Vanish,
 )
 from campaigns.byzantine.case import Case, Rule, World
-from campaigns.byzantine.drawing import draw_case
+from campaigns.byzantine.drawing import draw_case, draw_case_without_pauses
 from campaigns.byzantine.scenario import play
 
 pytestmark = pytest.mark.long
@@ -100,7 +100,7 @@ def test_deep_book_lengthens_the_stored_history():
 
 
 def test_false_heads_in_replies_start_no_endless_search_for_a_fork():
-    play(draw_case(1_027)).check()
+    play(draw_case_without_pauses(1_027)).check()
 
 
 def test_restarted_witness_gets_the_votes_on_its_checkpoint_from_the_first_comparison():

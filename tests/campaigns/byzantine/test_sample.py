@@ -8,7 +8,7 @@ from campaigns.byzantine.acts import Burst, Crowd, Misstate, Mistime, Relink, Tw
 from campaigns.byzantine.campaign import parse_case
 from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import SIGNS_OF_COPY, draw_case
-from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS
+from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS, PAUSES
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import staged
 from support.repetition import repeated
@@ -29,6 +29,7 @@ SAMPLE = {
         World("member", has_guests=True, incidents=INCIDENTS_OF_GUESTS),
         acts=(Mistime(by_s=-55, denies_sleep=True),),
     ),
+    "pauses": Case(14, World("member", has_guests=True, incidents=PAUSES, pause_s=30)),
     "old copy": Case(
         12,
         World("member", has_guests=True, incidents=("old_copy",), liar_lags=True, seal_loss_s=1),

@@ -20,6 +20,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Pause,
     Sleep,
     Undialable,
 )
@@ -34,6 +35,7 @@ FAULTS = [
     (Crash(2, store="lost"), lambda cluster: not cluster.peers[2].alive),
     (Leave(2), lambda cluster: not cluster.peers[2].alive),
     (Sleep(2), lambda cluster: cluster.peers[2]._sleep.since_us is not None),
+    (Pause(2), lambda cluster: cluster.peers[2]._sleep.since_us is not None),
     (ClockOffset(2, 30), lambda cluster: cluster.peers[2].clock_offset_us == 30_000_000),
     (DiskFull(2), lambda cluster: cluster.peers[2].store.failing),
 ]

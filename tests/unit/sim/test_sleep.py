@@ -32,6 +32,29 @@ def test_timer_is_postponed_by_the_sleep():
     assert peer.timer_us > cluster.now_us
 
 
+def test_both_clocks_run_during_a_pause_and_the_timer_is_late():
+    cluster = cluster_of(1)
+    peer = cluster.peers[0]
+    before = peer.now(cluster.now_us)
+    cluster.sleep(0, stops_clock=False)
+    cluster.run_for(10)
+    cluster.wake(0)
+    assert peer.now(cluster.now_us) == (before.monotonic_us + 10**7, before.wall_us + 10**7)
+    assert peer.timer_us == cluster.now_us
+    assert "cluster.sleep(0, stops_clock=False)" in cluster.transcript()
+
+
+@pytest.mark.parametrize(("stops_clock", "count"), [(True, 0), (False, 1)])
+def test_only_a_paused_peer_reads_the_frames_of_a_closed_link(stops_clock, count):
+    cluster = cluster_of(2)
+    cluster.sleep(1, stops_clock=stops_clock)
+    cluster.submit(0, limit())
+    cluster.run_for(20)
+    cluster.wake(1)
+    cluster.run_for(0)
+    assert len(cluster.peers[1].commands("ONE")) == count
+
+
 def test_frames_arrive_late_after_a_short_sleep():
     cluster = cluster_of(2)
     links, senders = cluster.links_of(1), set()

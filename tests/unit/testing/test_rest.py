@@ -50,6 +50,10 @@ def rested_s(timeline):
 @pytest.mark.parametrize("witnesses", [0, 1, 4])
 def test_idle_month_has_no_frame_and_is_taken_for_no_sleep(witnesses):
     async def test(cluster):
+        standstills = []
+        for peer in cluster.peers:
+            peer.running.expect_pauses(True)  # as after a pause in the cluster
+            peer.running._outbox.standstill_callbacks.append(standstills.append)
         buyer, seller = cluster.peers[2:]
         await seller.submit(limit("sell"))
         await trio.sleep(5)
@@ -62,7 +66,7 @@ def test_idle_month_has_no_frame_and_is_taken_for_no_sleep(witnesses):
         assert seller.position("ONE").quantity == -1
         await trio.sleep(10)
         assert not any(peer.running.statistics.links_lost for peer in cluster.peers)
-        assert not any(peer.running.clock.sleep_count for peer in cluster.peers)
+        assert not standstills
 
     in_cluster(test, 4, witnesses=witnesses)
 
