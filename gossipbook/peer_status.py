@@ -108,9 +108,9 @@ class LinkStatus:
     since_s: float
     """The link's age."""
     phi: float
-    """The suspicion level of the phi accrual failure detector. A value of 3 means that a healthy
-    link stays silent this long with a probability of 1 in 1,000. The link is closed when the value
-    reaches ``GossipConfig.phi_threshold_milli`` / 1,000.
+    """The failure detector's suspicion level. It is 0 while the link answers, and grows with each
+    unanswered ping. The link is closed when the value reaches
+    ``GossipConfig.phi_threshold_milli`` / 1,000.
     """
     round_trip_s: float | None
     """The median round-trip time of recent pings; None until the first reply."""
@@ -160,7 +160,7 @@ def link_status(
         address=None if address is None else shown(address),
         dialled=link.dialled,
         since_s=(now_us - link.opened_us) / 1e6,
-        phi=max(0, link.detector.phi_milli(now_us)) / 1000,
+        phi=link.phi_milli / 1000,
         round_trip_s=link.round_trip_us / 1e6 if pinged else None,
         clock_offset_s=None if offset_us is None else offset_us / 1e6,
         entries_ahead=ahead if link.has_sent_frontier else None,

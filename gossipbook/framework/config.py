@@ -169,13 +169,15 @@ class GossipConfig:
 
     # Liveness
     ping_us: int = 1_000_000
-    """The interval between pings, which check a link's liveness and measure its clock offset.
-    Between idle peers, pings and anti-entropy rounds slow down to one in 10 s.
+    """The unit of time for pings, which check a link's liveness and measure its clock offset. A
+    link is pinged after three such intervals of silence (10 s at an idle peer), and in every
+    interval while it is new or needs measuring. Between idle peers, comparisons slow down to one in
+    10 s.
     """
     phi_threshold_milli: int = 3_000
-    """The suspicion level (phi, in thousandths) at which the phi accrual failure detector closes a
-    silent link. At 3,000, one in 1,000 silences of a live link is mistaken for a failure. If a
-    message normally arrives every 0.5 s, that level corresponds to 3.5 s of silence.
+    """The suspicion level (phi, in thousandths) at which the failure detector closes a link. It
+    grows only while pings go unanswered. At the defaults, the link closes after 3.5 s of that, plus
+    two round trips. The time is proportional to this value, and to ``ping_us``.
     """
 
     # Persisting, applying, confirming the own log, auditing

@@ -4,6 +4,7 @@ All components share one ``Outbox``, which keeps their outputs in order. Each co
 named timers, and the driver receives a single ``SetTimer`` for the earliest deadline.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
@@ -19,6 +20,11 @@ checkpoints and NTP's steps stay below it.
 
 _NEVER_US = 1 << 62
 _BEFORE_START = Instant(0, 0)
+
+COARSE_CLOCK_US = 20_000
+"""Timers are up to this late on a machine with a coarse clock, however idle it is."""
+
+LAG_SAMPLES = 5
 
 
 Message: TypeAlias = tuple[Any, ...]
@@ -72,6 +78,13 @@ class Outbox:
         """The monotonic time of ``now``. It is a plain attribute because it is read very often."""
         self.late_us = 0
         """How late the timers last fired: a measure of CPU load."""
+        self.lag_us = 0
+        """How late the timers keep firing, beyond a coarse clock's tick. It is the median of the
+        latest few, so that a pause or one long step does not count.
+        """
+        self._recent_late_us = deque([0] * LAG_SAMPLES, maxlen=LAG_SAMPLES)
+        self.sent_us: dict[LinkId, int] = {}
+        """When each open link last got a frame. Whoever closes a link removes it."""
         self._encode = encode
         self._sent: Message | None = None  # kept because it often goes to several links in a row
         self._frame = b""
@@ -141,6 +154,8 @@ class Outbox:
             self._frame = self._encode(message)
             self._sent = message
         data = self._frame
+        if link in self.sent_us:
+            self.sent_us[link] = self.now_us
         self.statistics.count_sent(type(message).__name__, len(data))
         self._outputs.append(Send(link, data, droppable))
 
@@ -205,6 +220,8 @@ class Outbox:
     def run_timers(self) -> None:
         """Run all timers that are due. Call this when the driver's timer fires."""
         self.late_us = self.overdue_us
+        self._recent_late_us.append(max(0, self.late_us - COARSE_CLOCK_US))
+        self.lag_us = sorted(self._recent_late_us)[LAG_SAMPLES // 2]
         self._announced_us = self._expected_us = _NEVER_US  # the driver needs a new deadline
         self._is_sooner = True
         self._run([name for name, at_us in self._due_us.items() if at_us <= self.now_us])

@@ -90,6 +90,6 @@ class DuplicateKeys:
             del self._holders[link.peer_id]
         elif holder.process == link.process:
             if holder.is_alive and not is_permanent:
-                holder.lost_us = link.detector.last_us + RECONNECT_TRIPS * round_trip_us(link)
+                holder.lost_us = link.heard_us + RECONNECT_TRIPS * round_trip_us(link)
             else:
                 self._holders[link.peer_id] = _Holder(other.process)

@@ -60,10 +60,9 @@ def is_lost(link: Link, asked_us: int) -> bool:
     return link.trips.answered_sent_us > asked_us
 
 
-def is_congested(link: Link, now_us: int, *, ping_us: int) -> bool:
+def is_congested(link: Link, now_us: int) -> bool:
     """Return whether the link's pongs are delayed by more queueing than flow control allows."""
-    waited_us = now_us - max(link.trips.answered_sent_us, link.opened_us, link.detector.excused_us)
-    return waited_us > ping_us + link.clock.round_trip_us + MAX_QUEUE_US
+    return link.trips.waited_us(now_us) > link.clock.round_trip_us + MAX_QUEUE_US
 
 
 class Mark(NamedTuple):

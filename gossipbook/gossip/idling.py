@@ -1,38 +1,38 @@
-"""Idling: decides which pings and comparisons a peer may skip while nothing changes.
+"""Idling: a peer is *idle* once its state has not changed for a while.
 
-A peer is *idle* once its state has not changed for a while, and says so in its pings. A link
-*rests* while both ends say so. The timers keep their rate, but most of their rounds skip such a
-link, and its failure detector excuses the silence.
-
-A peer that wakes clears its flag, so both ends of its links return to the full rate. Its neighbours
-stay idle unless their own state changes, so peers cannot keep each other awake.
+An idle peer lets its links be silent for longer before it probes them (``liveness.py``), and rarely
+repeats a comparison. A peer that wakes asks for samples in its next pings, and its neighbours
+compare with it at the full rate meanwhile. They stay idle unless their own state changes, so peers
+cannot keep each other awake.
 """
 
+from collections.abc import Mapping
+
 from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.link import SAMPLED_INTERVALS, Link, PerLink
 from gossipbook.randomness import jittered
 
 IDLE_AFTER_US = 10_000_000
 """How long a peer stays awake after a change, to repair lost messages at the full rate."""
 
 REST_US = 10_000_000
-"""The interval between pings, and between comparisons, at rest. With the failure detector's
-timeout, a dead link closes within 15 s. Relays and some routers close a silent one after 30 s.
+"""The interval between pings, and between comparisons, while a peer is idle. With the failure
+detector's timeout, a dead link closes within 15 s. Relays and some routers close a silent one after
+30 s.
 """
-
-FIRST_PINGS = 3
-"""The pings before a new link may rest: enough for a median round trip."""
 
 
 class Idling(Component):
-    """Tracks whether this peer is idle, and which of its links rest."""
+    """Tracks whether this peer is idle, and rations its comparisons while it is."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, *, links: Mapping[LinkId, Link]) -> None:
         super().__init__(context)
+        self._links = links
         self._states: dict[str, object] = {}
         self._woken_us = 0
-        self._is_idle = False
+        self.is_idle = False
         self._compared_us = PerLink(lambda _: -1)
         self._next_comparison_us = 0
 
@@ -43,13 +43,15 @@ class Idling(Component):
         if state != self._states.get(subject):
             self._states[subject] = state
             self.wake()
-        self._is_idle = self._outbox.now_us >= self._woken_us + IDLE_AFTER_US
+        self.is_idle = self._outbox.now_us >= self._woken_us + IDLE_AFTER_US
 
     def wake(self) -> None:
         """Return to the full rate. If this peer was idle, ping its links at once."""
-        if self._is_idle:
+        if self.is_idle:
+            for link in self._links.values():
+                link.sample_until(self._outbox.now_us + SAMPLED_INTERVALS * self._config.ping_us)
             self._outbox.after("ping", 0)
-        self._is_idle = False
+        self.is_idle = False
         self._woken_us = self._outbox.now_us
 
     def next_delay_us(self, interval_us: int) -> int:
@@ -57,35 +59,20 @@ class Idling(Component):
         pings, if the jitter allows that, so that it wakes once for both.
         """
         ping_us = self._outbox.due_us("ping")
-        if self._is_idle and ping_us is not None:
+        if self.is_idle and ping_us is not None:
             delay_us = ping_us - self._outbox.now_us
             if abs(delay_us - interval_us) <= interval_us // 4:
                 return delay_us
         return jittered(interval_us, self._random)
 
-    def may_rest(self, link: Link) -> bool:
-        """Return whether this end of a link can do with few pings. A new link needs them to measure
-        its round trip, and a download to detect a lost response.
-        """
-        measured_us = link.opened_us + FIRST_PINGS * self._config.ping_us
-        return self._is_idle and self._outbox.now_us >= measured_us and not link.transfer_us
-
-    def is_ping_due(self, link: Link) -> bool:
-        """Return whether this round of pings must include the link."""
-        can_wait = self._outbox.now_us + self._config.ping_us < link.trips.sent_us + REST_US
-        return link.trips.is_awaited or not (can_wait and self._is_resting(link))
-
     def allow_comparison(self, link: Link) -> bool:
-        """Return whether to compare with a link now, and if so, record it. Only repetitions on
-        resting links are rationed, so a link that never rests cannot take the others' turns.
+        """Return whether to compare with a link now, and if so, record it. Only repetitions with
+        idle neighbours are rationed, so one that is never idle cannot take the others' turns.
         """
         now_us = self._outbox.now_us
-        if self._is_resting(link) and self._compared_us[link] >= self._woken_us:
+        if self.is_idle and link.has(Capability.IDLE) and self._compared_us[link] >= self._woken_us:
             if now_us < self._next_comparison_us:
                 return False
             self._next_comparison_us = now_us + REST_US
         self._compared_us[link] = now_us
         return True
-
-    def _is_resting(self, link: Link) -> bool:
-        return link.is_idle_sent and link.has(Capability.IDLE) and self.may_rest(link)

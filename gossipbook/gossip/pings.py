@@ -1,12 +1,14 @@
-"""Pings: announce this peer's flags, measure each link, and detect the links that are dead.
+"""Pings: announce this peer's flags, and measure each link.
 
-A round of pings runs about once a second, and skips the links that rest (``idling.py``). A ping
-carries the sender's flags (``capabilities.py``) and its witness mesh (``mesh.py``). Its pong gives
-one sample of the link's round trip and clock offset (``clock_sync.py``). Every frame feeds the
-link's failure detector. ``Peering`` acts on the results: only it closes links.
+A ping carries the sender's flags (``capabilities.py``) and its witness mesh (``mesh.py``). Its pong
+gives one sample of the link's round trip and clock offset (``clock_sync.py``). About once a second,
+a peer pings the links that lack its latest flags, and those of which either end wants samples. A
+ping without ``Capability.IDLE`` asks for them. All other pings are up to ``liveness.py``.
+``Peering`` acts on the results: only it closes links.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from gossipbook.framework.component import Component, Context
@@ -16,15 +18,11 @@ from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, flags_in, me
 from gossipbook.gossip.clock_sync import ClockSync
 from gossipbook.gossip.flow_control import round_trip_us
 from gossipbook.gossip.idling import Idling
-from gossipbook.gossip.link import FailureDetector, Link
+from gossipbook.gossip.link import SAMPLED_INTERVALS, Link, PerLink
+from gossipbook.gossip.liveness import Liveness
 from gossipbook.gossip.mesh import NO_MESH, mesh_digest
 from gossipbook.identity import PeerId
 from gossipbook.randomness import jittered
-
-MAX_SILENCE_GRACE_US = 20_000_000
-"""The maximum grace period before a silent link is closed. The grace period is two round trips,
-which allows for a TCP retransmission.
-"""
 
 _CORRECTED_BIT = ping_token(Capability.CORRECTED_CLOCK, 0)
 
@@ -45,8 +43,18 @@ class Pong(NamedTuple):
     wall_us: int
 
 
+@dataclass(slots=True)
+class _Exchange:
+    """What decides whether a link needs a ping."""
+
+    announced: tuple[int, int] | None = None
+    """The flags and the mesh in our latest ping."""
+    offers_time: bool = False
+    """Whether our pongs had our corrected time, as of the latest interval."""
+
+
 class Pings(Component):
-    """Sends and answers pings, and runs the failure detectors."""
+    """Sends and answers pings."""
 
     def __init__(
         self,
@@ -67,15 +75,17 @@ class Pings(Component):
         self._links = links
         self._by_peer = by_peer
         self._before_round = before_round
-        self._on_silence = on_silence
+        self.liveness = Liveness(
+            context, idling=idling, links=links, ping=self.send, on_death=on_silence
+        )
+        self._exchanges = PerLink(lambda _: _Exchange())
         self.ping_callbacks: list[Callable[[Link], None]] = []
-        """Called for each link about once a second, even at rest, for retries of requests."""
+        """Called for each link about once a second, pinged or not, for retries of requests."""
         self.round_callbacks: list[Callable[[], None]] = []
         """Called once after each round of pings."""
         self._capabilities: Capability = ALWAYS_SENT
         self._mesh = NO_MESH  # as announced in our latest pings
         self._outbox.add_timer("ping", self.ping)
-        self._outbox.add_timer("suspect", self.suspect)
 
     def is_in_mesh(self, link: Link) -> bool:
         """Return whether both ends of a link are witnesses that are linked to the same other
@@ -93,30 +103,46 @@ class Pings(Component):
         # This round also serves for any that the calls above have asked for.
         self._outbox.reset("ping", next_us)
         for link in self._links.values():
-            if self._idling.is_ping_due(link):
+            self._sample_if_offer_changed(link)
+            if self._is_due(link):
                 self.send(link)
-            else:
-                link.detector.excuse(self._outbox.now_us)
             for callback in self.ping_callbacks:
                 callback(link)
+        self.liveness.take_turns(until_us=next_us)
         for round_callback in self.round_callbacks:
             round_callback()
-        self._postpone_suspicion()
+
+    def _sample_if_offer_changed(self, link: Link) -> None:
+        """Make the remote peer ping us, if our pongs now have another kind of time."""
+        exchange, offers_time = self._exchanges[link], self._clock_sync.offers_time_to(link)
+        if offers_time != exchange.offers_time:
+            exchange.offers_time = offers_time
+            link.sample_until(self._outbox.now_us + SAMPLED_INTERVALS * self._config.ping_us)
+
+    def _is_due(self, link: Link) -> bool:
+        """Return whether either end wants samples, or the peer may lack our latest flags."""
+        if self._wants_samples(link) or not link.has(Capability.IDLE):
+            return True
+        if self._exchanges[link].announced != (self._flags(link), self._mesh):
+            return True
+        failed_us = link.trips.sent_us + self.liveness.answer_timeout_us(link)
+        return link.trips.is_awaited and self._outbox.now_us >= failed_us
+
+    def _wants_samples(self, link: Link) -> bool:
+        """Return whether we want both ends to ping in every interval. A download needs pongs to
+        detect a lost response, and so does the choice between two processes with one key.
+        """
+        has_duplicate_key = len(self._links) > len(self._by_peer)
+        is_sampled = self._outbox.now_us < link.sampled_until_us
+        return is_sampled or bool(link.transfer_us) or has_duplicate_key
 
     def _observe_activity(self) -> None:
-        """Stay awake while something is unresolved, entries arrive, or our pings have news."""
+        """Stay awake while something is unresolved, or entries arrive."""
         replica = self._replica
         awaits_seal = replica.has_witnesses and replica.oldest_unsealed_ms() is not None
-        has_duplicate_key = len(self._links) > len(self._by_peer)
-        if awaits_seal or has_duplicate_key or self._access.is_catching_up:
+        if awaits_seal or self._access.is_catching_up:
             self._idling.wake()
-        announced = self._capabilities, self._mesh, self._clock_sync.has_median
-        self._idling.observe("ping", (replica.entry_count, announced))
-
-    def probe_if_idle(self, link: Link) -> None:
-        """Ping a link that may be dead, if its peer is idle and so would not show otherwise."""
-        if link.has(Capability.IDLE):
-            self.probe_for_loss(link)
+        self._idling.observe("ping", replica.entry_count)
 
     def probe_for_loss(self, link: Link) -> None:
         """Ping a link on which a response is late, unless a recent ping may still be answered. The
@@ -132,19 +158,24 @@ class Pings(Component):
         if self._own_id not in witnesses:
             return NO_MESH
         links = [self._by_peer[witness] for witness in witnesses if witness in self._by_peer]
-        responsive = [link.peer_id for link in links if link.is_responsive(self._outbox.now_us)]
+        responsive = [link.peer_id for link in links if link.is_responsive]
         return mesh_digest([self._own_id, *responsive])
 
-    def send(self, link: Link) -> None:
+    def _flags(self, link: Link) -> Capability:
         flags = self._capabilities
         if link.is_excess:
             flags |= Capability.CROWDED
         if link.via is None and self._clock_sync.seeks_leader:
             flags |= Capability.ONE_LINK
-        link.is_idle_sent = self._idling.may_rest(link)
-        if link.is_idle_sent:
+        if not self._wants_samples(link):
             flags |= Capability.IDLE
+        return flags
+
+    def send(self, link: Link) -> None:
+        flags = self._flags(link)
+        self._exchanges[link].announced = flags, self._mesh
         token = ping_token(flags, self._outbox.next_token(), mesh=self._mesh)
+        self.liveness.on_ping_sent(link)
         link.trips.sent(token, self._outbox.now_us)
         self._outbox.send(link.id, Ping(token, self._outbox.now.wall_us))
 
@@ -195,37 +226,3 @@ class Pings(Component):
             link, wall_us=pong.wall_us, round_trip_us=round_trip_us, is_corrected=is_corrected
         )
         return True
-
-    # ---------------------------------------------------------------- failure detection
-
-    def suspect(self) -> None:
-        """Close the links that the failure detector suspects."""
-        now_us = self._outbox.now_us
-        self._outbox.after("suspect", self._config.ping_us // 4)
-        self._postpone_suspicion()
-        if self._outbox.late_us > self._config.ping_us:
-            return  # this process was paused, so first read what arrived meanwhile
-        for link in list(self._links.values()):
-            grace_us = min(2 * link.round_trip_us, MAX_SILENCE_GRACE_US) + link.transfer_us
-            if link.detector.phi_milli(now_us - grace_us) > self._config.phi_threshold_milli:
-                self._on_silence(link)
-            elif link.is_stale(now_us):
-                self.probe_if_idle(link)
-
-    def _postpone_suspicion(self) -> None:
-        """Skip the checks of the failure detectors that cannot close any link.
-
-        They resume more than ``ping_us`` before the first link could be suspected. So if this
-        process is paused until then, the check is late enough for ``suspect`` to notice the pause.
-        """
-        config, due_us = self._config, self._outbox.due_us("suspect")
-        # A link that opens from now on starts with a detector like this one.
-        detectors = [FailureDetector(self._outbox.now_us, expected_interval_us=config.ping_us // 2)]
-        detectors += [link.detector for link in self._links.values()]
-        trusted_us = min(
-            detector.trusted_until_us(config.phi_threshold_milli) for detector in detectors
-        )
-        interval_us = config.ping_us // 4
-        if due_us is not None:
-            skipped = (trusted_us - config.ping_us - 1 - due_us) // interval_us
-            self._outbox.reset("suspect", due_us + max(0, skipped) * interval_us)

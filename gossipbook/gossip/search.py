@@ -43,6 +43,7 @@ class Search(Component):
         self._until_us: int | None = None
         self._budget_s = TokenBucket(1, BUDGET_DIALS * REFILL_S)  # a dial costs `REFILL_S`
         peering.pings.round_callbacks.append(self._after_pings)
+        peering.pings.liveness.stale_callbacks.append(self._start_if_silent)
 
     @property
     def is_running(self) -> bool:
@@ -56,8 +57,6 @@ class Search(Component):
         self._budget_s.take(dial_count * REFILL_S, self._outbox.now_us)
 
     def _after_pings(self) -> None:
-        if self._peering.address_book.peer_count <= self._config.link_target:
-            return  # we want a link to every known peer, and dial them all at once anyway
         self._start_if_silent()
         if self._until_us is None or self.is_running:
             return
@@ -66,20 +65,20 @@ class Search(Component):
 
     def _start_if_silent(self) -> None:
         """Start or prolong a search if most links are stale."""
-        if self._outbox.late_us > STAGGER_US:
-            return  # this process was paused, and has not read what arrived meanwhile
+        if self._peering.address_book.peer_count <= self._config.link_target:
+            return  # we want a link to every known peer, and dial them all at once anyway
         now_us, links = self._outbox.now_us, self._peering.links.values()
-        stale = [link for link in links if link.is_stale(now_us)]
+        stale = [link for link in links if link.is_stale]
         if 2 * len(stale) > len(links):
+            if not self.is_running:
+                self._outbox.after("dial", 0)
             self._until_us = now_us + SEARCH_US
             round_trips_us = sorted(link.round_trip_us for link in stale)
             self.stagger_us = max(STAGGER_US, 4 * round_trips_us[len(stale) // 2])
-            self._outbox.after("dial", 0)
 
     def _close_surplus_links(self) -> None:
         """Close the newest outbound links, down to the usual number."""
-        now_us = self._outbox.now_us
-        links = [link for link in self._peering.links.values() if link.is_responsive(now_us)]
+        links = [link for link in self._peering.links.values() if link.is_responsive]
         outbound = [link for link in links if link.dialled]
         wanted_count = self._peering.outbound_target(inbound_count=len(links) - len(outbound))
         surplus_count = len(outbound) - max(wanted_count, 1)

@@ -90,6 +90,7 @@ def test_continuation_drops_old_revisions_and_makes_a_witness_a_plain_member():
     cluster.run_until_converged()
     kept.place(limit("sell", 10, 2, market="TEA"))
     former.place(limit("buy", 10, 1, market="TEA"))
+    cluster.run_for(1)  # the other witness may still lack the last vote
     ledger, markets = former.ledger("TEA"), cluster.genesis.markets
     for index in range(2):
         cluster.leave(index)

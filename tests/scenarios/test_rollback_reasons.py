@@ -40,6 +40,7 @@ def trade_without_the_witness(cluster: Cluster, *offers: gb.LimitOrder) -> None:
 def reasons_after_healing(cluster: Cluster) -> list[str]:
     cluster.heal()
     cluster.run_until_converged()
+    cluster.run_for(1)  # equal books need not be final yet
     updates = cluster.peers[BUYER].updates
     return [reason for update in updates for reason in update.reasons.values()]
 

@@ -77,6 +77,15 @@ class Peer:
             outputs += self.handle(TimerFired())
         return outputs
 
+    def fire_timers(self, delay_us: int) -> list[Output]:
+        """Advance the clock by ``delay_us``, firing the timer only when it is due."""
+        until_us, outputs = self.now_us + delay_us, self.handle(TimerFired())
+        while (due_us := outputs_of(outputs, SetTimer)[-1].at_us) <= until_us:
+            self.now_us = due_us
+            outputs += self.handle(TimerFired())
+        self.now_us = until_us
+        return outputs
+
     def submit(self, price: int) -> list[Output]:
         outputs = self.handle(Submit(price, (buy(price),)))
         *_, token = [output.token for output in outputs if isinstance(output, Persist)]

@@ -41,6 +41,7 @@ from support.levels import starting_at_level_1
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.book.payload import Placement
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.sim import filler
 from gossipbook.sim.schedule import Step
 from gossipbook.util.disk import scratch_folder
@@ -429,7 +430,7 @@ async def _program(
         nursery.start_soon(grant_funds, peer, history, case.grants_s)
         if (wait_s := case.trading_begins_s - history.elapsed_s()) > 0:
             await trio.sleep(wait_s)
-            counts["idle links"] += sum(link.is_idle_sent for link in peer.running.links)
+            counts["idle links"] += sum(link.has(Capability.IDLE) for link in peer.running.links)
         await Trader(peer, history).run()
 
 

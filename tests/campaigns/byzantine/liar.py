@@ -69,7 +69,7 @@ class Liar:
     def replace_frame(self, frame, *, recipient, link, now_s):
         """Return what to send instead of a frame, as pairs of a delay in seconds and a frame."""
         frames = [frame]
-        if name_of(frame) == "Ping":  # sent on each new link, and then every second
+        if name_of(frame) == "Ping":  # sent on each new link, and then at least every 10 s
             frames += self._volunteered(recipient, link)
         return [pair for each in frames for pair in self._falsify(each, recipient, link, now_s)]
 

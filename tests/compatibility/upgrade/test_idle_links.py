@@ -1,4 +1,4 @@
-"""A link rests whichever of 0.7 and this version its ends run."""
+"""Peers of 0.7 and of this version close no live link of each other, and ping idle ones rarely."""
 
 from pathlib import Path
 from types import ModuleType
@@ -28,3 +28,16 @@ async def test_0_7_keeps_its_links_to_idle_peers(old: ModuleType, tmp_path: Path
             assert peer.links_lost == lost
             assert peer.received_count["Ping"] - pings == pytest.approx(2 * 4, abs=2)
         await network.trade("alice", "carol")
+
+
+@pytest.mark.parametrize("loss", [0, 0.1])
+async def test_no_live_link_closes_in_a_slow_market(old, tmp_path, loss) -> None:
+    async with mixed_network(old, tmp_path, witnesses=3, loss=loss) as network:
+        await network.start(old, "alice", "dave")
+        await network.start(gb, "bob", "carol", "erin")
+        for pause_s in (1, 4, 8, 12, 25):
+            await network.trade("dave", "erin")
+            await trio.sleep(pause_s)
+        events = [event for events in network.events.values() for event in events]
+        assert not [event for event in events if "silent" in getattr(event, "reason", "")]
+        assert all(len(network[name].peers()) == 4 for name in network.running)

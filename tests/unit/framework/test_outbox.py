@@ -63,3 +63,24 @@ def test_deadline_in_the_past_is_no_lateness():
     set_time(outbox, 1_010)
     outbox.run_timers()
     assert outbox.late_us == 10
+
+
+def lags_us(*lateness_us):
+    """Return the lag after each of these timers."""
+    outbox, lags = outbox_with_timer(now_us=0, due_us=1_000), []
+    for late_us in lateness_us:
+        set_time(outbox, outbox.due_us("test") + late_us)
+        outbox.run_timers()
+        outbox.after("test", 1_000)
+        outbox.take()
+        lags.append(outbox.lag_us)
+    return lags
+
+
+def test_only_lasting_lateness_is_lag():
+    assert lags_us(60_000_000, 0, 60_000_000, 0) == [0, 0, 0, 0]
+    assert lags_us(*[120_000] * 3, 0, 0, 0) == [0, 0, 100_000, 100_000, 100_000, 0]
+
+
+def test_coarse_clock_causes_no_lag():
+    assert not any(lags_us(*[16_000] * 10))

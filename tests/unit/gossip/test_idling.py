@@ -83,8 +83,8 @@ def test_resting_link_is_neither_stale_nor_congested():
     link, peer = link_of(cluster, 0, 1), cluster.peers[0].running
     for _ in range(200):
         cluster.run_for(0.1)
-        assert link.is_responsive(peer.now_us)
-        assert not is_congested(link, peer.now_us, ping_us=peer.config.ping_us)
+        assert link.is_responsive
+        assert not is_congested(link, peer.now_us)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -133,7 +133,7 @@ def test_idle_peer_scrubs_its_books_once_for_every_second(monkeypatch):
 
 def test_peer_that_never_rests_affects_only_its_own_link():
     cluster = idle_star()
-    cluster.peers[1].running._peering.idling.may_rest = lambda link: False
+    cluster.peers[1].running._peering.pings._wants_samples = lambda link: True
     messages = messages_in(cluster, 100)
     assert count(messages, "Ping", 0, 1) > 90 and count(messages, "Compare", 0, 1) > 35
     assert count(messages, "Ping", 0, 2) <= 11 and 7 <= count(messages, "Compare", 0, 2) <= 11

@@ -37,13 +37,15 @@ def test_simultaneous_dial_keeps_the_link_that_the_lower_id_dialled(
 
 @pytest.mark.parametrize(
     ("age_us", "is_silent", "loser"),
-    [(3_000_000, False, 2), (3_000_001, False, 1), (1_500_000, True, 2), (1_500_001, True, 1)],
+    [(3_000_000, False, 2), (3_000_001, False, 1), (1_500_000, True, 2), (1_750_000, True, 1)],
 )
 def test_dial_from_a_higher_id_replaces_only_an_old_or_stale_link(age_us, is_silent, loser):
     peer = Peer()
     peer.link(1, HIGHER, b"other", dialled=True)
-    peer.now_us += age_us
-    if not is_silent:
+    if is_silent:
+        peer.wait(age_us)
+    else:
+        peer.now_us += age_us
         peer.receive(1, ping())
     assert dropped(peer.link(2, HIGHER, b"other", dialled=False)) == [loser]
 

@@ -126,80 +126,9 @@ def test_peer_at_its_link_limit_occasionally_makes_room_for_a_new_peer() -> None
     ]
 
 
-def keep_alive(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
-    """Deliver a ping on the link every half second, and return the outputs."""
-    outputs: list[Output] = []
-    for token in range(2 * seconds):
-        outputs += peer.wait(500_000)
-        outputs += peer.receive(link, ping(token))
-    return outputs
-
-
-@pytest.mark.long
-def test_silent_link_is_dropped_within_five_seconds() -> None:
-    peer = Peer()
-    peer.link(1, 2, b"two", dialled=False)
-    assert not outputs_of(keep_alive(peer, 1, 60), DropLink)
-    assert not outputs_of(peer.wait(3_000_000), DropLink)
-    (drop,) = outputs_of(peer.wait(2_000_000), DropLink)
-    assert isinstance(drop, DropLink) and drop.reason == "it has been silent for too long"
-
-
-@pytest.mark.long
-def test_peer_does_not_drop_live_links_after_being_suspended() -> None:
-    """Messages that arrived while the machine or process was suspended are still queued."""
-    peer = Peer()
-    peer.link(1, 2, b"two", dialled=False)
-    keep_alive(peer, 1, 60)
-    peer.now_us += 60_000_000
-    outputs = peer.handle(TimerFired())
-    outputs += peer.receive(1, ping(1_000))
-    assert not outputs_of(outputs + keep_alive(peer, 1, 5), DropLink)
-    peer.now_us += 60_000_000
-    peer.handle(TimerFired())
-    assert outputs_of(peer.wait(2_000_000), DropLink), "a link that stays silent is dropped"
-
-
-def fire_timers(peer: Peer, delay_us: int) -> list[Output]:
-    """Advance the clock by ``delay_us``, firing the timer only when the protocol asks for it."""
-    until_us, outputs = peer.now_us + delay_us, peer.handle(TimerFired())
-    while (due_us := outputs_of(outputs, SetTimer)[-1].at_us) <= until_us:
-        peer.now_us = due_us
-        outputs += peer.handle(TimerFired())
-    peer.now_us = until_us
-    return outputs
-
-
-def peer_with_live_link(gap_us: int, pings: int) -> Peer:
-    """Return a peer that has received a ping every ``gap_us``, most recently just now."""
-    peer = Peer()
-    peer.link(1, 2, b"two", dialled=False)
-    for token in range(pings):
-        fire_timers(peer, gap_us)
-        peer.receive(1, ping(token))
-    return peer
-
-
 def test_idle_peer_wakes_only_for_pings_comparisons_and_addresses() -> None:
-    wakes = len(outputs_of(fire_timers(Peer(), 100_000_000), SetTimer))
+    wakes = len(outputs_of(Peer().fire_timers(100_000_000), SetTimer))
     assert 100 < wakes < 145  # one tick a second for pings and comparisons, and rarer timers
-
-
-@pytest.mark.parametrize(("gap_us", "allowed_us"), [(250_000, 1_740_000), (500_000, 3_450_000)])
-def test_silent_link_is_dropped_within_a_quarter_second_of_phi_3(
-    gap_us: int, allowed_us: int
-) -> None:
-    peer = peer_with_live_link(gap_us, 150)  # phi is 3 after 3 / 0.434 gaps
-    assert not outputs_of(fire_timers(peer, allowed_us), DropLink)
-    assert outputs_of(fire_timers(peer, 270_000), DropLink)
-
-
-@pytest.mark.parametrize("pings", range(1, 9))  # for different phases of the timers
-def test_pause_that_ends_just_after_phi_3_closes_no_link(pings: int) -> None:
-    peer = peer_with_live_link(500_000, pings)
-    fire_timers(peer, 2_200_000)
-    peer.now_us += 1_300_000
-    assert not outputs_of(peer.handle(TimerFired()), DropLink)
 
 
 def test_submission_that_waits_for_the_clock_is_retried_within_a_quarter_second() -> None:
@@ -207,7 +136,7 @@ def test_submission_that_waits_for_the_clock_is_retried_within_a_quarter_second(
     peer.protocol.clock.update([0])  # as with a link
     peer.protocol.replica.clock.observe((START_MS + 2_100) << 16)  # 0.6 s beyond the tolerance
     assert not outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)
-    assert outputs_of(fire_timers(peer, 850_000), Persist)
+    assert outputs_of(peer.fire_timers(850_000), Persist)
 
 
 def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
@@ -259,6 +188,23 @@ def test_relayed_entries_are_batched_to_keep_a_minimum_gap_between_frames() -> N
         outputs = peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
         frames += len(sent_messages(outputs + peer.wait(2_000), News, link=2))
     assert frames <= 40_000 // CONFIG.frame_gap_us + 1
+
+
+@pytest.mark.parametrize(("late_us", "rounds"), [(0, 20), (20_000, 20), (70_000, 5)])
+def test_gossip_rounds_are_eight_lags_apart_while_timers_keep_firing_late(late_us, rounds) -> None:
+    peer, author, frames = Peer(), TestAuthor(9), 0
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=True)
+    outbox = peer.protocol._outbox
+    for number in range(25):  # an entry every 0.1 s; the lag is known after the first five
+        entry = author.write(hlc=at(10 + number))
+        (verify,) = outputs_of(peer.receive(1, News((encode_run([entry]),))), Verify)
+        outputs = peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
+        peer.now_us += 100_000
+        outbox._expected_us = peer.now_us - late_us
+        outputs += peer.handle(TimerFired())
+        frames += len(sent_messages(outputs, News, link=2)) if number >= 5 else 0
+    assert frames == rounds
 
 
 def test_own_entries_are_batched_while_timers_fire_late() -> None:
@@ -588,7 +534,7 @@ def test_third_process_replaces_a_silent_second_one_but_does_not_get_the_key() -
     peer = Peer()
     link_up(peer, 1, 2, b"first")
     link_up(peer, 2, 2, b"second")
-    peer.now_us += 2_000_000
+    peer.fire_timers(2_000_000)
     outputs = link_up(peer, 3, 2, b"third")
     assert dropped(outputs) == [2] and not sent_messages(outputs, YourHead)
     assert set(peer.protocol._peering.links) == {1, 3}

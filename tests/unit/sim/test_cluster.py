@@ -161,6 +161,7 @@ def test_link_function_sets_the_latency_of_each_direction() -> None:
     assert trips_s(0) == pytest.approx({0: 0, 1: 0.05, 2: 0.3, 3: 0.3})
     assert trips_s(3) == pytest.approx({3: 0, 2: 0.2, 0: 0.3, 1: 0.3})
     cluster.set_link(gb.Link(latency=(0.01, 0.01)))
+    cluster.run_for(0.3)  # no frame overtakes those that are still on the slow link
     assert max(trips_s(0).values()) < 0.15
     cluster.set_link(regions)
     assert trips_s(0)[2] == pytest.approx(0.3)
