@@ -200,8 +200,11 @@ def measures_of(rows: Sequence[Row]) -> list[str]:
 
 
 def varied_settings(rows: Sequence[Row]) -> list[str]:
-    """Return the settings in which the rows differ."""
-    return [name for name in _settings(rows) if len({str(row.get(name)) for row in rows}) > 1]
+    """Return the settings in which the rows differ. A row that is older than a switch, such as
+    ``load.rest``, ran with it off.
+    """
+    names = _settings(rows)
+    return [name for name in names if len({str(row.get(name, False)) for row in rows}) > 1]
 
 
 def panel_views(

@@ -10,7 +10,7 @@ from support.bench_rows import ROWS, row
 
 from gossipbook.experiments.rows import Row
 from gossipbook.experiments.scenario import ScenarioError
-from gossipbook.experiments.show import grouped, print_table, view_of
+from gossipbook.experiments.show import grouped, print_table, varied_settings, view_of
 
 
 def cells(capsys: pytest.CaptureFixture[str], count: int) -> list[list[str]]:
@@ -37,6 +37,12 @@ def test_table_has_a_line_for_each_setting_with_median_and_range(
         ["20", "8", "0.82", "(0.81-0.83)", "3"],
         ["20", "16", "1.62", "(1.61-1.63)", "3"],
     ]
+
+
+def test_row_from_before_a_switch_counts_as_having_it_off() -> None:
+    older = ROWS[0]
+    assert varied_settings([older, older | {"load.rest": False}]) == []
+    assert varied_settings([older, older | {"load.rest": True}]) == ["load.rest"]
 
 
 def test_rows_are_grouped_by_all_varied_settings_except_the_x_axis() -> None:
