@@ -12,7 +12,7 @@ Modules, in reading order::
 
     drawing and running schedules  strategies.py, runner.py, player.py, determinism.py
     peers and their faults         cluster.py, host.py, disk.py, sleep.py
-    skipping idle time             rest.py
+    skipping idle time             rest.py, early_end.py
     trading with the programs      counterparties.py, opposing.py
     the report of a failure        timeline.py, trading_trace.py, examples.py
     programs that test nothing     activity.py, watchdog.py

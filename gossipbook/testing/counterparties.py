@@ -114,7 +114,7 @@ class Counterparties:
             await host.wait_for_program()
         while True:
             await trio.sleep(POLL_S)
-            if cluster._has_converged() and not any(map(_depends_on_time, cluster.members)):
+            if cluster._has_converged() and not any(map(depends_on_time, cluster.members)):
                 self._play_pending()
                 if not self._busy:
                     return
@@ -158,11 +158,12 @@ class Counterparties:
                 return
 
     async def _retry(self) -> None:
+        rest = self._cluster._rest
         while self._pending:
             await self._cluster._pause(POLL_S)
             self._play_pending()
-            if not any(map(self._may_trade, self._counterparties)):
-                await self._cluster._rest.wait_until_ended()  # any new order ends it
+            if rest.has_begun and not any(map(self._may_trade, self._counterparties)):
+                await rest.wait_until_ended()  # any new order ends it
 
     def _play_pending(self) -> None:
         """Try the pending steps, oldest first. A step tries every counterparty and target, so once
@@ -191,21 +192,15 @@ class Counterparties:
 
     def _targets(self, peer: Peer) -> list[Target]:
         """Return the programs' orders with which a counterparty could trade."""
-        resting = resting_orders(peer, self._program_ids)
+        resting = resting_orders(peer, {program.peer_id for program in self._program_peers})
         if not resting and not peer.replica.has_pending_work:
-            self._searched[peer] = self._version(peer)
+            self._searched[peer] = _version(peer)
         return [*resting, *self._immediate_orders.values()]
 
     def _may_trade(self, peer: Peer) -> bool:
         """Return whether a counterparty is ready, and may find an order of a program."""
-        is_searched = not self._immediate_orders and self._searched.get(peer) == self._version(peer)
+        is_searched = not self._immediate_orders and self._searched.get(peer) == _version(peer)
         return not is_searched and self._is_ready(peer)
-
-    def _version(self, peer: Peer) -> object:
-        """Return a value that changes whenever a program's order may enter a peer's books."""
-        replica = peer.replica
-        counts = replica.entry_count, replica.delivery.held_count, replica.sealed.number
-        return counts, self._program_ids
 
     def _oppose(self, peer: Peer, targets: Sequence[Target], nth: int, percent: int = 100) -> bool:
         """Trade with the first possible target from the n-th on. Return whether there was one."""
@@ -223,13 +218,9 @@ class Counterparties:
         return [peer for index, peer in enumerate(cluster.peers) if cluster.runs_program(index)]
 
     @property
-    def _program_ids(self) -> set[PeerId]:
-        return {peer.peer_id for peer in self._program_peers}
-
-    @property
     def _counterparties(self) -> list[Peer]:
-        programs = self._program_peers
-        return [peer for peer in self._cluster.peers if peer not in programs]
+        hosts = self._cluster._hosts
+        return [host.peer for host in hosts if host.program is None and host.start_count]
 
     def _is_ready(self, peer: Peer) -> bool:
         """Return whether a counterparty would sign at once."""
@@ -276,7 +267,13 @@ async def _submit_commands(peer: Peer, commands: Sequence[Command]) -> None:
         await peer.submit(commands)
 
 
-def _depends_on_time(peer: Peer) -> bool:
+def _version(peer: Peer) -> object:
+    """Return a value that changes whenever a program's order may enter a peer's books."""
+    replica = peer.replica
+    return replica.entry_count, replica.delivery.held_count, replica.sealed.number
+
+
+def depends_on_time(peer: Peer) -> bool:
     """Return whether a peer cannot sign yet, awaits a checkpoint's certificate, or has a market
     with hours or expiring orders.
     """

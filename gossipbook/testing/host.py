@@ -175,6 +175,16 @@ class Host:
         self._process.program_scope.cancel()
         await self.wait_for_program()
 
+    @property
+    def is_program_done(self) -> bool:
+        """Whether the program has returned, and all that its running peer has signed is final."""
+        ended = self._process.program_ended
+        if not (self.is_awake and ended is not None and ended.is_set()):
+            return False
+        own, log = self.peer.running.own, self.peer.replica.logs.get(self.keypair.peer_id)
+        is_final = log is None or log.sealed_length == log.length
+        return is_final and not (own.in_flight or own.queued_count)
+
     async def wait_for_program(self) -> None:
         """Wait until the program has ended, if one was started."""
         if self._process.program_ended is not None:

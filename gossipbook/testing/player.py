@@ -6,8 +6,9 @@ played here, because they depend on the results of async calls.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import cast
 
@@ -39,6 +40,7 @@ from gossipbook.sim.schedule import (
     RaceProgram,
     RunFor,
     Schedule,
+    Step,
     Submit,
     SubmitAtCounterparty,
     SubmitNowait,
@@ -46,6 +48,7 @@ from gossipbook.sim.schedule import (
 )
 from gossipbook.testing.cluster import LiveCluster
 from gossipbook.testing.counterparties import Counterparties
+from gossipbook.testing.early_end import DrawnSteps, early_end, may_end_early
 
 _PLAYABLE = (
     Absence,
@@ -71,6 +74,8 @@ class Player:
     def __init__(
         self, schedule: Schedule, cluster: LiveCluster, counterparties: Counterparties
     ) -> None:
+        self.played = schedule
+        """A schedule that repeats this run, also when it is pasted into a test."""
         self._schedule = schedule
         self._cluster = cluster
         self._adapter = _ClusterAdapter(cluster, schedule)
@@ -79,7 +84,7 @@ class Player:
 
     async def play(self) -> None:
         """Play all steps, then end the remaining faults."""
-        for step in self._schedule.steps:
+        for step in self._steps():
             match step:
                 case RunFor(milliseconds):
                     await trio.sleep(milliseconds / 1000)
@@ -102,6 +107,19 @@ class Player:
                     )
         for number in list(self._faults.open_faults):
             await self._end(self._faults.end(number))
+
+    def _steps(self) -> Iterator[Step]:
+        """Yield the steps to play. If a drawn schedule ends early, ``played`` is updated."""
+        steps = self._schedule.steps
+        for index, step in enumerate(steps):
+            may_drop = isinstance(steps, DrawnSteps) and isinstance(step, Begin | RunFor)
+            if may_drop and may_end_early(self._cluster._hosts, steps[index:]):
+                self._cluster.timeline.add("no program will run again, so only trades remain")
+                last = early_end(steps[index:], self._faults.open_faults)
+                self.played = replace(self._schedule, steps=(*steps[:index], *last))
+                yield from last
+                return
+            yield step
 
     def _spared(self, fault: Fault) -> Fault:
         """Return the fault to inject. With ``spare_programs``, a peer that runs a program never

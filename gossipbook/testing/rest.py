@@ -61,6 +61,11 @@ class Rest:
         self._earlier_s = 0.0
 
     @property
+    def has_begun(self) -> bool:
+        """Whether the cluster is resting now."""
+        return bool(self._held)
+
+    @property
     def total_s(self) -> float:
         """The time for which the cluster has rested so far."""
         return self._earlier_s + (trio.current_time() - self._began_s if self._held else 0)

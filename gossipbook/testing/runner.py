@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
 import trio
@@ -91,13 +92,17 @@ def run_programs(
         raise UsageError(
             "run_programs starts trio itself; call it from a plain def, or use open_cluster here"
         )
+    if not grace:  # after an early end, the last trades would have no time
+        schedule = replace(schedule, steps=tuple(schedule.steps))
     timeline = Timeline()
+    player: Player | None = None
 
     async def main() -> None:
         with interrupting_spins():
             await play()
 
     async def play() -> None:
+        nonlocal player
         async with open_cluster(
             _adapt_genesis(genesis, schedule),
             schedule.peers,
@@ -114,7 +119,8 @@ def run_programs(
             if rest:
                 cluster._rest.allow()
             async with open_counterparties(cluster) as counterparties:
-                await Player(schedule, cluster, counterparties).play()
+                player = Player(schedule, cluster, counterparties)
+                await player.play()
                 timeline.add("all faults have ended")
                 await cluster.wait_until_recovered(deadline)
                 with trio.move_on_after(grace):
@@ -141,8 +147,9 @@ def run_programs(
             for obstacle in timeline.activity.obstacles():
                 error.add_note(f"Possible cause: {obstacle}")
             error.add_note(f"\nTimeline:\n{timeline}")
+            played = schedule if player is None else player.played
             error.add_note(
-                f"\nTo run it again, with seed={seed}:\n\n{IMPORTS}\nschedule = {schedule!r}"
+                f"\nTo run it again, with seed={seed}:\n\n{IMPORTS}\nschedule = {played!r}"
             )
             raise
     is_excused = bool(schedule.faults) and not is_example  # the faults may be meant to stop orders

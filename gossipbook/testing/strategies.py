@@ -70,6 +70,7 @@ from gossipbook.sim.schedule import (
     TradeWithProgram,
 )
 from gossipbook.sim.strategies import DISTANT_LINKS, LOTS, TICKS, intents
+from gossipbook.testing.early_end import DrawnSteps
 from gossipbook.transport.link_model import Link
 from gossipbook.util.plain import plain_arguments
 
@@ -219,7 +220,7 @@ def schedules(
             builder.add_episode(drawn)
         link = draw(st.sampled_from(_LINKS))
         store_delay = draw(st.sampled_from(_STORE_DELAYS_S))
-        steps = tuple(builder.steps)
+        steps = DrawnSteps(builder.steps)
         return Schedule(
             peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs, public
         )
