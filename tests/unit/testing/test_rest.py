@@ -225,7 +225,7 @@ def play(seed, *, rest):
                     await trio.sleep_until(at_s)
                     await peer.submit(order)
 
-    fault = random.choice((testing.Crash(3), testing.Leave(3), testing.Sleep((3,))))
+    fault = random.choice((testing.Crash(3), testing.Leave(3), testing.Sleep(3)))
     steps = RunFor(16_000), Begin(fault), RunFor(2_000), End(0), RunFor(1_000 * (end_s - 18))
     timeline = testing.run_programs(
         testing.Schedule(
