@@ -207,8 +207,9 @@ def play(seed, *, rest):
         expires = at(SLOT_S * (slot + random.randint(0, 2)) + 5)
         order = gb.LimitOrder("TEA", side, price=price, quantity=slot, expires=expires)
         plan.append((SLOT_S * slot, random.randrange(3), order))
-    lasting = gb.LimitOrder("TEA", "buy", price=1, quantity=1)  # until the close
-    plan.insert(0, (1, 0, lasting))
+    lasting = gb.LimitOrder("TEA", "buy", price=1, quantity=2)  # half of it until the close
+    taking = gb.LimitOrder("TEA", "sell", price=1, quantity=1)
+    plan[:0] = (1, 0, lasting), (6, 1, taking)
     end_s = SLOT_S * (SLOTS + 3)
     seen = {index: [] for index in range(3)}
 
