@@ -214,6 +214,14 @@ class Outbox:
             if at_us <= self.now_us:
                 self._due_at_once.append(name)
 
+    def announce_again(self) -> None:
+        """Give the driver a new deadline, so that it does not wake for a postponed timer. An
+        overdue deadline stays, since it measures our lateness.
+        """
+        if self.now_us < self._expected_us:
+            self._announced_us = self._expected_us = _NEVER_US
+            self._is_sooner = True
+
     def due_us(self, name: str) -> int | None:
         return self._due_us.get(name)
 

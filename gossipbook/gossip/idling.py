@@ -1,9 +1,10 @@
 """Idling: a peer is *idle* once its state has not changed for a while.
 
 An idle peer lets its links be silent for longer before it probes them (``liveness.py``), and rarely
-repeats a comparison. A peer that wakes asks for samples in its next pings, and its neighbours
-compare with it at the full rate meanwhile. They stay idle unless their own state changes, so peers
-cannot keep each other awake.
+repeats a comparison. If it misses a push, another link's push or comparison repairs that. A
+neighbour with a single link has no such help, so a peer that wakes asks it for samples, which makes
+it compare at the full rate for a while. It stays idle unless its own state changes, so peers cannot
+keep each other awake.
 """
 
 from collections.abc import Mapping
@@ -46,10 +47,12 @@ class Idling(Component):
         self.is_idle = self._outbox.now_us >= self._woken_us + IDLE_AFTER_US
 
     def wake(self) -> None:
-        """Return to the full rate. If this peer was idle, ping its links at once."""
+        """Return to the full rate. If this peer was idle, run a round of pings at once."""
         if self.is_idle:
+            until_us = self._outbox.now_us + SAMPLED_INTERVALS * self._config.ping_us
             for link in self._links.values():
-                link.sample_until(self._outbox.now_us + SAMPLED_INTERVALS * self._config.ping_us)
+                if link.has(Capability.ONE_LINK):
+                    link.sample_until(until_us)
             self._outbox.after("ping", 0)
         self.is_idle = False
         self._woken_us = self._outbox.now_us

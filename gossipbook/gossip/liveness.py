@@ -98,6 +98,9 @@ class Liveness(Component):
         link.heard_us = self._outbox.now_us
         if self._probes.pop(link.id, None) is not None:
             link.is_stale, link.phi_milli = False, 0
+            if not self._probes:
+                self._schedule_check()
+                self._outbox.announce_again()
 
     def on_ping_sent(self, link: Link) -> None:
         """Begin a probe, unless one is running. A ping awaits an answer, whatever its purpose."""
@@ -111,16 +114,18 @@ class Liveness(Component):
         return self._config.ping_us // 4 + round_trip_us(link)
 
     def take_turns(self, *, until_us: int) -> None:
-        """Ping the links whose turn comes before this time: those that were pinged longest ago."""
+        """Ping the links whose turn comes before this time: those that were pinged longest ago. A
+        link that has just been pinged needs no turn, and leaves none to the others.
+        """
         now_us = self._outbox.now_us
         self._turn_us = max(self._turn_us, now_us)
         period_us = max(REST_US, self._config.ping_us)
-        for link in sorted(self._links.values(), key=lambda link: link.trips.sent_us):
+        waiting = [link for link in self._links.values() if link.trips.sent_us < now_us]
+        for link in sorted(waiting, key=lambda link: link.trips.sent_us):
             if self._turn_us >= until_us:
                 break
-            self._turn_us += period_us // len(self._links)
-            if link.trips.sent_us < now_us:
-                self._ping(link)
+            self._turn_us += period_us // len(waiting)
+            self._ping(link)
         self._schedule_check()
 
     def _check(self) -> None:

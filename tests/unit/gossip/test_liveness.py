@@ -187,6 +187,15 @@ def test_idle_links_take_turns():
     assert max(map(int.__sub__, times_us[1:], times_us)) <= 2.5 * SECOND
 
 
+def test_answered_ping_does_not_wake_the_peer_again():
+    watched, wakes = Watched(8).run(25), 0
+    until_us = watched.now_us + 100 * SECOND
+    while watched.now_us < until_us:
+        wakes += not watched._pongs
+        watched.step()
+    assert wakes < 160  # one for each round of pings, and the rarer timers
+
+
 def test_late_pongs_prolong_only_their_own_link_and_only_by_the_cap():
     watched = Watched(2)
     watched.delay_us[2] = 25 * SECOND
@@ -259,3 +268,11 @@ def test_slow_market_pings_each_link_about_once_in_three_seconds():
     cluster.on_message(lambda message: kinds.append(message.kind))
     trade(cluster, gap_s=8, seconds=48)
     assert kinds.count("Ping") < 15 * 48 / 2  # six peers have 15 links
+
+
+@pytest.mark.long
+def test_order_in_an_idle_mesh_costs_each_link_only_the_pings_of_ten_seconds_awake():
+    cluster, kinds = warm_cluster(1), []
+    cluster.on_message(lambda message: kinds.append(message.kind))
+    trade(cluster, gap_s=12, seconds=12)
+    assert kinds.count("Ping") <= 15 * 6
