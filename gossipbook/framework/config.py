@@ -170,9 +170,9 @@ class GossipConfig:
     # Liveness
     ping_us: int = 1_000_000
     """The unit of time for pings, which check a link's liveness and measure its clock offset. A
-    link is pinged after three such intervals of silence (10 s at an idle peer), and in every
-    interval while it is new or needs measuring. Between idle peers, comparisons slow down to one in
-    10 s.
+    link is pinged after three such intervals of silence (at most 10 s, as at an idle peer), and in
+    every interval while it is new or needs measuring. Between idle peers, comparisons slow down to
+    one in 10 s.
     """
     phi_threshold_milli: int = 3_000
     """The suspicion level (phi, in thousandths) at which the failure detector closes a link. It

@@ -17,6 +17,9 @@ Links also take *turns*, so that each is pinged once in 10 s and one of them nea
 If two pings of a probe fail, every link that has been silent since is probed too. That finds a mass
 failure at any phase of the timers.
 
+A peer whose timers keep firing late is short of CPU time, and *stretches* its gossip rounds. It
+does not while a single link brings most of its load: that member could otherwise slow it at will.
+
 See Das et al., "SWIM" (DSN 2002), for probes in turn; Dadgar et al., "Lifeguard" (DSN 2018), for
 distrusting one's own timing; and Hayashibara et al., "The phi accrual failure detector" (SRDS
 2004). Our phi takes the time until an answer as exponential, with a mean of half ``ping_us``.
@@ -43,6 +46,15 @@ STALE_LINK_US = 1_500_000
 
 MAX_GRACE_US = 20_000_000
 """The cap on the two round trips that a probe allows for a TCP retransmission."""
+
+GAP_PER_LAG = 8
+MAX_GAP_US = 2_000_000
+"""A peer whose timers lag keeps its gossip rounds this many lags apart, up to this limit. A frame
+costs about the same CPU time with one entry as with many, so fewer rounds shorten the queue.
+"""
+
+FRAME_WEIGHT_BYTES = 1_024
+"""Handling a frame costs about as much CPU time as this many bytes in it."""
 
 LOG10_E_MILLI = 434
 
@@ -83,19 +95,22 @@ class Liveness(Component):
         self.stale_callbacks: list[Callable[[], None]] = []
         """Called when some link has become stale."""
         self._probes: dict[LinkId, _Probe] = {}
+        self._load: dict[LinkId, int] = {}  # the weighted bytes received, halved in each round
         self._turn_us = 0  # when it is the next link's turn
         self._outbox.add_timer("suspect", self._check)
 
     def on_link_up(self, link: Link) -> None:
         self._outbox.sent_us[link.id] = self._outbox.now_us
+        self._load[link.id] = 0
 
     def on_link_lost(self, link: Link) -> None:
-        del self._outbox.sent_us[link.id]
+        del self._outbox.sent_us[link.id], self._load[link.id]
         self._probes.pop(link.id, None)
 
-    def on_frame(self, link: Link) -> None:
+    def on_frame(self, link: Link, size_bytes: int) -> None:
         """Trust a link on which a frame of any kind has arrived."""
         link.heard_us = self._outbox.now_us
+        self._load[link.id] += FRAME_WEIGHT_BYTES + size_bytes
         if self._probes.pop(link.id, None) is not None:
             link.is_stale, link.phi_milli = False, 0
             if not self._probes:
@@ -113,20 +128,33 @@ class Liveness(Component):
         """Return the time after which a ping counts as failed."""
         return self._config.ping_us // 4 + round_trip_us(link)
 
-    def take_turns(self, *, until_us: int) -> None:
+    def stretched(self, gap_us: int) -> int:
+        """Return a gap between gossip rounds, which is longer while this peer is short of CPU."""
+        stretched_us = min(GAP_PER_LAG * self._outbox.lag_us, MAX_GAP_US)
+        if stretched_us <= gap_us:
+            return gap_us
+        loads = self._load.values()
+        return gap_us if 2 * max(loads, default=0) > sum(loads) else stretched_us
+
+    def on_round(self, *, next_us: int) -> None:
+        """Do the periodic work, in a round of pings. The next one is at ``next_us``."""
+        self._load = {link: load // 2 for link, load in self._load.items()}
+        self._take_turns(until_us=next_us)
+        self._schedule_check()
+
+    def _take_turns(self, *, until_us: int) -> None:
         """Ping the links whose turn comes before this time: those that were pinged longest ago. A
         link that has just been pinged needs no turn, and leaves none to the others.
         """
         now_us = self._outbox.now_us
-        self._turn_us = max(self._turn_us, now_us)
-        period_us = max(REST_US, self._config.ping_us)
         waiting = [link for link in self._links.values() if link.trips.sent_us < now_us]
+        step_us = max(REST_US, self._config.ping_us) // max(len(waiting), 1)
+        self._turn_us = min(max(self._turn_us, now_us), now_us + step_us)
         for link in sorted(waiting, key=lambda link: link.trips.sent_us):
             if self._turn_us >= until_us:
                 break
-            self._turn_us += period_us // len(waiting)
+            self._turn_us += step_us
             self._ping(link)
-        self._schedule_check()
 
     def _check(self) -> None:
         """Count the pings that have failed, and probe the links that have been silent."""

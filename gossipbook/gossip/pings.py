@@ -108,7 +108,7 @@ class Pings(Component):
                 self.send(link)
             for callback in self.ping_callbacks:
                 callback(link)
-        self.liveness.take_turns(until_us=next_us)
+        self.liveness.on_round(next_us=next_us)
         for round_callback in self.round_callbacks:
             round_callback()
 
@@ -120,34 +120,44 @@ class Pings(Component):
             link.sample_until(self._outbox.now_us + SAMPLED_INTERVALS * self._config.ping_us)
 
     def _is_due(self, link: Link) -> bool:
-        """Return whether either end wants samples, or the peer may lack our latest flags."""
+        """Return whether either end wants samples, the peer may lack our latest flags, or it is a
+        witness that is silent although we await a seal.
+        """
         if self._wants_samples(link) or not link.has(Capability.IDLE):
             return True
         if self._exchanges[link].announced != (self._flags(link), self._mesh):
             return True
-        failed_us = link.trips.sent_us + self.liveness.answer_timeout_us(link)
-        return link.trips.is_awaited and self._outbox.now_us >= failed_us
+        late_us = self._outbox.now_us - self.liveness.answer_timeout_us(link)
+        if link.trips.is_awaited:
+            return link.trips.sent_us <= late_us
+        return self._is_witness(link) and link.heard_us <= late_us and self._awaits_seal
+
+    def _is_witness(self, link: Link) -> bool:
+        return link.peer_id in self._replica.sealed.membership.witnesses
+
+    @property
+    def _awaits_seal(self) -> bool:
+        return self._replica.has_witnesses and self._replica.oldest_unsealed_ms() is not None
 
     def _wants_samples(self, link: Link) -> bool:
         """Return whether we want both ends to ping in every interval. A download needs pongs to
-        detect a lost response, and so does the choice between two processes with one key.
+        detect a lost response, and so does the choice between two processes with one key. The
+        timeouts of consensus must notice when a witness's link is no longer congested.
         """
         has_duplicate_key = len(self._links) > len(self._by_peer)
         is_sampled = self._outbox.now_us < link.sampled_until_us
-        return is_sampled or bool(link.transfer_us) or has_duplicate_key
+        delays_consensus = link.has_queued and self._is_witness(link)
+        return is_sampled or bool(link.transfer_us) or has_duplicate_key or delays_consensus
 
     def _observe_activity(self) -> None:
         """Stay awake while something is unresolved, or entries arrive."""
-        replica = self._replica
-        awaits_seal = replica.has_witnesses and replica.oldest_unsealed_ms() is not None
-        if awaits_seal or self._access.is_catching_up:
+        if self._awaits_seal or self._access.is_catching_up:
             self._idling.wake()
-        self._idling.observe("ping", replica.entry_count)
+        self._idling.observe("ping", self._replica.entry_count)
 
     def probe_for_loss(self, link: Link) -> None:
         """Ping a link on which a response is late, unless a recent ping may still be answered. The
-        pong proves that the response was lost (``is_lost``), like a tail loss probe in TCP. On a
-        lossy link, the regular pings take several seconds to do so.
+        pong proves that the response was lost (``is_lost``), like a tail loss probe in TCP.
         """
         pause_us = max(self._config.quick_fetch_us, round_trip_us(link))
         if self._outbox.now_us >= link.trips.sent_us + pause_us:

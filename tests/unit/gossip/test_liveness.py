@@ -276,3 +276,66 @@ def test_order_in_an_idle_mesh_costs_each_link_only_the_pings_of_ten_seconds_awa
     cluster.on_message(lambda message: kinds.append(message.kind))
     trade(cluster, gap_s=12, seconds=12)
     assert kinds.count("Ping") <= 15 * 6
+
+
+# ------------------------------------------------------------------ finality
+
+
+def seconds_to_final(cluster, index):
+    began_s, receipt = cluster.now, cluster.submit(index, ORDER)
+    while not cluster.peers[index].is_final(receipt):
+        assert cluster.now < began_s + 20
+        cluster.run_for(0.05)
+    return cluster.now - began_s
+
+
+def trading_network(seed, **options):
+    cluster = gb.sim.Cluster(GENESIS, seed=seed, **options)
+    cluster.run_for(8 + Random(seed).random())
+    trade(cluster, gap_s=0.5, seconds=4)
+    return cluster
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", repeated(range(8), in_ci=2))
+def test_guest_dials_another_witness_before_the_link_to_a_dead_one_closes(seed):
+    config = GossipConfig(link_target=1, links_dialled=1, renew_us=10**12)
+    options = {"dialable": range(4), "advertise": False, "config": config}
+    cluster = trading_network(seed, peers=5, witnesses=4, **options)
+    ((_, witness),) = cluster.links_of(4)
+    cluster.crash(witness)
+    cluster.submit(4, ORDER)
+    cluster.run_for(3)
+    linked = {other for _, other in cluster.links_of(4)}
+    assert witness in linked and len(linked) > 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", repeated(range(8), in_ci=2))
+def test_witnesses_leave_a_dead_relay_before_a_stall_is_reported(seed):
+    cluster = trading_network(seed, peers=6, witnesses=4, dialable=[4, 5])
+    relays = [link.via for peer in cluster.peers[:4] for link in peer.running.links]
+    cluster.crash(max((4, 5), key=lambda index: relays.count(cluster.peers[index].peer_id)))
+    assert seconds_to_final(cluster, 0) < 5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", repeated(range(8), in_ci=3))
+def test_first_stall_report_knows_that_the_sole_witness_is_gone(seed):
+    cluster = trading_network(seed, peers=2, witnesses=1)
+    cluster.crash(0)
+    cluster.run_for(0.45)  # the stall timer still runs from the previous order
+    cluster.submit(1, ORDER)
+    cluster.run_for(8)
+    stalls = [event for event in cluster.peers[1].events if isinstance(event, gb.FinalityStalled)]
+    assert stalls[0].cause != "unknown"
+
+
+@pytest.mark.long
+def test_witnesses_soon_notice_that_their_links_are_fast_again():
+    fast, slow = gb.Link(latency=(0.01, 0.01)), gb.Link(latency=(0.75, 0.75))
+    cluster = trading_network(1, peers=4, witnesses=4, link=fast)
+    for link, seconds in ((slow, 30), (fast, 8)):
+        cluster.set_link(link)
+        trade(cluster, gap_s=0.5, seconds=seconds)
+    assert {link.round_trip_us for link in cluster.peers[1].running.links} == {20_000}

@@ -190,15 +190,21 @@ def test_relayed_entries_are_batched_to_keep_a_minimum_gap_between_frames() -> N
     assert frames <= 40_000 // CONFIG.frame_gap_us + 1
 
 
-@pytest.mark.parametrize(("late_us", "rounds"), [(0, 20), (20_000, 20), (70_000, 5)])
-def test_gossip_rounds_are_eight_lags_apart_while_timers_keep_firing_late(late_us, rounds) -> None:
+@pytest.mark.parametrize(
+    ("late_us", "senders", "rounds"),
+    [(0, (1, 3, 4), 20), (20_000, (1, 3, 4), 20), (70_000, (1, 3, 4), 5), (70_000, (1,), 20)],
+)
+def test_gossip_rounds_are_eight_lags_apart_unless_one_link_causes_the_load(
+    late_us, senders, rounds
+) -> None:
     peer, author, frames = Peer(), TestAuthor(9), 0
-    peer.link(1, 2, b"two", dialled=True)
-    peer.link(2, 3, b"three", dialled=True)
+    for link in range(1, 5):
+        peer.link(link, link + 1, b"%d" % link, dialled=True)
     outbox = peer.protocol._outbox
     for number in range(25):  # an entry every 0.1 s; the lag is known after the first five
         entry = author.write(hlc=at(10 + number))
-        (verify,) = outputs_of(peer.receive(1, News((encode_run([entry]),))), Verify)
+        sender = senders[number % len(senders)]
+        (verify,) = outputs_of(peer.receive(sender, News((encode_run([entry]),))), Verify)
         outputs = peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
         peer.now_us += 100_000
         outbox._expected_us = peer.now_us - late_us
