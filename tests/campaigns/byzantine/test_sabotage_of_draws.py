@@ -96,7 +96,7 @@ SABOTAGES = {
         51,
         "double vote",
     ),
-    "guest does not wait": (await_only_proven_addresses, 70, "fork"),
+    "guest does not wait": (await_only_proven_addresses, 91, "fork"),
     "no audit": (certify_without_audit, 4, "ledger"),
     "advice ignores unanimity": (replaced(events, "can_recover", ignore_unanimity), 16, "advice"),
 }

@@ -46,6 +46,14 @@ def without(flag):
 @pytest.mark.parametrize("shape", ["dial", "listen", "nat"])
 def test_order_is_final_everywhere_within_the_adapted_minimum_age_and_without_a_fetch(shape):
     club = classroom(shape=shape)
+    # A guest that knows of no peer beyond its links claims to have pushed its order to everyone.
+    while shape == "listen" and any(
+        peer.running.address_book.peer_count < 9 for peer in club.peers
+    ):
+        assert club.now < 60
+        club.run_for(1)
+    for peer in club.peers:  # a comparison that crosses an order in transit would cause a fetch
+        peer.running._outbox.reset("compare", peer.running.now_us + 500_000)
     messages = recorded(club)
     for author in 10, 9, 8:
         assert place(club, author, seen_by=range(11)) < 0.02
