@@ -148,6 +148,12 @@ def set_scale(panel: Any, name: str, values: Sequence[float], *, log: bool, unit
     axis.set_minor_formatter(NullFormatter())
 
 
+def keep_ticks_whole(panel: Any, values: Sequence[float]) -> None:
+    """Put the ticks of a linear x axis at whole numbers, if all its values are such."""
+    if panel.get_xscale() == "linear" and all(isinstance(value, int) for value in values):
+        panel.locator_params("x", integer=True)
+
+
 def _format_tick(value: float, _: int, *, factor: int) -> str:
     """Keep the digits that tell close ticks apart, but not the errors of rounding."""
     return f"{factor * value:,.12g}"

@@ -102,7 +102,7 @@ def _show_panels(selected: scenario.Scenario, rows: list[Row], options: argparse
 def _show_view(wanted: dict[str, Any], rows: list[Row], options: argparse.Namespace) -> None:
     """Print one table and save its figure. The options override the scenario's ``show``."""
     changes = {"x": options.x, "y": options.y and options.y.split(","), "by": options.by}
-    wanted = overridden(wanted, {key: value for key, value in changes.items() if value})
+    wanted = overridden(wanted, {key: value for key, value in changes.items() if value}, rows)
     view = view_of(rows, wanted)
     print_table(view, rows)
     if "y" not in wanted:
@@ -261,7 +261,7 @@ def parser(program: str = PROGRAM) -> argparse.ArgumentParser:
         )
     for command in (running, showing):
         add = command.add_argument
-        add("--x", metavar="NAME", help="setting on the x axis")
+        add("--x", metavar="NAME", help="setting on the x axis, or the x values of a series")
         add("--y", metavar="NAME,NAME", help="measures to plot, one panel each")
         add("--by", metavar="NAME", help="draw a line for each value of this setting")
         add("--save", type=Path, metavar="FILE", help="save the figure as .png, .svg or .pdf")

@@ -2,7 +2,7 @@
 
 - numbers against a setting: their summaries, which are medians, means or shares;
 - numbers with ``stack = true``: means as stacked bars, and the summary of their total;
-- lists against ``x = "second"``: time series of the summary;
+- lists against a list, such as ``x = "second"``: a series of summaries, by x value;
 - lists without ``x``: the cumulative distribution, and the summary.
 
 Each summary has its confidence interval. Infinite values are drawn at the panel's upper edge.
@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import cycle, product
-from math import ceil, inf, nan
+from math import ceil, inf, isfinite, nan
 from pathlib import Path
 from statistics import mean
 from textwrap import fill
@@ -91,7 +91,7 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
         if panel is not panels.flat[-1] and view.x:
             panel.set_xlabel("")
         height_in += _add_legend(panel, shown, width_in) + _x_axis_in(panel)
-    note = _footnote(rows, summaries)
+    note = _footnote([(view, rows)], summaries)
     if view.stack:
         note = f"Bars: means. Total: {note}"
     note = fill(note, round(20 * width_in))
@@ -120,7 +120,7 @@ def draw_grid(title: str, parts: Sequence[Part], *, width_in: float) -> Any:
         added_in = _add_heading(panel, view.title, _fixed_settings(view, rows), width_in)
         added_in += _add_inner_legend(panel, width_in) + _x_axis_in(panel)
         tallest_in = max(tallest_in, GRID_PANEL_IN + added_in)
-    footnote = _footnote([row for _, rows in parts for row in rows], summaries)
+    footnote = _footnote(parts, summaries)
     notes = [footnote, *dict.fromkeys(view.note for view, _ in parts)]
     texts = [
         figure.suptitle(fill(title, round(10 * whole_in)), fontsize=11, fontweight="bold"),
@@ -144,15 +144,28 @@ def _height_in(artists: Sequence[Any]) -> float:
     return max((item.get_window_extent().height / item.figure.dpi for item in artists), default=0)
 
 
-def _footnote(rows: Sequence[Row], summaries: list[Summary]) -> str:
+def _footnote(parts: Sequence[Part], summaries: list[Summary]) -> str:
     """Say what the marks are, and count what never happened and the runs without a result."""
+    rows = [row for _, own in parts for row in own]
     note = f"{describe_intervals(summaries).capitalize()}."
     note += f" Seeds: {len({row['seed'] for row in rows})}."
+    if any(_has_uneven_series(*part) for part in parts):
+        note += " Some x values occur only in some of the runs."
     if censored := sum(summary.censored for summary in summaries):
         note += f" Samples that never finished, and count as infinite: {censored:,}."
     if missing := sum(MISSING in row for row in rows):
         note += f" Runs without a result: {missing} of {len(rows)}."
     return note
+
+
+def _has_uneven_series(view: View, rows: Sequence[Row]) -> bool:
+    """Return whether the runs of one line differ in their x values."""
+    if not is_list(rows, view.x):
+        return False
+    for _, group in grouped([row for row in rows if MISSING not in row], view.by):
+        if len({frozenset(pooled([row], view.x)) for row in group}) > 1:
+            return True
+    return False
 
 
 def _fixed_settings(view: View, rows: Sequence[Row]) -> str:
@@ -236,6 +249,7 @@ def _draw(
     elif is_list(rows, view.x):
         summaries = [summary for line in lines for summary in _draw_series(panel, view, line)]
         axes.set_scale(panel, "x", pooled(rows, view.x), log="x" in view.log, unit="")
+        axes.keep_ticks_whole(panel, pooled(rows, view.x))
     else:
         places = axes.places_of(rows, view.x)
         summaries = [item for line in lines for item in _draw_points(panel, view, line, places)]
@@ -245,7 +259,7 @@ def _draw(
     values = [summary.value for summary in summaries]
     axes.set_scale(panel, "y", values, log="y" in view.log, unit=unit)
     axes.include_zero(panel, names)
-    if is_list(rows, view.x) and (events := tables(rows[0], "at")):
+    if view.x == "second" and (events := _shared_events(rows)):
         _mark_events(panel, events)
     panel.set_ylabel(fill(label, 30 if len(view.y) == 1 else 24))
     return summaries
@@ -298,23 +312,33 @@ def _draw_summaries(
     """Draw each value with its interval, which ends in an arrow if it has no upper bound."""
     marks = panel.plot(list(points), [summary.value for summary in points.values()], **style)
     thin = {"color": style["color"], "linewidth": 0.7}
-    upper_edge = panel.get_xaxis_transform()
     for x, summary in points.items():
         marks += panel.plot([x, x], [summary.low, summary.high], "_-", **thin)
+    for mark in marks:
+        mark.set_transform(_shifted(panel, mark.get_transform(), x_pt=shift_pt))
+    _mark_unbounded(panel, points, style["color"], shift_pt=shift_pt)
+
+
+def _mark_unbounded(
+    panel: Any, points: dict[float, Summary], color: str, *, shift_pt: float = 0
+) -> None:
+    """Draw an arrow to the panel's upper edge for each interval without an upper bound."""
+    thin = {"color": color, "linewidth": 0.7}
+    upper_edge = _shifted(panel, panel.get_xaxis_transform(), x_pt=shift_pt)
+    for x, summary in points.items():
         if summary.high != inf:
             continue
-        marks += panel.plot([x], [1], "^", transform=upper_edge, clip_on=False, **thin)
+        panel.plot([x], [1], "^", transform=upper_edge, clip_on=False, **thin)
+        panel.update_datalim([(x, 0)], updatey=False)
         if summary.low != inf:
             panel.annotate(
                 "",
                 (x, summary.low),
                 (x, 1),
                 xycoords=_shifted(panel, panel.transData, x_pt=shift_pt),
-                textcoords=_shifted(panel, upper_edge, x_pt=shift_pt),
+                textcoords=upper_edge,
                 arrowprops={"arrowstyle": "-", "shrinkA": 0, "shrinkB": 0, **thin},
             )
-    for mark in marks:
-        mark.set_transform(_shifted(panel, mark.get_transform(), x_pt=shift_pt))
 
 
 def _shifted(panel: Any, transform: Any, *, x_pt: float = 0, y_pt: float = 0) -> Any:
@@ -325,17 +349,34 @@ def _shifted(panel: Any, transform: Any, *, x_pt: float = 0, y_pt: float = 0) ->
 
 
 def _draw_series(panel: Any, view: View, line: Line) -> list[Summary]:
-    """Draw the summaries of a time series, with a band of their intervals."""
-    name = line.name
-    times = line.rows[0][view.x]
-    instants = zip(*(row[name] for row in line.rows), strict=True)
-    summaries = [view.summarize([{name: value} for value in values], name) for values in instants]
-    values = [summary.value if summary else nan for summary in summaries]
-    lows = [summary.low if summary else nan for summary in summaries]
-    highs = [summary.high if summary else nan for summary in summaries]
-    panel.plot(times, values, **line.style | {"marker": ""})
-    panel.fill_between(times, lows, highs, facecolor=line.style["color"], alpha=0.25)
-    return list(filter(None, summaries))
+    """Draw the summaries of a series, with a band of their intervals."""
+    series = view.summarize_series(line.rows, line.name)
+    places, color = list(series), line.style["color"]
+    values = [summary.value if summary else nan for summary in series.values()]
+    lows = [summary.low if summary else nan for summary in series.values()]
+    highs = [summary.high if summary else nan for summary in series.values()]
+    alone = _isolated(values)
+    marker = line.style["marker"] if alone else ""
+    panel.plot(places, values, markevery=alone, **line.style | {"marker": marker})
+    panel.fill_between(places, lows, highs, facecolor=color, alpha=0.25)
+    for index in _isolated(highs):
+        panel.plot([places[index]] * 2, [lows[index], highs[index]], "_-", c=color, linewidth=0.7)
+    points = {place: summary for place, summary in series.items() if summary}
+    _mark_unbounded(panel, points, color)
+    return list(points.values())
+
+
+def _isolated(values: Sequence[float]) -> list[int]:
+    """Return the indices of finite values without a finite neighbour, which no line would show."""
+    finite = {index for index, value in enumerate(values) if isfinite(value)}
+    return sorted(index for index in finite if finite.isdisjoint((index - 1, index + 1)))
+
+
+def _shared_events(rows: Sequence[Row]) -> list[dict[str, Any]]:
+    """Return the events that all runs have at the same time. Others would not fit every line."""
+    times = [[(event["s"], event["do"]) for event in tables(row, "at")] for row in rows]
+    events = tables(rows[0], "at")
+    return [event for event in events if all((event["s"], event["do"]) in own for own in times)]
 
 
 def _mark_events(panel: Any, events: list[dict[str, Any]]) -> None:

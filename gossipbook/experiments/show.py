@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from math import inf
 from statistics import median
 from textwrap import wrap
@@ -17,6 +18,13 @@ from typing import Any, NamedTuple
 from gossipbook.experiments.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
 from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, NAMESAKES, Row
 from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
+from gossipbook.experiments.series import (
+    check_series,
+    is_series,
+    split_series,
+    stays_within_one,
+    summarize_series,
+)
 from gossipbook.experiments.summary import (
     Summary,
     describe_intervals,
@@ -42,7 +50,7 @@ class View:
     """The axes, measures and grouping of a table and its figure."""
 
     x: str
-    """The setting on the x axis; empty for distributions."""
+    """The setting on the x axis, or the x values of series; empty for distributions."""
     y: list[list[str]]
     """The measures to plot, one list per panel. Measures that have no numeric value are omitted."""
     by: list[str]
@@ -62,12 +70,23 @@ class View:
     """Whether numbers are summarized by their mean, instead of their median."""
     shares: Sequence[str] = ()
     """The measures of truth values, which are shown in per cent."""
+    fractions: Sequence[str] = ()
+    """The series that stay between 0 and 1 in all runs, as their bands then do."""
+
+    def statistic(self, name: str) -> str:
+        """Return how a measure is summarized: by "median", "mean" or "share"."""
+        if name in self.shares:
+            return "share"
+        return "mean" if self.mean else "median"
 
     def summarize(self, rows: Sequence[Row], name: str) -> Summary | None:
         """Summarize a measure over runs with equal settings."""
-        if name in self.shares:
-            return summarize(rows, name, "share")
-        return summarize(rows, name, "mean" if self.mean else "median")
+        return summarize(rows, name, self.statistic(name))
+
+    def summarize_series(self, rows: Sequence[Row], name: str) -> dict[float, Summary | None]:
+        """Summarize a series over runs with equal settings, at each x value."""
+        is_fraction = name in self.fractions
+        return summarize_series(rows, name, self.statistic(name), x=self.x, is_fraction=is_fraction)
 
     def caption(self, name: str) -> Caption:
         """Return the label and unit of a setting or measure, preferring a custom label."""
@@ -97,8 +116,7 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     varied = varied_settings(rows)
     if not wanted.get("y"):
         wanted = _completed(wanted, rows, varied)
-    y = [wanted["y"]] if isinstance(wanted["y"], str) else wanted["y"]
-    panels = [panel if isinstance(panel, list) else [panel] for panel in y]
+    panels = _panels(wanted["y"])
     shown = [name for panel in panels for name in panel]
     x = wanted.get("x", "")
     by = wanted.get("by", [])
@@ -109,8 +127,14 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
             raise ScenarioError(f"show: {name!r} is no setting; use one of {varied or settings}")
     if missing := [name for name in shown + own_columns if not any(name in row for row in rows)]:
         raise ScenarioError(f"no run has {missing[0]!r}; --y can be {', '.join(measures_of(rows))}")
-    if x and x not in settings and not is_list(rows, x):
-        raise ScenarioError(f"{x!r} is no setting; --x can be {', '.join(varied or settings)}")
+    if is_list(rows, x):
+        for name in shown:
+            check_series(rows, name, x=x)
+    elif x and x not in settings:
+        raise ScenarioError(
+            f"{x!r} is no setting; --x can be {', '.join(varied or settings)}, "
+            "or a measure that lists the x values of a series"
+        )
     x = _choose_x(rows, wanted.get("x"), shown, varied)
     by = _choose_by(rows, x, by, varied)
     panels = [[name for name in panel if _has_numbers(rows, name)] for panel in panels]
@@ -118,7 +142,9 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     labels = flat(wanted.get("labels", {}))
     chosen = {"table": shown, **wanted, "x": x, "y": panels, "by": by, "labels": labels}
     shares = [name for name in measures_of(rows) if statistic_of(rows, name) == "share"]
-    return View(**chosen, shares=shares)
+    series = _series(rows, x)
+    fractions = [name for name in series if stays_within_one(rows, name)]
+    return View(**chosen, shares=shares, fractions=fractions)
 
 
 def _check_show(wanted: dict[str, Any]) -> None:
@@ -137,11 +163,7 @@ def _choose_x(rows: Sequence[Row], x: str | None, shown: list[str], varied: list
     """Return the x axis, or "" for distributions. ``x`` is the user's choice, if there is one."""
     if x is None and is_list(rows, shown[0]):
         return ""
-    if x and is_list(rows, x):
-        if all(_is_series(rows, x, name) for name in shown):
-            return x
-        x = None
-    if x and x in varied:
+    if x and (x in varied or is_list(rows, x)):
         return x
     last_resort = "peers" if "peers" in _settings(rows) else "commit"
     return _default_x(rows, varied) or x or last_resort
@@ -152,8 +174,9 @@ def _choose_by(rows: Sequence[Row], x: str, wanted: list[str], varied: list[str]
     other one that distinguishes runs.
     """
     by = [name for name in wanted if name in varied and name != x]
+    axis = [] if is_list(rows, x) else [x]  # different x values must not hide a setting
     for name in varied:
-        known = [x, *by]
+        known = [*axis, *by]
         if name not in known and len(grouped(rows, [*known, name])) > len(grouped(rows, known)):
             by.append(name)
     return by
@@ -170,11 +193,27 @@ def _default_x(rows: Sequence[Row], varied: list[str]) -> str:
     return candidates[0] if candidates else ""
 
 
-def overridden(wanted: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
+def overridden(
+    wanted: dict[str, Any], changes: dict[str, Any], rows: Sequence[Row]
+) -> dict[str, Any]:
     """Return a scenario's ``show`` with the user's changes."""
-    if "y" in changes:  # the scenario's columns, lines and scales apply only to its own measures
-        wanted = {name: wanted[name] for name in ("x", "by", "labels", "mean") if name in wanted}
-    return wanted | changes
+    if "y" not in changes:
+        return wanted | changes
+    _check_show(changes)
+    # The scenario's columns, lines and scales apply only to its own measures, and the x values of
+    # its series only to other series.
+    kept = {name: wanted[name] for name in ("x", "by", "labels", "mean") if name in wanted}
+    x = kept.get("x", "")
+    for name in chain.from_iterable(_panels(changes["y"])):
+        if is_list(rows, x) and not any(is_series([row], name, x=x) for row in rows):
+            kept["x"] = ""
+    return kept | changes
+
+
+def _panels(y: str | Sequence[Any]) -> list[list[str]]:
+    """Return the measures of each panel."""
+    panels = [y] if isinstance(y, str) else y
+    return [panel if isinstance(panel, list) else [panel] for panel in panels]
 
 
 def _completed(wanted: dict[str, Any], rows: Sequence[Row], varied: list[str]) -> dict[str, Any]:
@@ -184,12 +223,15 @@ def _completed(wanted: dict[str, Any], rows: Sequence[Row], varied: list[str]) -
     if rows[0]["world"] == "simulated":
         own = [name for name in numeric if name not in CAPTIONS]
         main = [*own, *(name for name in HEADLINES if name in numeric)] or numeric
+    series = _series(rows, wanted.get("x", ""))
+    main = series or main
     table = wanted.get("table") or main[:DEFAULT_COLUMNS] or measures_of(rows)
     if not table:
         raise ScenarioError("the runs have no measures; make `play` return a dict of numbers")
     # With an x, even an empty one, lists are drawn against a setting and not as distributions.
     against_setting = {"x": ""} if set(varied) - {"commit"} else {}
-    return against_setting | wanted | {"table": table, "y": table[:DEFAULT_PANELS]}
+    y = [name for name in table if name in series] or series or table
+    return against_setting | wanted | {"table": table, "y": y[:DEFAULT_PANELS]}
 
 
 def measures_of(rows: Sequence[Row]) -> list[str]:
@@ -217,10 +259,11 @@ def panel_views(
     }
 
 
-def _is_series(rows: Sequence[Row], x: str, name: str) -> bool:
-    """Return whether a measure has a value for each instant in ``x``."""
-    pairs = [(row.get(x) or [], row[name]) for row in rows if row.get(name) is not None]
-    return all(isinstance(values, list) and len(values) == len(times) for times, values in pairs)
+def _series(rows: Sequence[Row], x: str) -> list[str]:
+    """Return the measures that have a sample for each value of ``x``, if that is a list."""
+    if not is_list(rows, x):
+        return []
+    return [name for name in measures_of(rows) if name != x and is_series(rows, name, x=x)]
 
 
 def _has_numbers(rows: Sequence[Row], name: str) -> bool:
@@ -238,29 +281,73 @@ def print_table(view: View, rows: Sequence[Row]) -> None:
     """Print the summary of each measure, with its confidence interval and censored samples.
 
     If several commits are compared, the first commit's cells also show the ratio to each other
-    commit, such as "x0.80".
+    commit, such as "x0.80". Series get a table of their own, with a line for each x value.
     """
-    keys = list(view.by)
-    if view.x and not is_list(rows, view.x):
-        keys.append(view.x)
+    known = _series(rows, view.x)
+    series = [name for name in view.table if name in known]
+    others = [name for name in view.table if name not in known]
+    if series:
+        _print_lines(view, [*view.by, view.x], series, _series_lines(view, series, rows), rows)
+    if others or not series:
+        keys = [*view.by, view.x] if view.x and not is_list(rows, view.x) else view.by
+        _print_lines(view, keys, others, _lines(view, keys, others, rows), rows)
+
+
+class _Line(NamedTuple):
+    """A line of a table: its settings, the runs with a result, and each measure's summary."""
+
+    key: tuple[Any, ...]
+    rows: list[Row]
+    asked_runs: int
+    summaries: dict[str, Summary | None]
+
+
+def _lines(view: View, keys: list[str], names: list[str], rows: Sequence[Row]) -> list[_Line]:
     lines = []
-    summaries = []
     for key, asked in grouped(rows, keys):
         group = [row for row in asked if MISSING not in row]
-        cells = [_cell(view, name, group, rows) for name in view.table]
-        runs = str(len(group)) if group == asked else f"{len(group)} of {len(asked)}"
-        numeric = [name for name in view.table if is_numeric(group, name)]
-        summaries += [view.summarize(group, name) for name in numeric]
-        lines.append([*view.format_settings(keys, key), *cells, runs])
-    names = [*(view.caption(name).axis for name in (*keys, *view.table)), "runs"]
+        summaries = {name: view.summarize(group, name) for name in names if is_numeric(group, name)}
+        lines.append(_Line(key, group, len(asked), summaries))
+    return lines
+
+
+def _series_lines(view: View, names: list[str], rows: Sequence[Row]) -> list[_Line]:
+    lines = []
+    for key, asked in grouped(rows, view.by):
+        series = {name: view.summarize_series(asked, name) for name in names}
+        for place, group in split_series(asked, names, x=view.x).items():
+            summaries = {name: series[name][place] for name in names}
+            lines.append(_Line((*key, place), group, len(asked), summaries))
+    return lines
+
+
+def _print_lines(
+    view: View, keys: list[str], measures: list[str], table: list[_Line], rows: Sequence[Row]
+) -> None:
+    measured = [row for line in table for row in line.rows]
+    commits = _commits(rows)
+    same = [name for name in ("seed", *_settings(rows), *keys) if name != "commit"]
+    lines = []
+    for line in table:
+        cells = [_cell(view, name, line) for name in measures]
+        for column, name in enumerate(measures):
+            # Only the checkout's cells show ratios.
+            if line.summaries.get(name) and line.rows[0]["commit"] == commits[0]:
+                for commit in commits[1:]:
+                    theirs = [row for row in measured if row["commit"] == commit]
+                    cells[column] += " " + _ratio(view, name, line.rows, theirs, same)
+        count = len(line.rows)
+        runs = str(count) if count == line.asked_runs else f"{count} of {line.asked_runs}"
+        lines.append([*view.format_settings(keys, line.key), *cells, runs])
+    names = [*(view.caption(name).axis for name in (*keys, *measures)), "runs"]
     widths = [_column_width(name, cells) for name, *cells in zip(names, *lines, strict=True)]
     heads = [wrap(name, width) for name, width in zip(names, widths, strict=True)]
     depth = max(map(len, heads))
     heads = [[""] * (depth - len(head)) + head for head in heads]
-    for line in (*zip(*heads, strict=True), *lines):
-        print("  ".join(map(str.rjust, line, widths)).rstrip())
-    print(describe_intervals(summaries))
-    ours, *others = _commits(rows)
+    for texts in (*zip(*heads, strict=True), *lines):
+        print("  ".join(map(str.rjust, texts, widths)).rstrip())
+    print(describe_intervals(summary for line in table for summary in line.summaries.values()))
+    ours, *others = commits
     if others:
         print(f"x: {ours} divided by {', then by '.join(others)}; median of the seeds' ratios")
     print(flush=True)
@@ -271,31 +358,29 @@ def _column_width(header: str, cells: Sequence[str]) -> int:
     return max(LEAST_COLUMN_WIDTH, *map(len, cells), *map(len, header.split()))
 
 
-def _cell(view: View, name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
-    if not is_numeric(group, name):
-        values = set(map(str, pooled(group, name)))
+def _cell(view: View, name: str, line: _Line) -> str:
+    if name not in line.summaries:
+        values = set(map(str, pooled(line.rows, name)))
         return values.pop() if len(values) == 1 else "differ"
-    if (summary := view.summarize(group, name)) is None:
+    if (summary := line.summaries[name]) is None:
         return "-"
     format_value = Caption(name, view.unit_of(name)).format_value
     middle, low, high = map(format_value, (summary.value, summary.low, summary.high))
     text = middle if low == high else f"{middle} ({low}-{high})"
     if summary.censored:
         text += f" [{summary.censored:,} of {summary.samples:,} never]"
-    if summary.runs < len(group):
-        text += f" [in {summary.runs} of {len(group)} runs]"
-    ours, *others = _commits(rows)
-    if group[0]["commit"] != ours:
-        return text  # only the checkout's cells show ratios
-    return " ".join([text, *(_ratio(view, name, group, rows, commit) for commit in others)])
+    if summary.runs < len(line.rows):
+        text += f" [in {summary.runs} of {len(line.rows)} runs]"
+    return text
 
 
-def _ratio(view: View, name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) -> str:
-    """Format a ratio for measure ``name``: the runs of ``group`` divided by the runs of ``commit``.
+def _ratio(
+    view: View, name: str, ours: Sequence[Row], theirs: Sequence[Row], same: Sequence[str]
+) -> str:
+    """Format a ratio for measure ``name``: the runs of one commit divided by those of another.
 
-    Runs are paired by settings and seed. The result is the median of the pairs' ratios.
+    Runs are paired by the fields in ``same``. The result is the median of the pairs' ratios.
     """
-    same = ["seed", *(setting for setting in _settings(rows) if setting != "commit")]
 
     def key(row: Row) -> str:
         return str([row.get(setting) for setting in same])
@@ -304,8 +389,8 @@ def _ratio(view: View, name: str, group: Sequence[Row], rows: Sequence[Row], com
         summary = view.summarize([row], name)
         return summary.value if summary else None
 
-    theirs = {key(row): measured(row) for row in rows if row["commit"] == commit}
-    pairs = [(measured(row), theirs.get(key(row))) for row in group]
+    by_key = {key(row): row for row in theirs}
+    pairs = [(measured(row), measured(by_key.get(key(row), {}))) for row in ours]
     ratios = [
         _quotient(value, other) for value, other in pairs if value is not None and other is not None
     ]

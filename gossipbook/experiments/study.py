@@ -24,9 +24,11 @@ from gossipbook.experiments.scenario import (
     load,
     may_be_measure,
 )
+from gossipbook.experiments.series import check_series, stays_within_one, summarize_series
 from gossipbook.experiments.sharing import share_executions
 from gossipbook.experiments.show import (
     grouped,
+    is_list,
     is_numeric,
     measures_of,
     overridden,
@@ -95,7 +97,9 @@ class Results:
         return rows
 
     @plain_arguments
-    def summary(self, measure: str, *, mean: bool = False) -> list[dict[str, Any]]:
+    def summary(
+        self, measure: str, *, mean: bool = False, x: str | None = None
+    ) -> list[dict[str, Any]]:
         """Return a dict for each combination of the varied settings, with a measure's statistics.
 
         ``median`` is the median of the runs' medians. A measure of truth values has the ``share``
@@ -104,6 +108,11 @@ class Results:
         ``low`` and ``high`` enclose the true value with the probability ``confidence``. It rests on
         ``runs`` runs with ``samples`` samples, of which ``censored`` are infinite. Without samples,
         the first four are None. Cases are in the given order.
+
+        ``x`` names a list with an x value for each sample of the measure, such as a time. Then each
+        combination has a dict for each x value, in ascending order, from the runs that list it.
+
+        Raises UsageError if the measure is unknown, or is no such series.
         """
         known = [name for name in measures_of(self._rows) if is_numeric(self._rows, name)]
         if measure not in known:
@@ -111,11 +120,19 @@ class Results:
         statistic = statistic_of(self._rows, measure, mean=mean)
         value_name = "mean" if mean else statistic
         varied = varied_settings(self._rows)
+        if x is not None:
+            self._check_x(x, measure, fields=_summary_fields(None, value_name))
+        is_fraction = stays_within_one(self._rows, measure)
         lines = []
         for key, group in grouped(self._rows, varied):
-            summary = summarize(group, measure, statistic)
             settings = dict(zip(varied, key, strict=True))
-            lines.append(settings | _summary_fields(summary, value_name))
+            if x is None:
+                summary = summarize(group, measure, statistic)
+                lines.append(settings | _summary_fields(summary, value_name))
+                continue
+            series = summarize_series(group, measure, statistic, x=x, is_fraction=is_fraction)
+            for place, summary in series.items():
+                lines.append(settings | {x: place} | _summary_fields(summary, value_name))
         return lines
 
     @plain_arguments
@@ -132,11 +149,21 @@ class Results:
             drawn = [(view, rows) for view, rows in parts if view.y]
             figure = save_grid(usual.get("title", ""), drawn, file, width_in=COLUMN_WIDTH_IN)
             return figure
-        view = view_of(self._rows, overridden(usual, show))
+        view = view_of(self._rows, overridden(usual, show, self._rows))
         if not view.y:
             raise ScenarioError("these runs have no values to draw; choose other measures with y")
         figure = save_figure(view, self._rows, file, width_in=COLUMN_WIDTH_IN)
         return figure
+
+    def _check_x(self, x: str, measure: str, *, fields: Iterable[str]) -> None:
+        """Raise ScenarioError unless a summary with these fields can be by the values of ``x``."""
+        lists = [name for name in measures_of(self._rows) if is_list(self._rows, name)]
+        if x not in lists:
+            remedy = f"use one of {', '.join(lists)}" if lists else "return one from the run"
+            raise ScenarioError(f"x = {x!r} is no measure that lists x values; {remedy}")
+        if x in fields:
+            raise ScenarioError(f"x = {x!r} is also a field of the summary; rename that measure")
+        check_series(self._rows, measure, x=x)
 
 
 def _summary_fields(summary: Summary | None, value_name: str) -> dict[str, Any]:

@@ -7,11 +7,13 @@ share. A censored sample is infinite.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from math import inf
+from itertools import chain
+from math import inf, isnan
 from statistics import fmean, median
 from typing import Any, NamedTuple
 
 from gossipbook.experiments.intervals import estimate_mean, estimate_median, estimate_share
+from gossipbook.experiments.scenario import ScenarioError
 
 OVER_SEEDS = {"median": estimate_median, "mean": estimate_mean, "share": estimate_share}
 
@@ -36,6 +38,11 @@ def summarize(
     runs = [samples for row in rows if (samples := pooled([row], name))]
     if not runs:
         return None
+    if {inf, -inf} <= set(chain.from_iterable(runs)) and not _has_median(runs, statistic):
+        raise ScenarioError(
+            f"{name!r} has infinite samples of both signs, and so no {statistic}; "
+            "return NaN for a sample that is unavailable"
+        )
     values = [median(samples) if statistic == "median" else fmean(samples) for samples in runs]
     return Summary(
         **OVER_SEEDS[statistic](values)._asdict(),
@@ -44,6 +51,12 @@ def summarize(
         censored=sum(samples.count(inf) for samples in runs),
         statistic=statistic,
     )
+
+
+def _has_median(runs: list[list[float]], statistic: str) -> bool:
+    """Return whether a median is wanted, and none falls between the two infinities."""
+    medians = list(map(median, runs))
+    return statistic == "median" and not any(map(isnan, [*medians, median(medians)]))
 
 
 def statistic_of(rows: Sequence[dict[str, Any]], name: str, *, mean: bool = False) -> str:

@@ -10,7 +10,7 @@ from support.bench_rows import ROWS, row
 
 from gossipbook.experiments.rows import Row
 from gossipbook.experiments.scenario import ScenarioError
-from gossipbook.experiments.show import grouped, print_table, varied_settings, view_of
+from gossipbook.experiments.show import grouped, overridden, print_table, varied_settings, view_of
 
 
 def cells(capsys: pytest.CaptureFixture[str], count: int) -> list[list[str]]:
@@ -150,7 +150,10 @@ def test_latency_ranges_are_sorted_by_number() -> None:
 @pytest.mark.parametrize("value", [0.5, [0.5]])
 def test_measure_that_is_no_time_series_is_shown_against_a_setting(value: object) -> None:
     rows = [row(peers=8, second=[0, 1], equal_s=value)]
-    assert view_of(rows, {"x": "second", "y": ["equal_s"]}).x == "peers"
+    usual = {"x": "second", "y": ["roots"]}
+    assert view_of(rows, overridden(usual, {"y": ["equal_s"]}, rows)).x == "peers"
+    with pytest.raises(ScenarioError, match="'equal_s' is no series over 'second'"):
+        view_of(rows, overridden(usual, {"x": "second", "y": ["equal_s"]}, rows))
 
 
 def test_table_has_shares_in_per_cent_and_means_on_request(capsys) -> None:

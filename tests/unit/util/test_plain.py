@@ -269,6 +269,7 @@ def studies(call):
     scenario = {"peers": 2, "follow": 1, "seeds": 1}
     found = call(experiments.run, scenario, results="results", jobs=1, dask=None)
     call(found.summary, "all_s")
+    call(found.summary, "all_s", x="hops")
     call(found.figure, "all.svg", y="all_s")
 
 
