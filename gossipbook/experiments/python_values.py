@@ -26,10 +26,11 @@ def takes_function(setting: str) -> bool:
 
 
 class Converter:
-    """Names a function "module:function", and pickles it if another process cannot import it."""
+    """Names a function or class "module:name", or "<name>" if a run cannot import it."""
 
     def __init__(self) -> None:
-        self.pickles: dict[str, str] = {}
+        self._unimportable: dict[str, Any] = {}
+        self._keys: dict[str, str] = {}  # the first setting with each of those names
         self._names: dict[int, str] = {}  # by the function's identity
 
     def to_toml(self, key: str, value: Any) -> Any:
@@ -60,28 +61,32 @@ class Converter:
         ):
             return f"{module}:{name}"
         name = f"<{name.strip('<>')}>"  # distinct from any built-in name
-        if name in self.pickles:
-            name = f"{name} {len(self.pickles) + 1}"
-        try:
-            self.pickles[name] = _pickle(function).hex()
-        except Exception as error:
-            raise UsageError(
-                f"{key}: cannot send {name} to another process ({error}); define it at the top of "
-                "a module and import it from there, or install the extra `experiments`"
-            ) from error
+        if name in self._unimportable:
+            name = f"{name} {len(self._unimportable) + 1}"
+        self._unimportable[name] = function
+        self._keys[name] = key
         self._names[id(function)] = name
         return name
 
+    def pickled(self) -> str:
+        """Return one pickle, in hex, of all that a run cannot import; empty if there is nothing."""
+        if not self._unimportable:
+            return ""
+        try:
+            return self._pickle(list(self._unimportable))
+        except UsageError:
+            for name in self._unimportable:  # name the one that fails
+                self._pickle([name])
+            raise
 
-def _pickle(function: Any) -> bytes:
-    """Pickle a function, together with whatever it uses of the running script."""
-    import cloudpickle
+    def _pickle(self, names: list[str]) -> str:
+        try:
+            from gossipbook.experiments.pickling import pickle_functions  # needs the extra
 
-    script = sys.modules.get("__mp_main__")
-    if script is None or script.__name__ in cloudpickle.list_registry_pickle_by_value():
-        return bytes(cloudpickle.dumps(function))
-    cloudpickle.register_pickle_by_value(script)  # by itself, it knows only the first name
-    try:
-        return bytes(cloudpickle.dumps(function))
-    finally:
-        cloudpickle.unregister_pickle_by_value(script)
+            return pickle_functions({name: self._unimportable[name] for name in names}).hex()
+        except Exception as error:
+            raise UsageError(
+                f"{self._keys[names[0]]}: cannot send {', '.join(names)} to another process "
+                f"({error}); define it at the top of a module and import it from there, or install "
+                "the extra `experiments`"
+            ) from error

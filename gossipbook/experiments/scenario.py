@@ -67,8 +67,8 @@ class Scenario:
     folder: Path = Path()
     """The folder of the user's modules and ``inputs``."""
     inputs: Sequence[str] = ()
-    pickles: dict[str, str] = field(default_factory=dict)
-    """The functions that no module has, by name."""
+    pickled: str = ""
+    """The functions that no module has, as one pickle in hex."""
     given: Sequence[tuple[str, Any]] = ()
     """The settings and values that the user has given, which the runs must use."""
     notices: Sequence[str] = ()
@@ -144,7 +144,7 @@ def from_mapping(document: Mapping[str, Any]) -> Scenario:
     """Return the scenario of a mapping with the keys of a file. Its values may be functions."""
     converter = Converter()
     scenario = _read(Path("study.toml"), converter.to_toml("", document), small=False)
-    return replace(scenario, pickles=converter.pickles)
+    return replace(scenario, pickled=converter.pickled())
 
 
 def parse_change(text: str) -> tuple[str, list[Any]]:

@@ -198,7 +198,7 @@ def complete(
     for item in runs:  # commits with the same package have the same runs
         distinct.setdefault(item.id, item)
     todo = [item for run_id, item in distinct.items() if run_id not in rows.by_run]
-    context = {"path": import_path(scenario), "pickles": scenario.pickles}
+    context = {"path": import_path(scenario), "pickled": scenario.pickled}
     if todo:
         check_functions(scenario, codes[0], context=context, dask=dask)
     rows.record_query(runs)

@@ -4,31 +4,22 @@ Every result passes this boundary, which keeps other output away from it, conver
 notes what the run has read. The process exits when its parent does.
 """
 
-import csv
 import gc
 import json
 import os
 import signal
-import site
 import sys
-import sysconfig
 import traceback
 from contextlib import suppress
 from importlib import import_module
-from importlib.util import source_from_cache
 from math import isnan
-from pathlib import Path
 from threading import Thread
 from typing import Any, SupportsFloat
 
 from gossipbook.errors import UsageError
 from gossipbook.experiments.worlds import MissingFeature, Unsupported, module_of
+from gossipbook.experiments.worlds._reads import Reads
 from gossipbook.experiments.worlds._settings import RunSettings
-
-SYSTEM_FOLDERS = "/proc", "/sys", "/etc", "/usr/share", "/usr/lib"
-CODE_FOLDER = Path(__file__).parents[3]
-"""The folder that contains the package: the unpacked archive."""
-LIBRARY_FOLDERS = {"site-packages", "dist-packages"}
 
 
 def main() -> None:
@@ -83,11 +74,12 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
     package lacks a required feature, and "error" otherwise. With "check", nothing runs: the
     result has "unused" for each of those settings.
     """
-    settings = RunSettings(request["settings"], request["seed"], request.get("pickles"))
+    pickled = request.get("pickled", "")
+    settings = RunSettings(request["settings"], request["seed"], pickled)
     try:
         harness = import_module(module_of(request["world"]))
         if "check" in request:
-            planned = [RunSettings(values, 1, request["pickles"]) for values in request["check"]]
+            planned = [RunSettings(values, 1, pickled) for values in request["check"]]
             return {"unused": [sorted(harness.check(values)) for values in planned]}
         measures = harness.run(settings, request["seed"])
         return {
@@ -97,58 +89,6 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
         }
     except Exception as error:
         return _failure(error)
-
-
-class Reads:
-    """Collects the files that this process reads through Python."""
-
-    def __init__(self) -> None:
-        self._is_input: dict[str, bool] = {}  # false if the process wrote the file first
-        libraries = sysconfig.get_path("stdlib"), *site.getsitepackages(), site.USER_SITE or "."
-        archived = ".", str(CODE_FOLDER)
-        self._known = [
-            Path(folder).resolve() for folder in (*archived, *libraries, *SYSTEM_FOLDERS)
-        ]
-
-    def on_audit_event(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "open":
-            file, _, flags = arguments
-            self._record(file, is_write=bool(flags & (os.O_WRONLY | os.O_TRUNC)))
-        elif event == "sqlite3.connect":
-            (database,) = arguments
-            self._record(database, is_write=False)
-
-    def _record(self, file: Any, *, is_write: bool) -> None:
-        if isinstance(file, int):  # a descriptor, which is open already
-            return
-        path = os.path.abspath(os.fsdecode(file))
-        if path.endswith(".pyc"):
-            with suppress(ValueError):  # not in a cache
-                path = source_from_cache(path)
-        self._is_input.setdefault(path, not is_write)
-
-    def unarchived(self) -> list[str]:
-        """Return the files outside the run's archive, the installed libraries and the system."""
-        paths = [Path(path) for path, is_input in self._is_input.items() if is_input]
-        others = {path for path in paths if path.is_file() and not self._is_known(path.resolve())}
-        for folder in map(Path, sys.path):
-            if any(path.is_relative_to(folder) for path in others):
-                others -= _installed_files(folder)
-        return sorted(str(path.resolve()) for path in others)
-
-    def _is_known(self, path: Path) -> bool:
-        if LIBRARY_FOLDERS.intersection(path.parts):  # also those of another environment
-            return True
-        return any(map(path.is_relative_to, self._known))
-
-
-def _installed_files(folder: Path) -> set[Path]:
-    """Return the files that an installer has put into a folder, as `pip install --target` does."""
-    files = set()
-    for record in folder.glob("*.dist-info/RECORD"):
-        lines = record.read_text(encoding="utf-8").splitlines()
-        files |= {folder / row[0] for row in csv.reader(lines) if row}
-    return files
 
 
 def _plain(name: str, value: Any, *, is_sample: bool = False) -> Any:

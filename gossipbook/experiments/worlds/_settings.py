@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import pickle
 import random
+import sys
 from collections.abc import Callable, Mapping
 from functools import cached_property, partial, wraps
 from importlib import import_module
@@ -38,14 +39,12 @@ PARAMS = "params."
 class RunSettings(dict[str, Any]):
     """Flat settings. ``settings[name]`` counts as a use, so read a setting only where it acts."""
 
-    def __init__(
-        self, values: Mapping[str, Any], seed: int, pickles: Mapping[str, str] | None = None
-    ) -> None:
+    def __init__(self, values: Mapping[str, Any], seed: int, pickled: str = "") -> None:
         super().__init__(values)
         self.unused = set(values) - {"case"}
         self.unpickled: set[str] = set()
         self._seed = seed
-        self._pickles = pickles or {}
+        self._pickled = pickled
         self._is_seeded = False
 
     def __getitem__(self, name: str) -> Any:
@@ -122,10 +121,9 @@ class RunSettings(dict[str, Any]):
         return {name: self.get(PARAMS + name) for name in names if PARAMS + name in self}
 
     def _find(self, key: str, name: str, built_in: Mapping[str, Function]) -> Function:
-        if name in self._pickles:
-            self._seed_global_randomness()
+        if name in self._sent_functions:
             self.unpickled.add(name)
-            found = pickle.loads(bytes.fromhex(self._pickles[name]))
+            found = self._sent_functions[name]
         elif ":" in name:
             self._seed_global_randomness()
             module, _, attribute = name.partition(":")
@@ -142,6 +140,24 @@ class RunSettings(dict[str, Any]):
             raise UsageError(f"{key} = {name!r} is no ordinary function; use one of {choices}")
         function: Function = found
         return function
+
+    @cached_property
+    def _sent_functions(self) -> dict[str, Any]:
+        """The functions of a script or notebook, if this run has any. They are loaded once, and
+        before any function is called, so that all share their variables.
+        """
+        names = [value for key, value in self.items() if key in ARGUMENTS or is_event(key)]
+        if not (self._pickled and any(name.startswith("<") for name in names)):
+            return {}
+        self._seed_global_randomness()
+        functions, variables = pickle.loads(bytes.fromhex(self._pickled))
+        for name in names:
+            if ":" in name:
+                import_module(name.partition(":")[0])
+        for module, variable, value in variables:
+            if module in sys.modules:
+                setattr(sys.modules[module], variable, value)
+        return dict(functions)
 
     @cached_property
     def _python_file(self) -> dict[str, Any]:

@@ -11,7 +11,7 @@ import pytest
 
 from gossipbook.experiments import launch, scenario
 from gossipbook.experiments.archive import archive_code
-from gossipbook.experiments.worlds.__main__ import Reads
+from gossipbook.experiments.worlds._reads import Reads
 
 IDEAS = b"""
 import importlib, os, gossipbook
