@@ -26,7 +26,7 @@ from gossipbook.experiments.measures import MODELS, REFERENCES
 from gossipbook.experiments.rows import MISSING, Row
 from gossipbook.experiments.scenario import ScenarioError
 from gossipbook.experiments.show import View, grouped, is_list, setting_of
-from gossipbook.experiments.summary import Summary, describe_intervals, pooled
+from gossipbook.experiments.summary import Summary, describe_intervals, pooled, summarize
 from gossipbook.experiments.worlds import tables
 
 Part = tuple[View, Sequence[Row]]
@@ -416,7 +416,7 @@ def _draw_stack(
     for place, (_, group) in enumerate(groups):
         complete = [row for row in group if all(pooled([row], name) for name in names)]
         sums = [{"sum": sum(mean(pooled([row], name)) for name in names)} for row in complete]
-        if summary := view.summarize(sums, "sum"):
+        if summary := summarize(sums, "sum", "mean" if view.mean else "median"):
             totals[place] = summary
     labels = [view.format_settings(keys, values) for values, _ in groups]
     axes.label_categories(panel, labels, width_in)

@@ -1,18 +1,20 @@
 """Confidence intervals for the median, the mean and the share of independent values.
 
-Each is exact or conservative under the assumption that its function states, so the results need no
-resampling, and are the same in every call.
+Each is computed without resampling, and so is the same in every call. The reference lists how often
+each encloses the true value.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import cache
-from math import comb, cos, exp, isfinite, lgamma, log, log1p, pi, sin, sqrt, tan
+from functools import cache, lru_cache
+from math import comb, cos, exp, isclose, isfinite, lgamma, log, log1p, pi, sin, sqrt, tan
 from statistics import fmean, median, stdev
 from typing import NamedTuple
 
 WANTED_CONFIDENCE = 0.95
+ROUNDING_ERROR = 1e-14
+"""Values that differ by less than this share are equal ones that were computed differently."""
 
 
 class Estimate(NamedTuple):
@@ -32,27 +34,31 @@ def estimate_median(values: Sequence[float]) -> Estimate:
 
 
 def estimate_mean(values: Sequence[float]) -> Estimate:
-    """Return the mean, with Student's t interval. This assumes a normal distribution."""
+    """Return the mean, with Student's t interval. This assumes a normal distribution.
+
+    Equal values, like a single one, say nothing about the spread, so they get a confidence of 0.
+    """
     mean = fmean(values)
-    if len(values) == 1:
-        return Estimate(mean, mean, mean, 0.0)
-    if not isfinite(mean):
+    if len(values) > 1 and not isfinite(mean):
         return Estimate(mean, mean, mean, WANTED_CONFIDENCE)
+    if isclose(min(values), max(values), rel_tol=ROUNDING_ERROR):
+        return Estimate(mean, mean, mean, 0.0)
     margin = _student_t(len(values) - 1) * stdev(values) / sqrt(len(values))
     return Estimate(mean, mean - margin, mean + margin, WANTED_CONFIDENCE)
 
 
 def estimate_share(shares: Sequence[float]) -> Estimate:
-    """Return the mean of shares. If each is 0 or 1, it has Clopper and Pearson's interval, which
-    never has less than its confidence. Otherwise it has that of a mean, within 0 to 1.
+    """Return the mean of values between 0 and 1, with the interval of Learned-Miller and Thomas
+    ("A New Confidence Interval for the Mean of a Bounded Random Variable", 2019).
+
+    Its lower end is a quantile of a mean with uniformly random weights, of the values and one more
+    that is 0: a run that failed wholly and happened not to be drawn. The upper end adds a 1. No
+    weight is negative, so neither end can rise when a value falls. If each value is 0 or 1, this is
+    Clopper and Pearson's interval.
     """
-    if not set(shares) <= {0, 1}:
-        mean = estimate_mean(shares)
-        return mean._replace(low=max(0.0, mean.low), high=min(1.0, mean.high))
-    count = len(shares)
-    hits = shares.count(1)
-    low, high = _lowest_share(hits, count), 1 - _lowest_share(count - hits, count)
-    return Estimate(hits / count, low, high, WANTED_CONFIDENCE)
+    low = _lowest_mean(tuple(sorted(shares)))
+    high = 1 - _lowest_mean(tuple(sorted(1 - share for share in shares)))
+    return Estimate(fmean(shares), low, high, WANTED_CONFIDENCE)
 
 
 def interval_rank(count: int) -> tuple[int, float]:
@@ -87,14 +93,32 @@ def _student_t(freedom: int) -> float:
     return sqrt(freedom) * tan(_solve(probability, WANTED_CONFIDENCE, below=pi / 2))
 
 
-@cache
-def _lowest_share(hits: int, count: int) -> float:
-    """Return the share at which at least ``hits`` of ``count`` are as rare as one tail may be."""
+@lru_cache(maxsize=1_024)  # a table and a figure ask alike, and so do the flat parts of a series
+def _lowest_mean(shares: tuple[float, ...]) -> float:
+    """Return the lower end of the interval of `estimate_share`."""
+    if not any(shares):
+        return 0.0
+    values = (0.0, *shares)
+    return _solve(lambda bound: _chance_below(values, bound), (1 - WANTED_CONFIDENCE) / 2, below=1)
 
-    def probability(share: float) -> float:
-        return sum(_binomial(more, count, share) for more in range(hits, count + 1))
 
-    return _solve(probability, (1 - WANTED_CONFIDENCE) / 2, below=1) if hits else 0.0
+def _chance_below(values: Sequence[float], bound: float) -> float:
+    """Return the probability that a mean with uniformly random weights is below a bound.
+
+    That is the part of a simplex on one side of a plane, which Varsi's recurrence gives. It only
+    averages probabilities, so rounding errors do not grow.
+    """
+    deficits = [bound - value for value in values if value < bound]
+    excesses = [value - bound for value in values if value >= bound]
+    if set(values) == {0, 1}:  # the same result, in linear instead of quadratic time
+        count = len(values) - 1
+        return sum(_binomial(hits, count, bound) for hits in range(len(excesses), count + 1))
+    chances = [1.0] + [0.0] * len(excesses)  # by the number of excesses included
+    for deficit in deficits:
+        for index, excess in enumerate(excesses, 1):
+            weighted = excess * chances[index] + deficit * chances[index - 1]
+            chances[index] = weighted / (deficit + excess)
+    return chances[-1]
 
 
 def _binomial(hits: int, count: int, share: float) -> float:

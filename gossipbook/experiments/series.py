@@ -11,7 +11,7 @@ from math import isfinite
 
 from gossipbook.experiments.rows import Row
 from gossipbook.experiments.scenario import ScenarioError
-from gossipbook.experiments.summary import Summary, pooled, summarize
+from gossipbook.experiments.summary import Summary, summarize
 
 
 def summarize_series(
@@ -28,11 +28,6 @@ def summarize_series(
             summary = summary._replace(low=max(0.0, summary.low), high=min(1.0, summary.high))
         summaries[place] = summary
     return summaries
-
-
-def stays_within_one(rows: Sequence[Row], name: str) -> bool:
-    """Return whether all samples are between 0 and 1. Pass all rows of the study."""
-    return all(0 <= sample <= 1 for sample in pooled(rows, name))
 
 
 def split_series(rows: Sequence[Row], names: Sequence[str], *, x: str) -> dict[float, list[Row]]:

@@ -22,7 +22,6 @@ from gossipbook.experiments.series import (
     check_series,
     is_series,
     split_series,
-    stays_within_one,
     summarize_series,
 )
 from gossipbook.experiments.summary import (
@@ -30,6 +29,7 @@ from gossipbook.experiments.summary import (
     describe_intervals,
     pooled,
     statistic_of,
+    stays_within_one,
     summarize,
 )
 
@@ -69,7 +69,7 @@ class View:
     mean: bool = False
     """Whether numbers are summarized by their mean, instead of their median."""
     shares: Sequence[str] = ()
-    """The measures of truth values, which are shown in per cent."""
+    """The measures that are summarized as shares, and shown in per cent."""
     fractions: Sequence[str] = ()
     """The series that stay between 0 and 1 in all runs, as their bands then do."""
 
@@ -92,7 +92,9 @@ class View:
         """Return the label and unit of a setting or measure, preferring a custom label."""
         label, _, unit = self.labels.get(name, "").rstrip(")").partition(" (")
         if name in self.shares:
-            return Caption(label or name, "%")
+            return Caption(
+                label or (caption(name).label if caption(name).unit == "%" else name), "%"
+            )
         return Caption(label, unit) if label else caption(name)
 
     def format_settings(self, names: Sequence[str], values: Sequence[Any]) -> list[str]:
@@ -141,7 +143,8 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     panels = [panel for panel in panels if panel]
     labels = flat(wanted.get("labels", {}))
     chosen = {"table": shown, **wanted, "x": x, "y": panels, "by": by, "labels": labels}
-    shares = [name for name in measures_of(rows) if statistic_of(rows, name) == "share"]
+    mean = wanted.get("mean", False)
+    shares = [name for name in measures_of(rows) if statistic_of(rows, name, mean=mean) == "share"]
     series = _series(rows, x)
     fractions = [name for name in series if stays_within_one(rows, name)]
     return View(**chosen, shares=shares, fractions=fractions)

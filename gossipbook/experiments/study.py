@@ -24,7 +24,7 @@ from gossipbook.experiments.scenario import (
     load,
     may_be_measure,
 )
-from gossipbook.experiments.series import check_series, stays_within_one, summarize_series
+from gossipbook.experiments.series import check_series, summarize_series
 from gossipbook.experiments.sharing import share_executions
 from gossipbook.experiments.show import (
     grouped,
@@ -36,7 +36,13 @@ from gossipbook.experiments.show import (
     varied_settings,
     view_of,
 )
-from gossipbook.experiments.summary import Summary, median_or_none, statistic_of, summarize
+from gossipbook.experiments.summary import (
+    Summary,
+    median_or_none,
+    statistic_of,
+    stays_within_one,
+    summarize,
+)
 from gossipbook.util.plain import plain_arguments
 
 if TYPE_CHECKING:
@@ -107,7 +113,8 @@ class Results:
 
         ``low`` and ``high`` enclose the true value with the probability ``confidence``. It rests on
         ``runs`` runs with ``samples`` samples, of which ``censored`` are infinite. Without samples,
-        the first four are None. Cases are in the given order.
+        the first four are None. A mean of equal runs has a ``confidence`` of 0, since its interval
+        is unknown. Cases are in the given order.
 
         ``x`` names a list with an x value for each sample of the measure, such as a time. Then each
         combination has a dict for each x value, in ascending order, from the runs that list it.

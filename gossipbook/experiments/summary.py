@@ -13,6 +13,7 @@ from statistics import fmean, median
 from typing import Any, NamedTuple
 
 from gossipbook.experiments.intervals import estimate_mean, estimate_median, estimate_share
+from gossipbook.experiments.measures import caption
 from gossipbook.experiments.scenario import ScenarioError
 
 OVER_SEEDS = {"median": estimate_median, "mean": estimate_mean, "share": estimate_share}
@@ -60,31 +61,43 @@ def _has_median(runs: list[list[float]], statistic: str) -> bool:
 
 
 def statistic_of(rows: Sequence[dict[str, Any]], name: str, *, mean: bool = False) -> str:
-    """Return "share" for a measure of truth values, and otherwise "mean" or "median".
+    """Return "share" for truth values and for the mean of a built-in share, and otherwise "mean" or
+    "median".
 
     Pass all rows of the study, so that all its summaries of the measure are comparable.
     """
     if set(map(type, pooled(rows, name))) == {bool}:
         return "share"
+    # A user's measure may have the name of a built-in share, and other values.
+    if mean and caption(name).unit == "%" and stays_within_one(rows, name):
+        return "share"
     return "mean" if mean else "median"
+
+
+def stays_within_one(rows: Sequence[dict[str, Any]], name: str) -> bool:
+    """Return whether all samples are numbers between 0 and 1. Pass all rows of the study."""
+    return all(isinstance(item, int | float) and 0 <= item <= 1 for item in pooled(rows, name))
 
 
 def describe_intervals(summaries: Iterable[Summary | None]) -> str:
     """Say what the summaries' values and intervals are."""
-    confidences: dict[str, list[float]] = {}
+    by_statistic: dict[str, list[Summary]] = {}
     for summary in filter(None, summaries):
-        confidences.setdefault(summary.statistic, []).append(summary.confidence)
-    return "; ".join(_describe(*item) for item in confidences.items()) or "no samples"
+        by_statistic.setdefault(summary.statistic, []).append(summary)
+    return "; ".join(_describe(*item) for item in by_statistic.items()) or "no samples"
 
 
-def _describe(statistic: str, confidences: list[float]) -> str:
-    percents = [round(100 * confidence) for confidence in confidences if confidence]
+def _describe(statistic: str, summaries: list[Summary]) -> str:
+    percents = [round(100 * summary.confidence) for summary in summaries if summary.confidence]
+    has_equal_runs = any(summary.runs > 1 and not summary.confidence for summary in summaries)
     if not percents:
-        return f"{statistic}s of one run, without a confidence interval"
+        runs = "equal runs" if has_equal_runs else "one run"
+        return f"{statistic}s of {runs}, without a confidence interval"
     lowest, highest = min(percents), max(percents)
     level = str(lowest) if lowest == highest else f"{lowest} to {highest}"
     over_seeds = "median" if statistic == "median" else "mean"
-    return f"{over_seeds} of the seeds' {statistic}s, with its {level} % confidence interval"
+    text = f"{over_seeds} of the seeds' {statistic}s, with its {level} % confidence interval"
+    return f"{text} (unknown where all seeds agree)" if has_equal_runs else text
 
 
 def median_or_none(values: Iterable[float | None]) -> float | None:

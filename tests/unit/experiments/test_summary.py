@@ -4,8 +4,10 @@ from math import comb, exp, inf, log, pi, tan
 from random import Random
 
 import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
 
-from gossipbook.experiments.intervals import interval_rank
+from gossipbook.experiments.intervals import estimate_share, interval_rank
 from gossipbook.experiments.summary import Summary, describe_intervals, statistic_of, summarize
 
 
@@ -84,12 +86,6 @@ def test_interval_covers_every_true_share_at_least_as_often_as_it_states(seeds):
         assert sum(chances) >= 0.95
 
 
-def clustered(random, share):
-    """Return 20 truth values of a run whose own share scatters widely around the given one."""
-    own = random.betavariate(5 * share, 5 * (1 - share))
-    return [random.random() < own for _ in range(20)]
-
-
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("draw", "true_mean", "percents"),
@@ -98,10 +94,8 @@ def clustered(random, share):
         (lambda random: random.expovariate(1), 1, (89, 88, 92)),
         (lambda random: random.lognormvariate(0, 1), exp(0.5), (84, 82, 87)),
         (lambda random: int(random.random() < 0.05), 0.05, (14, 26, 64)),
-        (lambda random: clustered(random, 0.5), 0.5, (94, 94, 95)),
-        (lambda random: clustered(random, 0.05), 0.05, (99, 86, 87)),
     ],
-    ids=["normal", "exponential", "lognormal", "rare outlier", "even share", "rare share"],
+    ids=["normal", "exponential", "lognormal", "rare outlier"],
 )
 def test_interval_covers_the_true_mean_as_often_as_the_reference_says(draw, true_mean, percents):
     random, trials = Random(1), 1_000
@@ -113,8 +107,85 @@ def test_interval_covers_the_true_mean_as_often_as_the_reference_says(draw, true
         assert 100 * len(covered) / trials == pytest.approx(percent, abs=3 * error)
 
 
-def test_interval_of_shares_stays_between_none_and_all():
-    assert over_seeds([[True, False], [True, True]])[:3] == (0.75, 0, 1)
+def clustered(random, share):
+    """Return the share of 20 truth values, in a run whose own chance scatters widely."""
+    own = random.betavariate(5 * share, 5 * (1 - share))
+    return sum(random.random() < own for _ in range(20)) / 20
+
+
+def failing(random, chance):
+    """Return the share of a run that fails wholly with this chance, or else loses 1 % of 100."""
+    return 0 if random.random() < chance else sum(random.random() < 0.99 for _ in range(100)) / 100
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("draw", "true_share", "percents"),
+    [
+        (lambda random: clustered(random, 0.5), 0.5, (100, 100, 99)),
+        (lambda random: clustered(random, 0.05), 0.05, (99, 100, 98)),
+        (lambda random: failing(random, 0.1), 0.891, (100, 99, 100)),
+        (lambda random: failing(random, 0.5), 0.495, (100, 98, 96)),
+    ],
+    ids=["even", "rare", "some runs fail", "half of the runs fail"],
+)
+def test_interval_covers_the_true_share_as_often_as_the_reference_says(draw, true_share, percents):
+    random, trials = Random(1), 500
+    covered = []
+    for seeds in (3, 6, 20):
+        found = (estimate_share([draw(random) for _ in range(seeds)]) for _ in range(trials))
+        covered.append(sum(item.low <= true_share <= item.high for item in found) / trials)
+    assert min(covered) >= 0.95
+    assert tuple(round(100 * share) for share in covered) == percents
+
+
+SHARES = st.sampled_from([0, 1]) | st.floats(0, 1)
+
+
+@pytest.mark.long
+@settings(max_examples=200)
+@given(st.lists(st.tuples(SHARES, SHARES), min_size=1, max_size=8))
+@example([(1, 1)] * 5 + [(1, 0.99)])
+@example([(0, 0)] * 5 + [(0, 0.01)])
+def test_worse_shares_raise_neither_end_of_the_interval(pairs):
+    worse, better = (estimate_share(list(map(choose, pairs))) for choose in (min, max))
+    precision = 2e-12  # of the bisection
+    assert worse.low <= better.low + precision and worse.high <= better.high + precision
+    assert 0 <= worse.low < worse.high <= 1
+    assert worse.low - precision <= worse.value <= worse.high + precision
+
+
+def test_interval_of_equal_shares_allows_for_runs_that_were_not_drawn():
+    """If runs have 0.9 with chance p and else 0, six have 0.9 with chance p ** 6."""
+    chance = 0.025 ** (1 / 6)
+    summary = over_seeds([[True] * 9 + [False]] * 6)
+    assert summary[:4] == pytest.approx((0.9, 0.9 * chance, 1 - 0.1 * chance, 0.95))
+
+
+def test_interval_of_two_shares_cuts_the_corners_of_a_triangle():
+    """With corners at 0, a and b, the part of a triangle below t <= a is t ** 2 / (a * b)."""
+    expected = (0.025 * 0.4 * 0.8) ** 0.5, 1 - (0.025 * 0.6 * 0.2) ** 0.5
+    assert estimate_share([0.4, 0.8])[1:3] == pytest.approx(expected)
+
+
+def test_interval_of_nearly_whole_shares_is_nearly_that_of_clopper_and_pearson():
+    assert estimate_share([1 - 1e-9] * 2 + [1e-9] * 8)[1:3] == pytest.approx(
+        (0.0252, 0.5561), abs=1e-4
+    )
+
+
+def test_mean_of_a_built_in_share_is_a_share():
+    rows = [{"late_share": 0.01}, {"late_share": 0.02}]
+    assert statistic_of(rows, "late_share", mean=True) == "share"
+    assert statistic_of(rows, "late_share") == "median"
+    assert statistic_of([{"late_share": 7}], "late_share", mean=True) == "mean"
+
+
+def test_mean_of_equal_runs_claims_no_confidence():
+    equal = over_seeds([0.3] * 5 + [0.1 + 0.2], mean=True)
+    assert equal.confidence == 0
+    assert describe_intervals([equal]) == "means of equal runs, without a confidence interval"
+    assert "unknown where" in describe_intervals([equal, over_seeds([1, 2], mean=True)])
 
 
 def test_description_names_each_statistic_and_rounds_as_a_percent_format_does():
