@@ -14,7 +14,7 @@ from typing import Any
 
 from gossipbook.experiments.measures import MODELS, Caption, caption
 from gossipbook.experiments.rows import Row
-from gossipbook.experiments.show import View, grouped, is_number
+from gossipbook.experiments.show import View, grouped, numbers_of
 
 AXIS_WIDTH_IN = 0.7
 """The space to the left of a panel, for its ticks and axis label."""
@@ -29,26 +29,27 @@ MOST_LINES = 4
 """The limit of a category's name if it is wrapped."""
 SLANTED_LETTERS = 24
 """The limit of a category's name if it is slanted."""
+UNESCAPED_DOLLAR = re.compile(r"(?<!\\)\$")
 UNIT_NAMES = {"s": "seconds", "ms": "milliseconds", "%": "per cent"}
 
 
 def places_of(rows: Sequence[Row], setting: str) -> dict[Any, float]:
     """Return the place of each value on the axis: to scale if possible, and otherwise in order."""
     values = [value for (value,), _ in grouped(rows, [setting])]
-    return _scaled_places(values) or {value: place for place, value in enumerate(values)}
+    return _scaled_places(setting, values) or {value: place for place, value in enumerate(values)}
 
 
-def is_to_scale(places: dict[Any, float]) -> bool:
+def is_to_scale(setting: str, places: dict[Any, float]) -> bool:
     """Return whether the values are numbers or ranges at their places, as opposed to categories."""
-    return bool(_scaled_places(list(places)))
+    return bool(_scaled_places(setting, list(places)))
 
 
-def _scaled_places(values: Sequence[Any]) -> dict[Any, float]:
+def _scaled_places(setting: str, values: Sequence[Any]) -> dict[Any, float]:
     """Place each number at itself, and each range at its middle, if that tells all values apart."""
     places = {}
     for value in values:
-        ends = value if isinstance(value, tuple) and len(value) == 2 else (value,)
-        if all(is_number(end) and isfinite(end) for end in ends):
+        ends = numbers_of(setting, value)
+        if ends and all(map(isfinite, ends)):
             places[value] = mean(ends)
     if len(set(places.values())) < len(values):
         return {}
@@ -59,8 +60,8 @@ def set_setting_axis(panel: Any, view: View, places: dict[Any, float], width_in:
     """Scale the x axis, with a tick at each value if their labels fit."""
     setting = view.caption(view.x)
     numbers = list(places.values())
-    labels = list(map(setting.format_value, places))
-    if not is_to_scale(places):
+    labels = [view.format_setting(view.x, value) for value in places]
+    if not is_to_scale(view.x, places):
         if "x" in view.log:
             cause = f"the values of {view.x} are categories"
             warnings.warn(f"log = {view.log!r}: {cause}; remove the x", stacklevel=1)
@@ -96,14 +97,16 @@ def label_categories(panel: Any, categories: list[list[str]], width_in: float) -
     places = range(len(categories))
     if all(len(lines) <= MOST_LINES and len(max(lines, key=len)) <= letters for lines in own):
         ticks = _nested_labels(categories, own)
-        panel.set_xticks(list(ticks), ["\n".join(lines) for lines in ticks.values()])
+        panel.set_xticks(list(ticks), [literal("\n".join(lines)) for lines in ticks.values()])
     elif max(map(len, whole)) <= SLANTED_LETTERS:
-        panel.set_xticks(places, whole, rotation=40, ha="right", rotation_mode="anchor")
+        slanted = list(map(literal, whole))
+        panel.set_xticks(places, slanted, rotation=40, ha="right", rotation_mode="anchor")
     else:
         panel.set_xticks(places, [str(place + 1) for place in places])
         key = [f"{place + 1}: {whole[place]}" for place in places]
         key = [fill(line, round(15 * width_in), subsequent_indent="    ") for line in key]
-        panel.set_xlabel("\n".join([panel.get_xlabel(), *key]), multialignment="left", fontsize=7)
+        text = "\n".join([panel.get_xlabel(), *map(literal, key)])
+        panel.set_xlabel(text, multialignment="left", fontsize=7)
     panel.set_xlim(-0.5, len(categories) - 0.5)
     panel.tick_params(axis="x", length=0)
     panel.grid(visible=False, axis="x")
@@ -188,6 +191,21 @@ def scale_unit(view: View, names: Sequence[str]) -> str:
     return units.pop() if len(units) == 1 else ""
 
 
+def literal(text: str) -> str:
+    """Escape the dollars of a name or value, between which matplotlib would read a formula."""
+    return text.replace("$", r"\$")
+
+
+def drawn_caption(view: View, name: str) -> Caption:
+    """Return a caption for matplotlib. Only a custom label with paired dollars has formulas."""
+    parts = view.caption(name)
+    if name not in view.labels:
+        return Caption(*map(literal, parts))
+    if len(UNESCAPED_DOLLAR.findall(parts.axis)) % 2:  # it could pair with another label's
+        return Caption(*(UNESCAPED_DOLLAR.sub(r"\\$", part) for part in parts))
+    return parts
+
+
 def measures_label(view: View, names: Sequence[str]) -> str:
     """Return the label of an axis of measures: the unit that they share, or else their names."""
     measured = [name for name in names if name not in MODELS] or names
@@ -195,8 +213,8 @@ def measures_label(view: View, names: Sequence[str]) -> str:
         built_in = caption(measured[0])
         if len(names) > 1 and built_in.unit:  # beside a model, a custom label is for the legend
             return built_in.axis
-        return view.caption(measured[0]).axis
-    captions = [view.caption(name) for name in measured]
+        return drawn_caption(view, measured[0]).axis
+    captions = [drawn_caption(view, name) for name in measured]
     unit = captions[0].unit
     if unit and all(item.unit == unit for item in captions):
         return UNIT_NAMES.get(unit, unit)

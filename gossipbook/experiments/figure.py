@@ -22,7 +22,7 @@ from textwrap import fill
 from typing import Any, NamedTuple
 
 from gossipbook.experiments import axes
-from gossipbook.experiments.measures import MODELS, REFERENCES
+from gossipbook.experiments.measures import MODELS, REFERENCES, ROUNDS
 from gossipbook.experiments.rows import MISSING, Row
 from gossipbook.experiments.scenario import ScenarioError
 from gossipbook.experiments.show import View, grouped, is_list, setting_of
@@ -176,8 +176,8 @@ def _fixed_settings(view: View, rows: Sequence[Row]) -> str:
 
 def _describe(view: View, setting: str, value: Any) -> str:
     """Format a setting with its value and unit, such as "latency: 5 ms"."""
-    setting_caption = view.caption(setting)
-    text = f"{setting_caption.format_value(value)} {setting_caption.unit}".strip()
+    setting_caption = axes.drawn_caption(view, setting)
+    text = f"{axes.literal(view.format_setting(setting, value))} {setting_caption.unit}".strip()
     return text if setting in ("commit", "case") else f"{setting_caption.label}: {text}"
 
 
@@ -242,7 +242,7 @@ def _draw(
         panel.set_ylim(0, 1.02)
         return summaries
     settings = [view.x, *reversed(view.by)] if view.stack else [view.x]
-    x_label = "; ".join(view.caption(name).axis for name in settings)
+    x_label = "; ".join(axes.drawn_caption(view, name).axis for name in settings)
     panel.set_xlabel(fill(x_label, round(14 * width_in)))
     if view.stack:
         summaries = _draw_stack(panel, view, names, rows, width_in)
@@ -254,7 +254,7 @@ def _draw(
         places = axes.places_of(rows, view.x)
         summaries = [item for line in lines for item in _draw_points(panel, view, line, places)]
         axes.set_setting_axis(panel, view, places, width_in)
-        if view.x == "peers" and "rounds" in names[0]:
+        if view.x == "peers" and _has_references(view, names):
             _draw_references(panel, view, rows, min(places), max(places))
     values = [summary.value for summary in summaries]
     axes.set_scale(panel, "y", values, log="y" in view.log, unit=unit)
@@ -278,9 +278,9 @@ def _lines(view: View, names: list[str], rows: Sequence[Row]) -> list[Line]:
     step_pt = min(SHIFT_PT, ALL_SHIFTS_PT / max(1, count - 1))
     lines = []
     for number, (name, (key, group)) in enumerate(product(names, groups)):
-        parts = [view.caption(name).label] if len(names) > 1 else []
+        parts = [axes.drawn_caption(view, name).label] if len(names) > 1 else []
         parts += [_describe(view, *setting) for setting in zip(view.by, key, strict=True)]
-        style = styles[number % len(styles)] | {"label": ", ".join(parts)}
+        style = styles[number % len(styles)] | {"label": _legend_entry(", ".join(parts))}
         if number >= len(styles):
             style |= {"fillstyle": "none", "linestyle": "-."}
         measured = [row for row in group if pooled([row], name)]
@@ -288,6 +288,11 @@ def _lines(view: View, names: list[str], rows: Sequence[Row]) -> list[Line]:
             shift_pt = step_pt * (number - (count - 1) / 2)  # centred on the exact place
             lines.append(Line(name, measured, style, shift_pt))
     return lines
+
+
+def _legend_entry(text: str) -> str:
+    """Keep a name that starts with an underscore, which matplotlib would omit from the legend."""
+    return f"\N{ZERO WIDTH SPACE}{text}" if text.startswith("_") else text
 
 
 def _draw_points(panel: Any, view: View, line: Line, places: dict[Any, float]) -> list[Summary]:
@@ -301,7 +306,7 @@ def _draw_points(panel: Any, view: View, line: Line, places: dict[Any, float]) -
         values = [summary.value for summary in points.values()]
         panel.plot(list(points), values, "--", label=line.style["label"], **GREY | {"marker": "_"})
         return []
-    style = line.style if axes.is_to_scale(places) else line.style | {"linestyle": ""}
+    style = line.style if axes.is_to_scale(view.x, places) else line.style | {"linestyle": ""}
     _draw_summaries(panel, points, style, shift_pt=line.shift_pt)
     return list(points.values())
 
@@ -384,7 +389,7 @@ def _mark_events(panel: Any, events: list[dict[str, Any]]) -> None:
     for event in events:
         panel.axvline(event["s"], linestyle=":", **GREY)
         place = {"transform": panel.get_xaxis_transform(), "va": "top", "fontsize": 6}
-        panel.text(event["s"], 1, f" {event['do']}", color="0.3", **place)
+        panel.text(event["s"], 1, axes.literal(f" {event['do']}"), color="0.3", **place)
 
 
 def _draw_distribution(panel: Any, view: View, line: Line) -> Summary:
@@ -410,7 +415,8 @@ def _draw_stack(
     floors = [0.0] * len(groups)
     for name in names:
         heights = [mean(pooled(group, name) or [0]) for _, group in groups]
-        panel.bar(places, heights, 0.65, floors, label=view.caption(name).label)
+        label = _legend_entry(axes.drawn_caption(view, name).label)
+        panel.bar(places, heights, 0.65, floors, label=label)
         floors = [floor + height for floor, height in zip(floors, heights, strict=True)]
     totals: dict[float, Summary] = {}
     for place, (_, group) in enumerate(groups):
@@ -422,6 +428,12 @@ def _draw_stack(
     axes.label_categories(panel, labels, width_in)
     _draw_summaries(panel, totals, {"color": "black", "linestyle": "", "marker": "."})
     return list(totals.values())
+
+
+def _has_references(view: View, names: list[str]) -> bool:
+    """Return whether a panel gets the reference lines: those of rounds do, or else the first."""
+    of_rounds = [panel for panel in view.y if not set(panel).isdisjoint(ROUNDS)]
+    return names in (of_rounds or view.y[:1])
 
 
 def _draw_references(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from math import isinf, log, log2
 from typing import Any, NamedTuple
@@ -20,14 +21,8 @@ class Caption(NamedTuple):
     def axis(self) -> str:
         return f"{self.label} ({self.unit})" if self.unit else self.label
 
-    def format_value(self, value: Any) -> str:
-        """Format a value for a table, a tick or a legend."""
-        if isinstance(value, list | tuple):
-            items = [self.format_value(item) for item in value]
-            is_range = len(value) == 2 and all(type(item) in (int, float) for item in value)
-            return " to ".join(dict.fromkeys(items)) if is_range else f"[{', '.join(items)}]"
-        if isinstance(value, bool) or not isinstance(value, int | float):
-            return str(value)
+    def format_value(self, value: float) -> str:
+        """Format a measure's value, rounded to three digits."""
         if isinf(value):
             return "never" if value > 0 else str(value)
         if self.unit == "%":
@@ -35,6 +30,17 @@ class Caption(NamedTuple):
         if value == int(value):
             return f"{int(value):,}"
         return f"{value:,.0f}" if abs(value) >= 1_000 else f"{value:.3g}"
+
+    def format_setting(self, value: Any) -> str:
+        """Format the value of a setting, or an x value, to three decimals or four digits."""
+        if isinstance(value, list | tuple):
+            return f"[{', '.join(map(self.format_setting, value))}]"
+        if isinstance(value, bool) or not isinstance(value, int | float):
+            return str(value)
+        scaled = 100 * value if self.unit == "%" else value
+        if isinstance(scaled, int):
+            return f"{scaled:,}"
+        return f"{scaled:.4g}" if abs(scaled) < 1 else f"{round(scaled, 3):,.15g}"
 
 
 MEASURES = {
@@ -269,6 +275,8 @@ HEADLINES = (
     "settled_s",
 )
 """The main measures of the simulator harness. They are shown if a scenario selects no measures."""
+ROUNDS = "half_rounds", "most_rounds", "all_rounds"
+"""The measures that the reference lines predict."""
 MODELS = ("push_model_s",)
 """The measures that are computed from theory. Figures draw them as dashed lines."""
 REFERENCES: dict[str, Callable[[float, int], float]] = {
@@ -280,6 +288,11 @@ REFERENCES: dict[str, Callable[[float, int], float]] = {
 function of network size and fan-out. The last two models ignore the fan-out: one assumes a single
 push per round, the other a push and a pull.
 """
+
+
+def is_range(setting: str) -> bool:
+    """Return whether a setting's two numbers are the ends of a range. No parameter's are."""
+    return bool(re.fullmatch(r"disk_ms|(link|between\.\d+)\.latency_ms", setting))
 
 
 def caption(name: str) -> Caption:

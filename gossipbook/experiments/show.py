@@ -7,6 +7,7 @@ settings other than ``x`` gets its own line.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
@@ -15,7 +16,14 @@ from statistics import median
 from textwrap import wrap
 from typing import Any, NamedTuple
 
-from gossipbook.experiments.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
+from gossipbook.experiments.measures import (
+    CAPTIONS,
+    HEADLINES,
+    REFERENCES,
+    Caption,
+    caption,
+    is_range,
+)
 from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, NAMESAKES, Row
 from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
 from gossipbook.experiments.series import (
@@ -90,7 +98,9 @@ class View:
 
     def caption(self, name: str) -> Caption:
         """Return the label and unit of a setting or measure, preferring a custom label."""
-        label, _, unit = self.labels.get(name, "").rstrip(")").partition(" (")
+        label, unit = self.labels.get(name, ""), ""
+        if with_unit := re.fullmatch(r"(.+) \(((?:[^()]|\([^()]*\))*)\)", label):
+            label, unit = with_unit.groups()
         if name in self.shares:
             return Caption(
                 label or (caption(name).label if caption(name).unit == "%" else name), "%"
@@ -99,10 +109,14 @@ class View:
 
     def format_settings(self, names: Sequence[str], values: Sequence[Any]) -> list[str]:
         """Format the value of each of these settings."""
-        return [
-            self.caption(name).format_value(value)
-            for name, value in zip(names, values, strict=True)
-        ]
+        return [self.format_setting(*setting) for setting in zip(names, values, strict=True)]
+
+    def format_setting(self, name: str, value: Any) -> str:
+        """Format a setting's value, without its unit."""
+        format_item = self.caption(name).format_setting
+        if is_range(name) and isinstance(value, list | tuple):
+            return " to ".join(dict.fromkeys(map(format_item, value)))
+        return format_item(value)
 
     def unit_of(self, measure: str) -> str:
         """Return the unit that decides how a measure is scaled. A custom label has no say."""
@@ -423,7 +437,7 @@ class _Rank(NamedTuple):
 
 
 def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, ...], list[Row]]]:
-    """Group rows by the given settings. Numbers and ranges ascend. Cases, commits and other names
+    """Group rows by the given settings. Numbers and ranges ascend. Cases, commits and other values
     keep the order in which they were given.
     """
     groups: dict[tuple[Any, ...], list[Row]] = {}
@@ -432,13 +446,19 @@ def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, 
     given = {name: list(dict.fromkeys(setting_of(row, name) for row in rows)) for name in names}
 
     def rank(name: str, value: Any) -> _Rank:
-        numbers = value if isinstance(value, tuple) else (value,)  # a tuple is a range
-        if all(map(is_number, numbers)):
+        numbers = numbers_of(name, value)
+        if numbers:
             return _Rank(is_category=False, position=numbers)
         return _Rank(is_category=True, position=(given[name].index(value),))
 
     keys = sorted(groups, key=lambda values: list(map(rank, names, values)))
     return [(values, groups[values]) for values in keys]
+
+
+def numbers_of(setting: str, value: Any) -> tuple[float, ...]:
+    """Return a setting's number, or the ends of its range, or nothing for a category."""
+    items = value if is_range(setting) and isinstance(value, tuple) else (value,)
+    return items if all(map(is_number, items)) else ()
 
 
 def setting_of(row: Row, name: str) -> Any:

@@ -266,3 +266,41 @@ def test_footnote_keeps_clear_of_both_edges(width_in: float) -> None:
     (footnote,) = figure.texts
     left_in, right_in = footnote.get_window_extent().intervalx / figure.dpi
     assert left_in > 0.08 and right_in < width_in - 0.08
+
+
+def test_pairs_of_a_parameter_are_categories() -> None:
+    (panel,) = drawn([row(params__mix=mix, hops=1) for mix in ([7, 2], [1, 1])], {}).axes
+    assert (x_labels(panel), list(panel.get_xticks())) == (["[7, 2]", "[1, 1]"], [0, 1])
+
+
+@pytest.mark.parametrize(
+    ("name", "count", "wanted"),
+    [
+        ("$1-$2 {}", 2, {"fixed": ["params.fee"]}),
+        ("from $1 to $2_000_{}", 8, {"stack": True}),
+        ("10% at $1, 90% at $2, and {} more", 8, {}),
+        ("$1-$2 {}", 2, {"x": "second", "y": [["$ in, $ out", "cost"]]}),
+    ],
+    ids=["wrapped", "slanted", "numbered", "legend"],
+)
+def test_dollars_are_a_formula_only_in_a_label(name: str, count: int, wanted) -> None:
+    from matplotlib.cbook import is_math_text
+    from matplotlib.text import Text
+
+    shared = {"params.fee": "$1 or $2", "second": [0], "$ in, $ out": [1], "cost": [2]}
+    rows = [row(case=name.format(number), **shared) for number in range(count)]
+    labels = {"case": "$c_i$", "second": "$t$ (s)", "cost": "cost in $"}
+    figure = drawn(rows, {"x": "case", "y": "$ in, $ out", "labels": labels} | wanted)
+    lines = [line for text in figure.findobj(Text) for line in text.get_text().splitlines()]
+    assert set(filter(is_math_text, lines)) in ({"$c_i$"}, {"$t$ (s)"})
+
+
+def test_legend_lists_a_name_that_starts_with_an_underscore() -> None:
+    rows = [row(case=case, hops=[1]) for case in ("_old", "new")]
+    assert len(drawn(rows, {"y": "hops"}).axes[0].get_legend().texts) == 2
+
+
+def test_reference_lines_do_not_depend_on_words_in_a_name() -> None:
+    rows = [row(peers=peers, steps=1, turnarounds=2) for peers in (3, 9)]
+    panels = drawn(rows, {"y": ["steps", "turnarounds"], "lines": ["log3 N"]}).axes
+    assert [panel.get_legend_handles_labels()[1] for panel in panels] == [["log3 N"], []]

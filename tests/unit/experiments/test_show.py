@@ -187,9 +187,23 @@ def test_measure_with_numbers_and_truth_values_has_medians_in_every_group() -> N
     assert [view.summarize([run], "found").value for run in rows] == [1, 4]
 
 
-def test_only_a_pair_of_numbers_is_printed_as_a_range(capsys) -> None:
-    sizes = [1, 1], [1, 2], [1, 1, 2], [1, 2, 2], ["a", "b"]
+def test_list_of_a_parameter_is_no_range_and_keeps_its_order(capsys) -> None:
+    sizes = [7, 2], [1, 1], [1, 1, 2], ["a", "b"]
     rows = [row(params__sizes=value, hops=1) for value in sizes]
     print_table(view_of(rows, {}), rows)
-    labels = {" ".join(line[:-2]) for line in cells(capsys, 5)}
-    assert labels == {"1", "1 to 2", "[1, 1, 2]", "[1, 2, 2]", "[a, b]"}
+    labels = [" ".join(line[:-2]) for line in cells(capsys, 4)]
+    assert labels == ["[7, 2]", "[1, 1]", "[1, 1, 2]", "[a, b]"]
+
+
+def test_settings_keep_their_digits_and_an_infinite_one_is_no_time(capsys) -> None:
+    rows = [row(params__price=price, hops=1) for price in (100.25, 100.3, inf)]
+    print_table(view_of(rows, {}), rows)
+    assert [line[0] for line in cells(capsys, 3)] == ["100.25", "100.3", "inf"]
+
+
+@pytest.mark.parametrize(
+    ("text", "parts"),
+    [("f(x)", ("f(x)", "")), ("a (b) c (s)", ("a (b) c", "s")), ("a (log(s))", ("a", "log(s)"))],
+)
+def test_unit_of_a_label_is_only_its_separate_last_bracket(text, parts) -> None:
+    assert view_of(ROWS, {"labels": {"hops": text}}).caption("hops") == parts
