@@ -325,7 +325,7 @@ def _draw_summaries(
 
 
 def _mark_unbounded(
-    panel: Any, points: dict[float, Summary], color: str, *, shift_pt: float = 0
+    panel: Any, points: dict[float, Summary], color: str, *, shift_pt: float
 ) -> None:
     """Draw an arrow to the panel's upper edge for each interval without an upper bound."""
     thin = {"color": color, "linewidth": 0.7}
@@ -358,8 +358,10 @@ def _draw_series(panel: Any, view: View, line: Line) -> list[Summary]:
     series = view.summarize_series(line.rows, line.name)
     places, color = list(series), line.style["color"]
     values = [summary.value if summary else nan for summary in series.values()]
-    lows = [summary.low if summary else nan for summary in series.values()]
-    highs = [summary.high if summary else nan for summary in series.values()]
+    # Where the interval is unknown, a band that narrows to nothing would look certain.
+    known = [summary if summary and summary.confidence else None for summary in series.values()]
+    lows = [summary.low if summary else nan for summary in known]
+    highs = [summary.high if summary else nan for summary in known]
     alone = _isolated(values)
     marker = line.style["marker"] if alone else ""
     panel.plot(places, values, markevery=alone, **line.style | {"marker": marker})
@@ -367,7 +369,7 @@ def _draw_series(panel: Any, view: View, line: Line) -> list[Summary]:
     for index in _isolated(highs):
         panel.plot([places[index]] * 2, [lows[index], highs[index]], "_-", c=color, linewidth=0.7)
     points = {place: summary for place, summary in series.items() if summary}
-    _mark_unbounded(panel, points, color)
+    _mark_unbounded(panel, points, color, shift_pt=line.shift_pt)
     return list(points.values())
 
 

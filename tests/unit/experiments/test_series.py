@@ -115,6 +115,8 @@ def test_figure_is_by_x_value_and_shows_lone_and_infinite_values():
     assert curve.get_xydata()[[0, 1, 2, 4]].tolist() == [[1, 10], [2, 21], [3, 40], [10, 7]]
     assert curve.get_markevery() == [4] and curve.get_marker()
     assert (arrow.get_marker(), list(arrow.get_xdata())) == ("^", [11])
+    (band,) = figure.axes[0].collections[0].get_paths()
+    assert set(band.vertices[:, 0]) == {2, 3}, "one run has no interval"
     assert figure.axes[0].get_xlim()[1] > 11
     assert "only in some of the runs" in " ".join(figure.get_supxlabel().split())
 
