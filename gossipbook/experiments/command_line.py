@@ -26,6 +26,7 @@ from gossipbook.experiments import scenario
 from gossipbook.experiments.figure import save_figure, save_grid
 from gossipbook.experiments.rows import Row, Rows, without_infinity
 from gossipbook.experiments.scenario import ScenarioError
+from gossipbook.experiments.set_option import with_set_options
 from gossipbook.experiments.show import measures_of, overridden, panel_views, print_table, view_of
 from gossipbook.experiments.study import COLUMN_WIDTH_IN, complete
 from gossipbook.util.csv_writer import escape_formulas
@@ -60,7 +61,7 @@ def main(arguments: list[str] | None = None, *, program: str = PROGRAM) -> None:
 def run(options: argparse.Namespace) -> bool:
     """Execute the missing runs and show the results. Return whether all runs succeeded."""
     selected = scenario.load(options.scenario, small=options.small)
-    selected = selected.with_values(map(scenario.parse_change, options.set))
+    selected = with_set_options(selected, options.set)
     selected = selected.with_seeds(selected.seeds if options.seeds is None else options.seeds)
     rows = stored_rows(options)
     problems = complete(

@@ -6,7 +6,6 @@ After parsing, settings are flat: ``link.loss`` is a single key.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, replace
@@ -145,30 +144,6 @@ def from_mapping(document: Mapping[str, Any]) -> Scenario:
     converter = Converter()
     scenario = _read(Path("study.toml"), converter.to_toml("", document), small=False)
     return replace(scenario, pickled=converter.pickled())
-
-
-def parse_change(text: str) -> tuple[str, list[Any]]:
-    """Parse ``link.loss=0,0.1`` into a name and values: JSON if valid, otherwise plain strings."""
-    name, equals, values = text.partition("=")
-    if not equals or not values:
-        raise ScenarioError(f"--set {text}: write NAME=VALUE or NAME=VALUE,VALUE")
-    try:
-        return name, json.loads(f"[{values}]")
-    except json.JSONDecodeError:
-        words = values.split(",")
-    if name.startswith(PARAMS):
-        return name, [_parse_parameter(name, word) for word in words]
-    return name, words
-
-
-def _parse_parameter(name: str, word: str) -> Any:
-    """Parse one value of a parameter. No later check knows its type, and "False" would be true."""
-    if word in ("True", "False"):
-        raise ScenarioError(f"--set {name}={word}: write {word.lower()}")
-    try:
-        return json.loads(word)
-    except json.JSONDecodeError:
-        return word
 
 
 def import_world(name: str) -> Any:

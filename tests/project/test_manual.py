@@ -25,6 +25,7 @@ from gossipbook.cli.prompt.arguments import as_options, join_times
 from gossipbook.cli.prompt.commands import prompt
 from gossipbook.errors import UsageError
 from gossipbook.experiments import command_line, scenario
+from gossipbook.experiments.set_option import with_set_options
 
 README = ROOT / "README.md"
 MANUAL = sorted(
@@ -185,7 +186,7 @@ def parse(line: str) -> None:
     elif found := re.search(r"python -m (?:bench|gossipbook\.experiments)(.*)", line):
         options = command_line.parser().parse_args(words_of(found[1]))
         if options.act is command_line.run and not options.scenario.endswith(".toml"):
-            scenario.load(options.scenario).with_values(map(scenario.parse_change, options.set))
+            with_set_options(scenario.load(options.scenario), options.set)
     elif found := re.search(r"pip install .*\[(.*)\]", line):
         project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
         assert {*found[1].split(",")} <= {*project["optional-dependencies"]}

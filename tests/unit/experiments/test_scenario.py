@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from gossipbook.experiments.scenario import Scenario, ScenarioError, load, parse_change
+from gossipbook.experiments.scenario import Scenario, ScenarioError, load
+from gossipbook.experiments.set_option import with_set_options
 from gossipbook.experiments.worlds import tables
 
 TEXT = """
@@ -55,28 +56,15 @@ def test_small_option_merges_setting_tables_and_replaces_sweeps(path: Path) -> N
 
 def test_set_option_replaces_the_sweep_and_drops_conflicting_cases(path: Path) -> None:
     scenario = load(str(path))
-    longer = scenario.with_values([parse_change("load.seconds=7")])
+    longer = with_set_options(scenario, ["load.seconds=7"])
     assert [settings["load.seconds"] for settings in longer.combinations()] == [7.0, 7.0]
-    others = scenario.with_values([parse_change("peers=6,7"), parse_change("at.0.parts=3")])
+    others = with_set_options(scenario, ["peers=6,7", "at.0.parts=3"])
     found = [
         (settings["peers"], settings["follow"], settings["at.0.parts"])
         for settings in others.combinations()
     ]
     assert found == [(6, 0, 3), (7, 0, 3)] * 2
     assert others.notices == ["the sweep of peers drops 2 cases without a name"]
-
-
-@pytest.mark.parametrize(
-    ("text", "change"),
-    [
-        ("link.loss=0,0.1", ("link.loss", [0, 0.1])),
-        ("link.latency_ms=[1,2],[3,4]", ("link.latency_ms", [[1, 2], [3, 4]])),
-        ("at.1.store=lost,kept", ("at.1.store", ["lost", "kept"])),
-        ("params.limit=0,false,auto", ("params.limit", [0, False, "auto"])),
-    ],
-)
-def test_set_option_values_are_parsed_as_json_or_strings(text: str, change: object) -> None:
-    assert parse_change(text) == change
 
 
 @pytest.mark.parametrize(
@@ -111,10 +99,6 @@ def test_invalid_scenario_is_rejected_with_a_remedy(
 def test_misspelled_scenario_or_set_option_gets_a_suggestion() -> None:
     with pytest.raises(ScenarioError, match="did you mean spread"):
         load("spraed")
-    with pytest.raises(ScenarioError, match="NAME=VALUE"):
-        parse_change("peers")
-    with pytest.raises(ScenarioError, match="write false"):
-        parse_change("params.constrained=False")
     with pytest.raises(ScenarioError, match="did you mean peers"):
         load("spread").with_values([("pers", [3])])
 
