@@ -39,11 +39,13 @@ def execute_runs(
     dask: str | None,
     on_result: Callable[[Run, Result], None],
     report: Callable[[str], None],
+    is_futile: Callable[[], bool] = lambda: False,
 ) -> None:
     """Execute the runs, ``jobs`` at a time, passing each result to ``on_result`` as it arrives.
 
-    ``context`` is added to each request. Any exception, such as an interrupt, ends the runs that
-    are under way.
+    ``context`` is added to each request. ``is_futile`` is asked once, after the first result,
+    whether to give up the other runs. That ends the runs under way, as does any exception, such as
+    an interrupt.
     """
     if not runs:
         return
@@ -53,6 +55,7 @@ def execute_runs(
     pending: dict[Future[Result], Run] = {}
     with _threads(jobs) if dask is None else _cluster(dask, jobs) as workers:
         while waiting or pending:
+            had_results = finished > 0
             try:
                 while waiting and len(pending) < workers.jobs:
                     run = waiting.popleft()
@@ -65,6 +68,8 @@ def execute_runs(
                     on_result(pending.pop(future), _result_of(future))
                     finished += 1
             report(_progress(finished, len(runs), monotonic() - started_s))
+            if finished and not had_results and (waiting or pending) and is_futile():
+                return
 
 
 def _wait_for_any(futures: Collection[Future[Result]]) -> None:

@@ -112,20 +112,36 @@ def check_functions(
     combinations = scenario.combinations()
     if scenario.world != WORLD or not any(map(_needs_inspection, combinations)):
         return
-    result: dict[str, Any] = {}
-    execute_runs(
-        [Run(WORLD, {}, 1, code)],
-        context=context | {"check": combinations},
-        jobs=1,
-        dask=dask,
-        on_result=lambda _, answer: result.update(answer),
-        report=lambda _: None,
-    )
+    result = _ask(code, context | {"check": combinations}, dask)
     if failure := result.get("error") or result.get("lacks"):
         raise ScenarioError(failure)
     unused = list(zip(combinations, result["unused"], strict=True))
     if problems := unused_settings(scenario, unused):
         raise ScenarioError("\n".join(problems))
+
+
+def fails_every_check(
+    scenario: Scenario, code: Code, *, context: dict[str, Any], dask: str | None
+) -> bool:
+    """Return whether each run has an invalid setting, or a function that it cannot load or call."""
+    if scenario.world != WORLD:
+        return False
+    result = _ask(code, context | {"check_any": scenario.combinations()}, dask)
+    return "error" in result or "lacks" in result
+
+
+def _ask(code: Code, request: dict[str, Any], dask: str | None) -> dict[str, Any]:
+    """Return the answer to a request for a check, from a process like that of a run."""
+    result: dict[str, Any] = {}
+    execute_runs(
+        [Run(WORLD, {}, 1, code)],
+        context=request,
+        jobs=1,
+        dask=dask,
+        on_result=lambda _, answer: result.update(answer),
+        report=lambda _: None,
+    )
+    return result
 
 
 def _needs_inspection(settings: Settings) -> bool:

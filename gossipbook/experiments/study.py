@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -13,16 +12,15 @@ from typing import TYPE_CHECKING, Any
 from gossipbook.experiments.archive import archive_codes, import_path
 from gossipbook.experiments.cores import usable_cores
 from gossipbook.experiments.execution import execute_runs
+from gossipbook.experiments.failures import failure_of, is_shared
 from gossipbook.experiments.figure import save_figure, save_grid
 from gossipbook.experiments.preflight import check_functions, check_values, unused_settings
-from gossipbook.experiments.rows import LABELS, NAMESAKES, UNARCHIVED, UNUSED, Rows, Run
+from gossipbook.experiments.rows import NAMESAKES, UNARCHIVED, UNUSED, Rows, Run
 from gossipbook.experiments.scenario import (
     Scenario,
     ScenarioError,
     from_mapping,
-    is_setting,
     load,
-    may_be_measure,
 )
 from gossipbook.experiments.series import check_series, summarize_series
 from gossipbook.experiments.sharing import share_executions
@@ -66,7 +64,8 @@ def run(
     is the address of a scheduler whose workers execute them instead. Progress goes to stderr.
 
     Raises UsageError if the scenario is invalid, if a run fails, or if no run uses a given setting.
-    The other runs are stored first. KeyboardInterrupt ends the runs under way, and propagates.
+    The other runs are stored first, unless the first result shows that all would fail.
+    KeyboardInterrupt ends the runs under way, and propagates.
     """
     selected = (
         from_mapping(scenario) if isinstance(scenario, Mapping) else load(os.fspath(scenario))
@@ -217,7 +216,15 @@ def complete(
             _report(
                 f"{code.commit} has the same package as the checkout, so both use the same runs"
             )
-    failures = _execute_and_store(scenario, todo, rows, context=context, jobs=jobs, dask=dask)
+    failures = _execute_and_store(
+        scenario,
+        todo,
+        rows,
+        context=context,
+        jobs=jobs,
+        dask=dask,
+        is_resumed=len(todo) < len(distinct),
+    )
     if failures:
         return [f"{count} runs are missing: {failure}" for failure, count in failures.items()]
     unarchived = sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]})
@@ -238,19 +245,33 @@ def _execute_and_store(
     context: dict[str, Any],
     jobs: int | None,
     dask: str | None,
+    is_resumed: bool,
 ) -> Counter[str]:
     """Add a row for each run that succeeds. Return how many have failed, by cause."""
     groups = share_executions(todo)
     if shared := len(todo) - len(groups):
         _report(f"{shared} runs differ from another only in `case`, and share its execution")
     failures: Counter[str] = Counter()
+    failed: list[dict[str, Any]] = []
 
     def on_result(executed: Run, result: dict[str, Any]) -> None:
         for item in groups[executed.id]:
-            if failure := _failure(item, result):
+            if failure := failure_of(item, result):
+                if not failures:  # the user need not wait for the others to learn of a typo
+                    _report(f"a run failed: {_summary_line(failure)}")
+                    failed.append(result)
                 failures[failure] += 1
             else:
                 rows.add(item, result)
+
+    def is_futile() -> bool:
+        if is_resumed or any(item.id in rows.by_run for item in todo):
+            return False
+        if not is_shared(failed[0], scenario, todo, context=context, dask=dask):
+            return False
+        _report("no run can succeed, so the study ends")
+        failures[next(iter(failures))] += len(todo) - failures.total()
+        return True
 
     if jobs is None and dask:
         jobs = len(groups)
@@ -258,23 +279,21 @@ def _execute_and_store(
         jobs = usable_cores() if scenario.parallel else 1
     firsts = [group[0] for group in groups.values()]
     execute_runs(
-        firsts, context=context, jobs=max(1, jobs), dask=dask, on_result=on_result, report=_report
+        firsts,
+        context=context,
+        jobs=max(1, jobs),
+        dask=dask,
+        on_result=on_result,
+        report=_report,
+        is_futile=is_futile,
     )
     return failures
 
 
-def _failure(item: Run, result: dict[str, Any]) -> str | None:
-    """Return why a run's result cannot be stored, if there is a reason."""
-    if "lacks" in result:
-        return f"{item.code.commit} lacks {result['lacks']}"
-    for name in result.get("measures", ()):
-        is_reserved = is_setting(item.world, name) and not may_be_measure(name)
-        if is_reserved or name in LABELS or name in item.settings:
-            return f"the measure {name!r} has the name of a setting; rename it"
-    if "error" not in result:
-        return None
-    # An object's address differs between processes, and would make equal failures look distinct.
-    return re.sub(r" at 0x[0-9a-fA-F]+(?=[>,;])", "", result["error"])
+def _summary_line(failure: str) -> str:
+    """Return a failure's sentence, or the line of its traceback that names the exception."""
+    lines = failure.splitlines()
+    return next((line for line in lines if not line.startswith((" ", "Traceback"))), failure)
 
 
 def _hide_traceback(interrupt: KeyboardInterrupt) -> None:

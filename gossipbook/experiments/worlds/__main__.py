@@ -10,6 +10,7 @@ import os
 import signal
 import sys
 import traceback
+from bdb import BdbQuit
 from contextlib import suppress
 from importlib import import_module
 from math import isnan
@@ -19,13 +20,13 @@ from typing import Any, SupportsFloat
 from gossipbook.errors import UsageError
 from gossipbook.experiments.worlds import MissingFeature, Unsupported, module_of
 from gossipbook.experiments.worlds._reads import Reads
-from gossipbook.experiments.worlds._settings import RunSettings
+from gossipbook.experiments.worlds._settings import InvalidMeasures, RunSettings
 
 
 def main() -> None:
     """Execute one request."""
     request = json.loads(sys.stdin.readline())
-    Thread(target=_exit_with_parent, daemon=True).start()
+    Thread(target=_exit_with_parent, args=(_detach_stdin(),), daemon=True).start()
     signal.signal(signal.SIGTERM, _exit_quietly)
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)
@@ -40,9 +41,21 @@ def main() -> None:
     gc.freeze()  # collecting the cluster at exit would take a tenth of a short run's time
 
 
-def _exit_with_parent() -> None:
-    """End this process and its children when the parent closes stdin, or exits."""
-    os.read(0, 1)
+def _detach_stdin() -> int:
+    """Point stdin at the null device, and return a new descriptor of the pipe from the parent.
+
+    On Windows, any call on a pipe waits for a pending read, and NumPy examines stdin as it loads.
+    Everywhere, the user's own read of that pipe would never end.
+    """
+    pipe = os.dup(0)
+    with open(os.devnull, "rb") as null:
+        os.dup2(null.fileno(), 0)
+    return pipe
+
+
+def _exit_with_parent(pipe: int) -> None:
+    """End this process and its children when the parent closes the pipe, or exits."""
+    os.read(pipe, 1)
     if hasattr(os, "killpg"):
         with suppress(ProcessLookupError):  # not started as the leader of a group
             os.killpg(os.getpid(), signal.SIGTERM)
@@ -72,7 +85,8 @@ def _is_ours(module_name: str) -> bool:
 def execute(request: dict[str, Any]) -> dict[str, Any]:
     """Run the requested harness. The result has the key "measures" on success, "lacks" if the
     package lacks a required feature, and "error" otherwise. With "check", nothing runs: the
-    result has "unused" for each of those settings.
+    result has "unused" for each of those settings. With "check_any", it is empty if any of them
+    passes that check.
     """
     pickled = request.get("pickled", "")
     settings = RunSettings(request["settings"], request["seed"], pickled)
@@ -81,6 +95,8 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
         if "check" in request:
             planned = [RunSettings(values, 1, pickled) for values in request["check"]]
             return {"unused": [sorted(harness.check(values)) for values in planned]}
+        if "check_any" in request:
+            return _check_any(harness, request["check_any"], pickled)
         measures = harness.run(settings, request["seed"])
         return {
             "measures": {str(name): _plain(name, value) for name, value in measures.items()},
@@ -89,6 +105,19 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
         }
     except Exception as error:
         return _failure(error)
+
+
+def _check_any(harness: Any, combinations: list[dict[str, Any]], pickled: str) -> dict[str, Any]:
+    """Return no failure if any combination of settings passes the check, and else the last one."""
+    failure = {}
+    for values in combinations:
+        try:
+            harness.check(RunSettings(values, 1, pickled))
+        except Exception as error:
+            failure = _failure(error)
+        else:
+            return {}
+    return failure
 
 
 def _plain(name: str, value: Any, *, is_sample: bool = False) -> Any:
@@ -103,13 +132,13 @@ def _plain(name: str, value: Any, *, is_sample: bool = False) -> Any:
         return [_plain(name, sample, is_sample=True) for sample in value]
     if isinstance(value, dict) and not is_sample:
         return {str(key): _plain(name, item) for key, item in value.items()}
-    raise UsageError(
+    raise InvalidMeasures(
         f"the measure {name!r} contains a {type(value).__name__}; "
         "return a number, a list of numbers, or text"
     )
 
 
-def _failure(error: BaseException) -> dict[str, str]:
+def _failure(error: BaseException) -> dict[str, Any]:
     """Describe an expected error in one sentence, and any other error by its traceback."""
     cause = error
     while isinstance(cause, BaseExceptionGroup):  # raised by a nursery
@@ -120,10 +149,14 @@ def _failure(error: BaseException) -> dict[str, str]:
     if isinstance(cause, ModuleNotFoundError):
         remedy = "install it there, or list its file in `inputs`"
         return {"error": f"{sys.executable} cannot import {cause.name}; {remedy}"}
+    if isinstance(cause, InvalidMeasures):
+        return {"error": str(cause), "invalid_measures": True}
     if isinstance(cause, Unsupported | UsageError):
         return {"error": str(cause)}
     if isinstance(cause, FileNotFoundError):
         error.add_note("A run's directory has only the files that the scenario lists in `inputs`.")
+    if isinstance(cause, BdbQuit | EOFError):
+        error.add_note("A run has no terminal, so input() and breakpoint() cannot work in it.")
     # Without the run's own directory, equal failures of several runs are reported once.
     return {"error": "".join(traceback.format_exception(error)).replace(os.getcwd() + os.sep, "")}
 

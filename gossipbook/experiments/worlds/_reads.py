@@ -5,12 +5,17 @@ import os
 import site
 import sys
 import sysconfig
+import zoneinfo
 from contextlib import suppress
 from importlib.util import source_from_cache
 from pathlib import Path
 from typing import Any
 
-SYSTEM_FOLDERS = "/proc", "/sys", "/etc", "/usr/share", "/usr/lib"
+SYSTEM_FOLDERS = "/proc", "/sys", "/etc", "/usr/share", "/usr/lib", "/System/Library"
+CONDA_FOLDERS = "etc", "fonts", "lib", "Library", "share", "ssl"
+"""The folders of a conda environment with what other installations take from the system."""
+FONT_CACHE = "fontlist-v*.json"
+"""The file that `import matplotlib.pyplot` reads in the user's home folder."""
 CODE_FOLDER = Path(__file__).parents[3]
 """The folder that contains the package: the unpacked archive."""
 LIBRARY_FOLDERS = {"site-packages", "dist-packages"}
@@ -23,9 +28,8 @@ class Reads:
         self._is_input: dict[str, bool] = {}  # false if the process wrote the file first
         libraries = sysconfig.get_path("stdlib"), *site.getsitepackages(), site.USER_SITE or "."
         archived = ".", str(CODE_FOLDER)
-        self._known = [
-            Path(folder).resolve() for folder in (*archived, *libraries, *SYSTEM_FOLDERS)
-        ]
+        self._system = _system_folders()
+        self._known = [Path(folder).resolve() for folder in (*archived, *libraries, *self._system)]
 
     def on_audit_event(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event == "open":
@@ -47,16 +51,30 @@ class Reads:
     def unarchived(self) -> list[str]:
         """Return the files outside the run's archive, the installed libraries and the system."""
         paths = [Path(path) for path, is_input in self._is_input.items() if is_input]
-        others = {path for path in paths if path.is_file() and not self._is_known(path.resolve())}
+        others = {path for path in paths if path.is_file() and not self._is_known(path)}
         for folder in map(Path, sys.path):
             if any(path.is_relative_to(folder) for path in others):
                 others -= _installed_files(folder)
         return sorted(str(path.resolve()) for path in others)
 
     def _is_known(self, path: Path) -> bool:
-        if LIBRARY_FOLDERS.intersection(path.parts):  # also those of another environment
+        # A system's file may be a link that leads elsewhere, as /etc/localtime does on macOS.
+        if any(map(path.is_relative_to, self._system)) or path.match(FONT_CACHE):
             return True
-        return any(map(path.is_relative_to, self._known))
+        target = path.resolve()
+        if LIBRARY_FOLDERS.intersection(target.parts):  # also those of another environment
+            return True
+        return any(map(target.is_relative_to, self._known))
+
+
+def _system_folders() -> list[str]:
+    """Return the folders with the system's own data, such as time zones and certificates."""
+    folders = [*SYSTEM_FOLDERS, *zoneinfo.TZPATH]
+    if sys.platform == "win32":
+        folders.append(os.environ["SYSTEMROOT"])
+    if Path(sys.base_prefix, "conda-meta").is_dir():
+        folders += [os.path.join(sys.base_prefix, folder) for folder in CONDA_FOLDERS]
+    return folders
 
 
 def _installed_files(folder: Path) -> set[Path]:

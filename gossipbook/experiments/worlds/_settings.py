@@ -36,6 +36,10 @@ PARAMS = "params."
 """The prefix of the settings that are keyword arguments of the user's functions."""
 
 
+class InvalidMeasures(UsageError):
+    """The user's function has returned something that cannot be stored as measures."""
+
+
 class RunSettings(dict[str, Any]):
     """Flat settings. ``settings[name]`` counts as a use, so read a setting only where it acts."""
 
@@ -183,5 +187,7 @@ def is_event(setting: str) -> bool:
 def checked_measures(key: str, result: object) -> dict[str, Any]:
     """Return the measures that the function of the setting ``key`` has returned."""
     if not isinstance(result, Mapping):
-        raise UsageError(f"{key} returned a {type(result).__name__}; return a dict of measures")
+        raise InvalidMeasures(
+            f"{key} returned a {type(result).__name__}; return a dict of measures"
+        )
     return dict(result)

@@ -5,6 +5,7 @@ import os
 import shutil
 import sys
 import tempfile
+import zoneinfo
 from pathlib import Path
 
 import pytest
@@ -80,6 +81,22 @@ def unarchived(*paths):
 
 def test_library_of_another_environment_is_no_input(tmp_path):
     assert unarchived(tmp_path / "numpy-2/lib/site-packages/numpy/__init__.py") == []
+
+
+def test_time_zone_is_no_input_wherever_its_links_lead(tmp_path, monkeypatch):
+    monkeypatch.setattr(zoneinfo, "TZPATH", (str(tmp_path / "zones"),))
+    (tmp_path / "db").mkdir()
+    (tmp_path / "zones").symlink_to(tmp_path / "db")
+    (tmp_path / "db/local").symlink_to(tmp_path / "elsewhere")
+    assert unarchived(tmp_path / "db/UTC", tmp_path / "zones/local") == []
+
+
+def test_data_of_a_conda_environment_and_the_font_cache_are_no_inputs(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "base_prefix", str(tmp_path))
+    certificates, own = tmp_path / "ssl/cacert.pem", tmp_path / "delays.csv"
+    assert unarchived(certificates) == [str(certificates)]
+    (tmp_path / "conda-meta").mkdir()
+    assert unarchived(certificates, own, tmp_path / "cache/fontlist-v390.json") == [str(own)]
 
 
 def test_bytecode_below_a_cache_prefix_stands_for_its_source(tmp_path, monkeypatch):

@@ -82,6 +82,7 @@ def test_output_global_randomness_and_number_types_do_not_disturb_a_run():
         ("import absent_package", "cannot import absent_package"),
         ("from os import absent_name", "ImportError: cannot import name 'absent_name'"),
         ("yield", "returned a generator"),
+        ("input()", "has no terminal"),
         ("pass", "play returned a NoneType"),
         ("return {'x': {1}}", "measure 'x' contains a set"),
         ("return {'seed': 5}", "'seed' has the name of a setting"),
@@ -114,6 +115,22 @@ def test_failures_that_differ_only_in_an_address_are_reported_once():
     body = "raise ValueError([object() for _ in range(9)][cluster.seed])"
     with pytest.raises(gb.UsageError, match=r"(?s)2 runs are missing.*<object object>"):
         play(body, seeds=2)
+
+
+@pytest.mark.parametrize(
+    ("body", "changes"),
+    [("return {'resting': 1}", {}), ("return {'x': {1}}", {}), ("return {}", {"measures": "a:b"})],
+)
+def test_error_that_all_runs_share_ends_the_study_at_the_first(body, changes, capsys):
+    with pytest.raises(gb.UsageError, match=r"^4 runs are missing"):
+        play(body, seeds=2, sweep={"peers": [1, 2]}, **changes)
+    assert "2 of 4 runs" not in capsys.readouterr().err
+
+
+def test_invalid_measure_of_one_function_does_not_end_the_runs_of_another():
+    Path("ideas.py").write_text("def bad(*_): return {'seed': 1}\ndef good(*_): return {'x': 1}")
+    with pytest.raises(gb.UsageError, match=r"^1 runs are missing"):
+        run(sweep={"play": ["ideas:bad", "ideas:good"]})
 
 
 def test_setting_is_refused_unless_some_run_uses_it():
