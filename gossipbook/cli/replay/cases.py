@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Annotated, Any, NamedTuple, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType, ValidationError, convert
+from msgspec.structs import asdict
 
 from gossipbook.book.order_types import OrderTypeName
 from gossipbook.errors import UsageError
@@ -132,6 +133,17 @@ class Case(NamedTuple):
     def is_complete(self) -> bool:
         """Whether the case ends with an `Expect`."""
         return bool(self.steps) and isinstance(self.steps[-1][1], Expect)
+
+    @property
+    def has_expectations(self) -> bool:
+        """Whether the case states any result, without which it can neither pass nor fail."""
+        return any(expected_of(step) for _, step in self.steps if not isinstance(step, Command))
+
+
+def expected_of(step: Check | Expect) -> dict[str, Any]:
+    """Return the results that a line states, by field."""
+    fields = asdict(step).items()
+    return {name: value for name, value in fields if value is not UNSET and name != "report_sha256"}
 
 
 def read_lines(path: str | Path) -> Iterator[str]:

@@ -7,7 +7,7 @@ for the symbol.
 
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 from unicodedata import normalize
 
 from gossipbook.book.order_types import OrderTypeName
@@ -24,22 +24,13 @@ from gossipbook.cli.replay.cases import (
     Step,
 )
 from gossipbook.cli.replay.ignored_cells import IgnoredCells
+from gossipbook.cli.replay.ignored_columns import refuse_hidden_meanings
 from gossipbook.cli.replay.table_columns import Table, read_table
 from gossipbook.cli.replay.table_numbers import Numbers, decimals_of
-from gossipbook.cli.replay.table_rows import Column, Row, Warnings, warn
-from gossipbook.cli.replay.table_words import Traits, status_action, traits_of
+from gossipbook.cli.replay.table_rows import Column, Request, Row, Warnings, warn
+from gossipbook.cli.replay.table_words import status_action, traits_of
 from gossipbook.genesis import Side
 from gossipbook.genesis.amounts import Unit
-
-
-class _Request(NamedTuple):
-    """A row to replay. `action` is "new", "cancel" or "amend"."""
-
-    row: Row
-    symbol: str
-    id: str
-    action: str
-    traits: Traits
 
 
 def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
@@ -49,9 +40,11 @@ def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
     """
     warnings = Warnings(path)
     table = read_table(path, lines, warnings)
-    by_symbol: dict[str, list[_Request]] = {}
+    by_symbol: dict[str, list[Request]] = {}
     for request in _requests(table, warnings):
         by_symbol.setdefault(request.symbol, []).append(request)
+    for requests in by_symbol.values():
+        refuse_hidden_meanings(table, requests)
     cells = (
         (request.row, column)
         for requests in by_symbol.values()
@@ -98,7 +91,7 @@ def table_report(
     }
 
 
-def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
+def _requests(table: Table, warnings: Warnings) -> Iterator[Request]:
     """Yield the rows that can be replayed, and warn about the others."""
     symbols = _symbols(table, warnings)
     distinct = set(symbols.values())
@@ -130,10 +123,10 @@ def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
             if order_id:
                 placed.add((symbol, order_id))
                 symbol_of[order_id] = symbol
-            yield _Request(row, symbol, order_id, action, traits)
+            yield Request(row, symbol, order_id, action, traits)
 
 
-def _warn_of_cells(requests: Sequence[_Request], ignored: IgnoredCells, warnings: Warnings) -> None:
+def _warn_of_cells(requests: Sequence[Request], ignored: IgnoredCells, warnings: Warnings) -> None:
     for row, _, order_id, action, traits in requests:
         if action == "new":
             cells = ignored.of_new(order_id, row, traits)
@@ -176,7 +169,7 @@ def _text(column: Column | None, row: Row) -> str:
     return "" if column is None else column.text(row)
 
 
-def _number_columns(table: Table, request: _Request) -> list[Column]:
+def _number_columns(table: Table, request: Request) -> list[Column]:
     """Return the numeric columns that a request needs: price, quantity, both or neither."""
     both = [table.price, table.quantity]
     if request.action == "cancel":
@@ -187,7 +180,7 @@ def _number_columns(table: Table, request: _Request) -> list[Column]:
 
 
 def _case(
-    path: str, name: str, table: Table, requests: Sequence[_Request], numbers: Numbers
+    path: str, name: str, table: Table, requests: Sequence[Request], numbers: Numbers
 ) -> Case:
     tick, prices = _whole_units(table, table.price, requests, numbers)
     lot, quantities = _whole_units(table, table.quantity, requests, numbers)
@@ -210,7 +203,7 @@ def _case(
 
 
 def _whole_units(
-    table: Table, column: Column, requests: Sequence[_Request], numbers: Numbers
+    table: Table, column: Column, requests: Sequence[Request], numbers: Numbers
 ) -> tuple[Unit, dict[int, int]]:
     """Scale a column's decimals to integers. Returns the unit, and the integers by line number."""
     values = []
@@ -235,7 +228,7 @@ def _whole_units(
     return unit, counts
 
 
-def _command(request: _Request, order: int, ticks: int | None, lots: int | None) -> Command:
+def _command(request: Request, order: int, ticks: int | None, lots: int | None) -> Command:
     if request.action == "cancel":
         return Cancel(order)
     if request.action == "amend":

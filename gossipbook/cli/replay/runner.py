@@ -14,8 +14,6 @@ from time import monotonic
 from typing import Any
 
 import click
-from msgspec import UNSET
-from msgspec.structs import asdict
 
 import gossipbook as gb
 from gossipbook.book.digest import book_root
@@ -48,6 +46,7 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
     """Run all cases of the files, print the results, and return whether all passed."""
     files = [(path, read_file(path)) for path in paths]  # parse all files before running any
     rows, all_passed = [], True
+    has_expectations: list[bool] = []  # of each case that has run
     for path, found in files:
         started_s = monotonic()
         comparable = [case for case in found if _is_comparable(case)]
@@ -66,13 +65,12 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
         commands = sum(
             isinstance(step, cases.Command) for case in comparable for _, step in case.steps
         )
-        counts = (
-            len(found),
-            commands,
-            len(comparable) - mismatched,
-            mismatched,
-            len(found) - len(comparable),
+        has_expectations += [case.has_expectations for case in comparable]
+        met = sum(
+            case.has_expectations and not differences
+            for case, (_, differences) in zip(comparable, results, strict=True)
         )
+        counts = len(found), commands, met, mismatched, len(found) - len(comparable)
         rows.append((path, *counts, f"{monotonic() - started_s:.2f}"))
         all_passed = all_passed and not mismatched
     if as_json:
@@ -83,12 +81,20 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
     how = "through one engine"
     if peers is not None:
         how = f"through {peers} gossiping peers on lossy links (seed {seed}), all roots equal"
-    click.echo(
-        f"Every case passed, {how}."
-        if all_passed
-        else "Some cases failed; stderr shows the expected and the actual results."
-    )
+    if all_passed:
+        click.echo(_conclusion(has_expectations, how))
+    else:
+        click.echo("Some cases failed; stderr shows the expected and the actual results.")
     return all_passed
+
+
+def _conclusion(has_expectations: list[bool], how: str) -> str:
+    """Describe a replay without a mismatch. Only a case with expected results can pass."""
+    if not any(has_expectations):
+        return f"Replayed {how}. There were no expected results to compare."
+    if unchecked := has_expectations.count(False):
+        return f"Every case with expected results passed, {how}. Cases without any: {unchecked}."
+    return f"Every case passed, {how}."
 
 
 def read_file(path: str) -> list[cases.Case]:
@@ -156,10 +162,8 @@ def run_case(
                 raise gb.UsageError(f"{where}: {error}") from None
             continue
         when = "of the case" if isinstance(step, cases.Expect) else f"after command {engine.fed}"
-        for name, expected in asdict(step).items():
-            if expected is not UNSET and name != "report_sha256":
-                what = f"{where}: {name} {when}"
-                differences += _difference(what, expected, engine.now(name))
+        for name, expected in cases.expected_of(step).items():
+            differences += _difference(f"{where}: {name} {when}", expected, engine.now(name))
     fields = "trades", "reject_seqs", "bids", "asks"
     report = {"case": case.name, **{field: engine.now(field) for field in fields}}
     report["root"] = engine.root.hex()

@@ -2,7 +2,7 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -50,6 +50,25 @@ class Column(NamedTuple):
         text = self.text(row)
         value = repr(text if len(text) <= 80 else f"{text[:60]}...") if text else "an empty cell"
         return UsageError(f"{row.where}: column {self}: {value} {problem}")
+
+
+class Request(NamedTuple):
+    """A row to replay. `action` is "new", "cancel" or "amend"."""
+
+    row: Row
+    symbol: str
+    id: str
+    action: str
+    traits: Mapping[str, str]
+
+    @property
+    def says_new(self) -> bool:
+        """Whether a cell calls the row a new order, which it otherwise is only by default."""
+        return self.traits.get("action") == "new"
+
+    @property
+    def never_rests(self) -> bool:
+        return self.traits.get("type") == "market" or self.traits.get("tif") in ("ioc", "fok")
 
 
 class Warnings:

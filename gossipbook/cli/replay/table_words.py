@@ -51,6 +51,10 @@ _UNCHANGED = re.compile(
     "|pending.*|.*pending|(cancel|replace|amend|modify)(reject|rejected|requested)"
 )
 """The statuses that neither cancel nor amend an order."""
+_ENDED = re.compile("cancel|cxl|delete|remove|expired|reject")
+"""The stems of the words that name a cancel or a rejection."""
+_POLICY = re.compile("(cancel|expire)(newest|oldest|both|maker|taker)")  # against self-trades
+_HASH = re.compile(r"(?=.*\d)[A-Za-z0-9+/=]{20,}")  # in a long file, some contain any short word
 _FILLERS = "order", "exchange"  # "limit order", "exchange limit"
 _BLANKS = "", "na", "nan", "none", "null"
 _DEFAULTS = "new", "limit", "gtc"
@@ -142,7 +146,7 @@ def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
         for column, meanings, roles in columns:
             if meanings[column.text(row)] is None:
                 known = ", ".join(words for role, words in _EXAMPLES.items() if role in roles)
-                remedy = "" if "side" in roles else ", or rename the column to have it ignored"
+                remedy = "" if "side" in roles else ", or remove the column"
                 raise column.error(row, f"is unknown; write one of {known}{remedy}")
     return traits
 
@@ -180,8 +184,7 @@ def has_statuses(column: Column, rows: Sequence[Row]) -> bool:
     if 0 < len(unknown) < len(filled):
         raise column.error(
             min(unknown),
-            "is unknown; write one of new, filled, replaced, cancelled, or rename the column to "
-            "have it ignored",
+            "is unknown; write one of new, filled, replaced, cancelled, or remove the column",
         )
     return any(map(status_action, filled))
 
@@ -191,11 +194,23 @@ def status_action(text: str) -> str | None:
     word = spelling(text)
     if _UNCHANGED.fullmatch(word):
         return None
-    if re.search("cancel|expired|rejected|deleted", word):
+    if _ENDED.search(word):
         return "cancel"
     if word in ("replaced", "modified", "amended"):
         return "amend"
     return "new" if word in ("new", "open", "created", "placed", "submitted", "working") else None
+
+
+def names_cancel(head: str, text: str) -> bool:
+    """Return whether a cell names a cancel or a rejection, or is true below such a word."""
+    if _ENDED.search(text.lower()):
+        word = spelling(text)
+        is_attribute = "tif" in _WORDS.get(word, {}) or _POLICY.fullmatch(word)
+        return not (is_attribute or _HASH.fullmatch(text))
+    if text.lower() not in ("true", "t", "yes", "y", "x", "1"):
+        return False
+    word = re.sub("^(is|was)", "", spelling(head))
+    return word == "rejected" or _WORDS.get(word, {}).get("action") == "cancel"
 
 
 def is_outcome(status: str) -> bool:

@@ -185,6 +185,70 @@ def test_partly_understood_column_is_refused(
     assert f"t.csv:3: column {head!r}: {unknown!r} is unknown" in outcome.stderr
 
 
+@pytest.mark.parametrize(
+    ("heads", "rows", "error"),
+    [
+        ("action", "EVENT_NEW EVENT_CANCEL", "3: column 'action': 'EVENT_CANCEL' may mark"),
+        ("what", "orderCxl orderCxl", "2: column 'what': 'orderCxl' may mark"),
+        ("is_canceled", "0 1", "3: column 'is_canceled': '1' may mark"),
+        ("action,status", "new,open new,Cancelled", "3: column 'status': 'Cancelled' may mark"),
+        ("action,tif,x", "new,ioc,Rejected", "2: column 'x': 'Rejected' may mark"),
+        ("id,action,x", "a,new, a,cancel, a,new,deleted", "4: column 'x': 'deleted' may mark"),
+        ("id,action,x", "a,new, a,update,cancelled", "3: column 'x': 'cancelled' may mark"),
+        ("id,art", "a,neu a,storno", "3: column 'art': 'storno' differs from 'neu' in line 2"),
+        ("id,code", "a,1 a,3", "3: column 'code': '3' differs"),
+        ("id,seq,code", "a,1,1 b,2,1 a,3,3", "4: column 'code': '3' differs"),
+        ("id,OrderHash,code", "1,a,1 2,a,3", "3: column 'code': '3' differs"),
+        ("id,ended", "a, a,09:30:00", "3: column 'ended': '09:30:00' differs"),
+    ],
+)
+def test_ignored_column_that_may_say_what_a_row_means_is_refused(
+    replay: Replay, heads: str, rows: str, error: str
+) -> None:
+    outcome = replay(bids(heads, rows))
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    ("heads", "rows", "resting"),
+    [
+        ("id,action,seq,why", "a,new,7,x a,cancel,3,cancelled", 0),
+        ("id,action,status", "a,new,cancelled a,cancel,cancelled", 0),
+        ("id,action,x", "a,new, a,amend,OrderCancelReplace", 1),
+        ("action,tif,status", "new,ioc,expired", 0),
+        ("id,type,trader", "a,limit,ann a,cancel,ann a,limit,bob", 1),
+        ("id,action,trader", "a,new,ann a,new,bob", 1),
+        ("id,time,day", "a,9:30:00.5,2024-01-02 a,2024-01-02T09:30:01Z,3-Jan-2024", 1),
+        ("id,seq,ms", "a,1,1700000000000 b,2,1700000000000 a,3,1700000000001", 2),
+        ("lasts,stp,hash", "GoodTillCancel,CANCEL_NEWEST,aGFzaDcXlaGFzaDE1aGFzaDE=", 1),
+        ("cancelled,cancel_on_disconnect", "false,true", 1),
+    ],
+)
+def test_ignored_column_that_hides_no_cancel_is_accepted(
+    replay: Replay, heads: str, rows: str, resting: int
+) -> None:
+    assert len(replay(bids(heads, rows)).rows("bids")) == resting
+
+
+def bids(heads: str, rows: str) -> str:
+    """Return a table of equal bids with further columns, whose rows are separated by spaces."""
+    return f"side,price,qty,{heads}\n" + "".join(f"buy,10,1,{row}\n" for row in rows.split())
+
+
+def test_only_a_case_with_expected_results_is_said_to_pass(tmp_path: Path) -> None:
+    table, messages = tmp_path / "t.csv", tmp_path / "messages.csv"
+    table.write_text("side,price,qty\nbuy,1,1")
+    messages.write_text(MESSAGES)
+    for files, conclusion in [
+        ([table], "Replayed through one engine. There were no expected results to compare."),
+        ([table, messages], "passed, through one engine. Cases without any: 1."),
+        ([messages], "Every case passed, through one engine."),
+    ]:
+        result = CliRunner().invoke(gossipbook, ["replay", *map(str, files)])
+        assert result.exit_code == 0 and result.stdout.endswith(f"{conclusion}\n")
+
+
 def test_rejected_cancellation_leaves_the_order_open(replay: Replay) -> None:
     outcome = replay("id,side,price,qty,status\na,buy,10,5,New\na,buy,10,5,Cancel Rejected")
     assert outcome.rows("bids") == ["a 10 5"]
