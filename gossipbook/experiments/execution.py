@@ -92,7 +92,7 @@ def _result_of(future: Future[Result]) -> Result:
     try:
         return future.result()
     except Exception as error:
-        return {"error": f"{type(error).__name__}: {error}"}
+        return {"error": f"{type(error).__name__}: {error}", "is_incident": True}
 
 
 @contextmanager

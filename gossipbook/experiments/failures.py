@@ -39,6 +39,8 @@ def is_shared(
     Either all get their invalid measures from the same functions, or all fail the checks that need
     no run. Any other exception may be due to a seed.
     """
+    if "is_incident" in result:  # such as a lost worker
+        return False
     if "invalid_measures" in result or all(_misnamed_measure(run, result) for run in runs):
         return len({tuple(map(run.settings.get, MEASURING)) for run in runs}) == 1
     codes = {run.code.digest: run.code for run in runs}.values()

@@ -127,7 +127,7 @@ def fails_every_check(
     if scenario.world != WORLD:
         return False
     result = _ask(code, context | {"check_any": scenario.combinations()}, dask)
-    return "error" in result or "lacks" in result
+    return ("error" in result or "lacks" in result) and "is_incident" not in result
 
 
 def _ask(code: Code, request: dict[str, Any], dask: str | None) -> dict[str, Any]:
