@@ -43,6 +43,10 @@ class SeededRandom:
             pass
         return value
 
+    def random(self) -> float:
+        """Return a uniformly distributed number from 0 up to, but excluding, 1."""
+        return self.bits(53) / (1 << 53)  # exact, since a float has 53 bits
+
     def between(self, low: int, high: int) -> int:
         """Return a number from low to high, both included."""
         if low > high:

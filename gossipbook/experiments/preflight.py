@@ -12,8 +12,9 @@ from typing import Any
 
 from gossipbook.experiments.archive import Code
 from gossipbook.experiments.execution import execute_runs
-from gossipbook.experiments.rows import Run
+from gossipbook.experiments.rows import Row, Run
 from gossipbook.experiments.scenario import Scenario, ScenarioError, Settings, defaults
+from gossipbook.experiments.worlds import GAPS
 from gossipbook.experiments.worlds._settings import DEFAULTS, PARAMS
 
 WORLD = "simulated"
@@ -40,6 +41,7 @@ REPLACED = {
     "play": ("follow", "load.*", "watch", "sample_s"),
 }
 """The patterns of the settings that a function replaces, by the setting that names it."""
+REPAIR_TIMERS = "gossip.compare_us", "gossip.pull_us"
 
 
 def check_values(scenario: Scenario) -> list[str]:
@@ -59,7 +61,25 @@ def check_values(scenario: Scenario) -> list[str]:
                 replaced = [name for name in given if _matches(name, patterns)]
                 for name in replaced:
                     warnings[key, name] = f"warning: {key} = {settings[key]!r} replaces {name}"
+        if settings.get("repair") is False:
+            for name in [name for name in given if name in REPAIR_TIMERS]:
+                warnings["repair", name] = f"warning: repair = false replaces {name}"
     return list(warnings.values())
+
+
+def gap_warnings(rows: Sequence[Row]) -> list[str]:
+    """Return a warning if gaps in logs have hidden entries from the measures of finished runs."""
+    counts = [row[GAPS] for row in rows if row.get("repair") is False and row.get(GAPS)]
+    if not counts:
+        return []
+    return [
+        (
+            f"warning: in {len(counts)} of {len(rows)} runs, gaps in logs hide {sum(counts):,} "
+            "deliveries from arrivals and books, since an entry waits for its author's earlier "
+            f"ones, which repair = false never fetches; see the measure {GAPS}, and use a fresh "
+            "author for each order"
+        )
+    ]
 
 
 def _check_peers(settings: Settings) -> None:

@@ -50,6 +50,8 @@ class Converter:
             return os.fspath(value)
         if callable(value) and takes_function(key):
             return self._names.get(id(value)) or self._name(key, value)
+        if takes_function(key):
+            raise UsageError(f"{key} = {value!r}; give a function or a class, and not an object")
         raise UsageError(f"{key} = {value!r}; give a number, text, a list or a dict")
 
     def _name(self, key: str, function: Any) -> str:

@@ -279,9 +279,9 @@ def is_setting(world: str, name: str) -> bool:
 
 def may_be_measure(name: str) -> bool:
     """Return whether a measure may have this setting's name, in a run that lacks the setting.
-    Scenarios from before 0.7 had these names to themselves.
+    Scenarios for earlier releases had these names to themselves.
     """
-    return name in ("genesis", "load.programs") or name.startswith(PARAMS)
+    return name in ("genesis", "load.programs", "repair") or name.startswith(PARAMS)
 
 
 def _checked_table(world: str, table: Mapping[str, Any]) -> Settings:

@@ -14,7 +14,12 @@ from gossipbook.experiments.cores import usable_cores
 from gossipbook.experiments.execution import execute_runs
 from gossipbook.experiments.failures import failure_of, is_shared
 from gossipbook.experiments.figure import save_figure, save_grid
-from gossipbook.experiments.preflight import check_functions, check_values, unused_settings
+from gossipbook.experiments.preflight import (
+    check_functions,
+    check_values,
+    gap_warnings,
+    unused_settings,
+)
 from gossipbook.experiments.rows import NAMESAKES, UNARCHIVED, UNUSED, Rows, Run
 from gossipbook.experiments.scenario import (
     Scenario,
@@ -227,6 +232,8 @@ def complete(
     )
     if failures:
         return [f"{count} runs are missing: {failure}" for failure, count in failures.items()]
+    for warning in gap_warnings([rows.by_run[run_id] for run_id in distinct]):
+        _report(warning)
     unarchived = sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]})
     if unarchived:
         _report(

@@ -7,6 +7,7 @@ Modules, in reading order::
 
     running peers    cluster.py, driver.py, simulated_peer.py, scheduler.py, approvals.py
     their network    network.py, connection.py, relays.py, topology.py, push_targets.py
+    own protocols    gossiper.py, gossipers.py, control_frames.py, shared_state.py
     workloads        order_flow.py, filler.py
     faults           faults.py, adversaries.py, corruption.py, sleep_state.py
     property tests   schedule.py, strategies.py, runner.py, checkers.py
@@ -16,6 +17,7 @@ Modules, in reading order::
 from gossipbook.sim import adversaries, checkers
 from gossipbook.sim.arrivals import Arrival
 from gossipbook.sim.cluster import Cluster, ClusterReport, PeerReport
+from gossipbook.sim.gossiper import EntryRef, Gossiper
 from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.stand_ins import peer_key
@@ -25,6 +27,8 @@ __all__ = [
     "Arrival",
     "Cluster",
     "ClusterReport",
+    "EntryRef",
+    "Gossiper",
     "Link",
     "PeerReport",
     "SentMessage",

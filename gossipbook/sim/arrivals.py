@@ -39,6 +39,7 @@ class Arrivals:
         self._returned: dict[EntryId, tuple[Arrival, ...]] = {}  # `first` may be polled every step
         self._copies: dict[EntryId, list[Arrival]] = {}
         self._receivers: dict[EntryId, set[int]] = {}
+        self._delayed_at: dict[EntryId, set[int]] = {}  # the peers at which it has had to wait
         # By peer, incarnation and author: verified entries whose predecessors are missing.
         self._waiting: dict[tuple[int, int, bytes], dict[EntryId, tuple[int, int]]] = {}
 
@@ -58,6 +59,14 @@ class Arrivals:
         self.first(receipt)
         return tuple(self._copies.get(receipt.entry_id, ()))
 
+    def behind_gaps(self, entry_id: EntryId) -> set[int]:
+        """Return the peers that have verified an entry, but have never had all its predecessors."""
+        return self._delayed_at.get(entry_id, set()) - self._first[entry_id].keys()
+
+    def count_behind_gaps(self) -> int:
+        """Return the number of such pairs of entry and peer."""
+        return sum(len(self.behind_gaps(entry_id)) for entry_id in self._delayed_at)
+
     def on_persisted(self, author: int, entry_id: EntryId, at_s: float) -> None:
         """Record that a submitted entry is in its author's store."""
         if entry_id not in self._first:  # otherwise the submit was an idempotent retry
@@ -66,15 +75,7 @@ class Arrivals:
 
     def on_received(self, peer: SimulatedPeer, sender: int, data: bytes, at_s: float) -> None:
         """Record the duplicate entries in a received frame."""
-        if data[1:2] != b"\x00":
-            return  # not a News message
-        try:
-            news = decode_message(data, max_size=len(data))
-            assert isinstance(news, News)
-            runs = [decode_run(run, peer.genesis.network_id) for run in news.runs]
-        except RemoteError:
-            return  # malformed, from an adversary
-        for entry in (entry for run in runs for entry in run):
+        for entry in entries_in(data, peer, with_responses=True):
             receivers = self._receivers.get(entry.id)
             if receivers is None:
                 continue
@@ -100,9 +101,24 @@ class Arrivals:
                     del waiting[entry_id]
                     arrival = self._arrival(entry_id, peer.index, first_sender, at_s)
                     self._first[entry_id].setdefault(peer.index, arrival)
+                elif log is not None and seq > log.length:
+                    self._delayed_at.setdefault(entry_id, set()).add(peer.index)
             if waiting:
                 self._waiting[key] = waiting
 
     def _arrival(self, entry_id: EntryId, peer: int, sender: int, at_s: float) -> Arrival:
         before = self._first[entry_id].get(sender)  # None if an adversary created the entry
         return Arrival(peer, at_s, sender, 1 if before is None else before.hops + 1)
+
+
+def entries_in(data: bytes, receiver: SimulatedPeer, *, with_responses: bool) -> list[Entry]:
+    """Return the unverified entries in a frame that is a push, or perhaps a fetch's response."""
+    if data[1:2] != b"\x00":
+        return []  # not a News message
+    try:
+        news = decode_message(data, max_size=len(data))
+        assert isinstance(news, News)
+        runs = news.runs if with_responses or not news.reply else ()
+        return [entry for run in runs for entry in decode_run(run, receiver.genesis.network_id)]
+    except RemoteError:
+        return []  # malformed, from an adversary

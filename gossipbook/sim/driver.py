@@ -27,7 +27,9 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.receipts import Receipt, make_receipts
 from gossipbook.replica.market import Update
 from gossipbook.sim.arrivals import Arrivals
+from gossipbook.sim.control_frames import ControlFrame
 from gossipbook.sim.counters import ClusterCounters
+from gossipbook.sim.gossipers import Host
 from gossipbook.sim.network import Network
 from gossipbook.sim.relays import Relays
 from gossipbook.sim.scheduler import (
@@ -37,6 +39,7 @@ from gossipbook.sim.scheduler import (
     CONNECTED_LATE,
     DIAL_FAILED,
     FRAME,
+    GOSSIPER,
     INPUT,
     LEDGER,
     SUBMIT,
@@ -116,6 +119,8 @@ class Driver:
         self._next_submit = 1
         self._last_sender = 0  # the sender of the most recently delivered frame
         self.arrivals = Arrivals() if track_arrivals else None
+        self.hosts: dict[int, Host] = {}
+        """The host of each peer's gossiper; empty in a cluster without gossipers."""
         self.scheduler = Scheduler()
         self.network = Network(
             links=links,
@@ -167,10 +172,23 @@ class Driver:
         elif self.relays.carries(peer, link):
             self.relays.forward(peer, link, data)
             return
+        if type(data) is ControlFrame:
+            self._receive_control(peer, sender, link, data)
+            return
         self._last_sender = sender
         if self.arrivals is not None:
             self.arrivals.on_received(peer, sender, data, self._cluster.now)
         self.give(peer, interface.Received(link, data))
+        if self.hosts and link in peer.connections:
+            self.hosts[peer.index].on_received(sender, data)
+
+    def _receive_control(
+        self, peer: SimulatedPeer, sender: int, link: LinkId, frame: ControlFrame
+    ) -> None:
+        now = peer.now(self.scheduler.now_us)
+        self.execute(peer, peer.running.on_experiment_received(link, frame.label, len(frame), now))
+        if link in peer.connections:
+            self.hosts[peer.index].on_control(sender, frame)
 
     def _step_peer(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
         if kind == TIMER and self.scheduler.now_us != peer.timer_us:
@@ -188,6 +206,10 @@ class Driver:
             self.give(peer, verified)
             if self.arrivals is not None:
                 self.arrivals.on_verified(peer, sender, verified.entries, self._cluster.now)
+            if self.hosts:
+                self.hosts[peer.index].on_verified(verified.entries)
+        elif kind == GOSSIPER:
+            payload()
         elif kind == LEDGER:
             self.give(peer, self._use_ledger(peer, payload))
         elif kind == CONNECTED:
@@ -218,6 +240,8 @@ class Driver:
         for output in outputs:
             if peer.protocol is not None:  # avoids the property `alive` on the hot path
                 self._execute_output(peer, output)
+        if self.hosts and peer.alive:
+            self.hosts[peer.index].on_outputs(outputs)
 
     def _execute_output(self, peer: SimulatedPeer, output: interface.Output) -> None:
         match output:  # the most frequent first
@@ -281,7 +305,10 @@ class Driver:
             store.pending.clear()
             self.give(peer, interface.PersistFailed(token, "the disk is full"))
         else:
+            write = store.pending[0].write
             self.give(peer, interface.Persisted(store.complete_write()))
+            if self.hosts and write.signed:
+                self.hosts[peer.index].on_signed(write.entries)
 
     def _use_ledger(
         self, peer: SimulatedPeer, request: interface.ReadBlock | interface.WriteBlocks

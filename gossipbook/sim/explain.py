@@ -21,6 +21,7 @@ def explain_differences(
     *,
     now_s: float,
     topology: Topology | None = None,
+    repair: bool = True,
 ) -> str:
     """Describe how the given peers differ and what keeps them from converging, one finding per
     line.
@@ -33,6 +34,10 @@ def explain_differences(
         components = topology.components(peer.index for peer in peers)
         if len(components) > 1:
             lines.append(f"  the topology does not connect {' with '.join(map(str, components))}")
+    if not repair:
+        lines.append("  repair is off, so a peer never gets an entry that the pushes have missed")
+        if waiting := count_waiting(peers):
+            lines.append(f"  {waiting} delivered entries wait for such an earlier one in their log")
     lines += _frontier_differences(peers)
     lines += _book_differences(peers, markets)
     for peer in peers:
@@ -51,6 +56,11 @@ def explain_differences(
     if len(lines) > MAX_LINES:
         lines = [*lines[:MAX_LINES], f"  ... and {len(lines) - MAX_LINES} more lines"]
     return "\n".join(lines)
+
+
+def count_waiting(peers: Sequence[SimulatedPeer]) -> int:
+    """Return how many entries wait behind a gap in their log, summed over these peers."""
+    return sum(log.waiting_count for peer in peers for log in peer.replica.logs.values())
 
 
 def _frontier_differences(peers: Sequence[SimulatedPeer]) -> list[str]:

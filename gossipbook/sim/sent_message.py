@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 
 from gossipbook.protocol.messages import KINDS
+from gossipbook.sim.control_frames import ControlFrame
 
 _ARRAY_HEAD_BYTES = {b"\x98": 2, b"\x99": 3, b"\x9a": 5, b"\x9b": 9}
 """Maps the first byte of a CBOR array to the size of its header. Arrays of fewer than 24 items are
@@ -44,8 +45,10 @@ class SentMessage:
     @property
     def kind(self) -> str:
         """The message type, as in a peer's statistics: "News", "GetEntries", "Ping" and so on.
-        Empty for a malformed frame from an adversary.
+        It is "Control KIND" for a gossiper's message, and empty for an adversary's malformed frame.
         """
+        if isinstance(self.data, ControlFrame):
+            return self.data.label
         # A CBOR array that begins with a small integer, which takes one byte, or two from 24 on.
         start = _ARRAY_HEAD_BYTES.get(self.data[:1], 1)
         first, second = (self.data[start : start + 2] + b"\xff\xff")[:2]

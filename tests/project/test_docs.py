@@ -28,10 +28,13 @@ PAGES_WITH_CODE = [
     "guides/asyncio.md",
     "guides/ledger.md",
     "guides/markets.md",
+    "guides/protocols.md",
     "guides/testing.md",
     "guides/trading_program.md",
     "tutorial.md",
 ]
+SCRIPTS = ["guides/protocols.md"]
+"""The pages whose code runs as a script. A study's processes would import a module again."""
 PAGES_OUTSIDE_DOCS = [
     "README.md",
     "CONTRIBUTING.md",
@@ -63,9 +66,11 @@ def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) 
     file = tmp_path / f"test_{Path(page).stem}.py"
     file.write_text(code_of(page))
     options = ["-q", "-s", "-W", "error", "-p", "no:cacheprovider"]
-    done = run_python("-m", "pytest", *options, file.name, cwd=tmp_path)
+    command = ["-W", "error"] if page in SCRIPTS else ["-m", "pytest", *options]
+    done = run_python(*command, file.name, cwd=tmp_path)
     tests = re.findall(r"^(?:async )?def test_|^Test\w+ = ", code_of(page), re.MULTILINE)
-    assert done.returncode == (0 if tests else NOTHING_COLLECTED), done.stdout + done.stderr
+    status = 0 if tests or page in SCRIPTS else NOTHING_COLLECTED
+    assert done.returncode == status, done.stdout + done.stderr
     assert not tests or f"{len(tests)} passed" in done.stdout, done.stdout
     offset = 0
     for expected in blocks_of(page, "text"):

@@ -135,3 +135,7 @@ def test_invalid_arguments_are_rejected() -> None:
     for seed in (True, 1.5, "seed", None):
         with pytest.raises(UsageError, match="an int or bytes"):
             SeededRandom(seed)
+
+
+def test_random_is_the_next_53_bits_as_a_fraction() -> None:
+    assert SeededRandom(1).random() * 2**53 == SeededRandom(1).bits(53)

@@ -4,7 +4,8 @@
 optional settings, as does ``...``; and ``[{}]`` declares a list of tables, which ``tables`` reads.
 ``run(settings, seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or
 lists for time series and distributions. What never happened is infinite, and None means
-unavailable. A harness that needs system programs also has ``why_unavailable()``.
+unavailable. A harness that needs system programs also has ``why_unavailable()``, and one with a
+figure of its own has ``save_figure(rows, path, title=...)``.
 """
 
 from collections.abc import Sequence
@@ -12,6 +13,9 @@ from math import ceil
 from typing import Any
 
 Measures = dict[str, Any]
+
+GAPS = "behind_gaps"
+"""The measure that counts the deliveries which a gap in a log hides from the other measures."""
 
 
 class MissingFeature(Exception):

@@ -15,7 +15,7 @@ from gossipbook import GossipConfig
 from gossipbook.experiments.worlds import MissingFeature, tables
 from gossipbook.experiments.worlds._events import EVENTS
 from gossipbook.experiments.worlds._flow import SYMBOL
-from gossipbook.experiments.worlds._settings import RunSettings
+from gossipbook.experiments.worlds._settings import RunSettings, is_gossiper
 from gossipbook.experiments.worlds._topologies import TOPOLOGIES
 from gossipbook.experiments.worlds._uptimes import Uptimes
 from gossipbook.randomness import SeededRandom
@@ -107,7 +107,7 @@ def store_delay(settings: RunSettings) -> tuple[float, float]:
 
 
 def overlay_options(settings: RunSettings, seed: int) -> dict[str, Any]:
-    """Return the arguments of ``Cluster`` for a fixed topology and a custom push function."""
+    """Return the arguments of ``Cluster`` for a fixed topology, a custom push, and no repair."""
     options: dict[str, Any] = {}
     if graph := settings.function("topology", TOPOLOGIES):
         degree = 4 if unwrap(graph) is TOPOLOGIES["grid"] else settings["degree"]
@@ -115,7 +115,9 @@ def overlay_options(settings: RunSettings, seed: int) -> dict[str, Any]:
         if options["topology"] is None:  # which would select the overlay
             raise gb.UsageError("topology returned None; return the pairs of peers that may link")
     if push := settings.function("push"):
-        options["push_targets"] = push
+        options["gossiper" if is_gossiper(unwrap(push)) else "push_targets"] = push
+    if "repair" in settings and not settings["repair"]:
+        options["repair"] = False
     return options
 
 

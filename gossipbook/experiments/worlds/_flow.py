@@ -16,7 +16,7 @@ SYMBOL = "BTC-USD"
 POISSON_SUBMITS = 20
 PURPOSES = {
     "heads": ("News",),
-    "requests": ("GetEntries",),
+    "requests": ("GetEntries", "Control"),  # a gossiper's messages are "Control KIND"
     "consensus": ("Votes", "Seals", "GetSeals", "CannotVote", "StateVotes"),
     "anti_entropy": ("Compare", "AllHeads", "GetHeads", "GetIds", "Ids"),
 }
@@ -124,7 +124,7 @@ class Flow:
         alive = [peer for peer in self._cluster.peers if peer.alive]
         for statistics in (peer.running.statistics for peer in alive):
             for kind, size_bytes in statistics.sent_bytes.items():
-                total[PURPOSE_OF.get(kind, "upkeep")] += size_bytes
+                total[PURPOSE_OF.get(kind.partition(" ")[0], "upkeep")] += size_bytes
             total["first"] += statistics.novel_bytes
             total["again"] += statistics.duplicate_bytes
             total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes

@@ -76,7 +76,7 @@ class RunSettings(dict[str, Any]):
         bound = partial(function, **params)
         used = {key, *(PARAMS + param for param in params)}
 
-        @wraps(function)
+        @wraps(function, updated=() if is_gossiper(function) else ("__dict__",))
         def call(*arguments: Any, **options: Any) -> Any:
             self.unused -= used
             result = bound(*arguments, **options)
@@ -100,13 +100,13 @@ class RunSettings(dict[str, Any]):
         if call is None:
             return
         function = vars(call)["__wrapped__"]  # with the user's own decorators
-        params = self._params_of(key, function)
+        params, arguments = self._params_of(key, function), _arguments_of(key, function)
         try:
-            inspect.signature(function, follow_wrapped=False).bind(*ARGUMENTS[key], **params)
+            inspect.signature(function, follow_wrapped=False).bind(*arguments, **params)
         except TypeError as error:
             raise UsageError(
                 f"{key} = {self.get(key, UNASKED.get(key))!r}: {error}; the function gets "
-                f"({', '.join(ARGUMENTS[key])}), and each further parameter NAME from params.NAME"
+                f"({', '.join(arguments)}), and each further parameter NAME from params.NAME"
             ) from None
         self.unused -= {key, *(PARAMS + param for param in params)}
 
@@ -117,9 +117,9 @@ class RunSettings(dict[str, Any]):
         """Return the parameters that the function of a setting names after its usual arguments."""
         if key not in ARGUMENTS or not any(name.startswith(PARAMS) for name in self):
             return {}
-        names = []
+        names, usual_count = [], len(_arguments_of(key, function))
         for place, item in enumerate(inspect.signature(function).parameters.values()):
-            is_further = item.kind is item.POSITIONAL_OR_KEYWORD and place >= len(ARGUMENTS[key])
+            is_further = item.kind is item.POSITIONAL_OR_KEYWORD and place >= usual_count
             if is_further or item.kind is item.KEYWORD_ONLY:
                 names.append(item.name)
         return {name: self.get(PARAMS + name) for name in names if PARAMS + name in self}
@@ -177,6 +177,21 @@ class RunSettings(dict[str, Any]):
             random.seed(self._seed)
             if find_spec("numpy"):
                 import_module("numpy.random").seed(self._seed)
+
+
+def is_gossiper(function: object) -> bool:
+    """Return whether this is a subclass of ``Gossiper``, or a ``partial`` of one."""
+    while isinstance(function, partial):
+        function = function.func
+    if not isinstance(function, type):
+        return False
+    base = getattr(import_module("gossipbook.sim"), "Gossiper", ())  # an older package lacks it
+    return issubclass(function, base)
+
+
+def _arguments_of(key: str, function: Function) -> tuple[str, ...]:
+    """Return the positional arguments of a setting's function. A gossiper's class gets none."""
+    return () if key == "push" and is_gossiper(function) else ARGUMENTS[key]
 
 
 def is_event(setting: str) -> bool:

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import gossipbook as gb
 from gossipbook import GossipConfig
-from gossipbook.experiments.worlds import Measures
+from gossipbook.experiments.worlds import GAPS, Measures
 from gossipbook.experiments.worlds._cluster import DEADLINE_S, make_cluster
 from gossipbook.experiments.worlds._events import Moment, timed_actions
 from gossipbook.experiments.worlds._flow import Flow, random_order
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
     from gossipbook.experiments.worlds._programs import ProgramLoad
 
 LATER_DEADLINE_S = 10.0
-"""The timeout for an order if an earlier one never made the books equal."""
+"""The timeout for equal books without repair, or if an earlier order never made them equal."""
 
 SETTINGS: dict[str, Any] = {
     "case": "",  # a label for tables
@@ -58,7 +59,8 @@ SETTINGS: dict[str, Any] = {
     "between": [{}],  # overrides: [{ regions = [0, 1], latency_ms = [100, 200], loss = 0.1 }]
     "topology": "overlay",  # the peers choose their links; or a fixed graph: see _topologies.py
     "degree": 4,  # links per peer in a ring or a random graph
-    "push": "default",  # or a function for ``Cluster(push_targets=...)``
+    "push": "default",  # or a function for ``Cluster(push_targets=...)``, or a Gossiper's class
+    "repair": ...,  # false turns off anti-entropy and fetching
     "gossip": GossipConfig,
     "follow": 0,
     "load": {
@@ -95,10 +97,13 @@ def run(settings: RunSettings, seed: int) -> Measures:
         cluster, random = make_cluster(settings, seed, tracked=True)
         with events_scheduled(settings, cluster, random):
             measures = checked_measures("play", play(cluster, random))
+        measures |= _gap_measures(cluster)
     elif settings["load.seconds"]:
         cluster, measures = run_load(settings, seed)
         if settings["follow"]:
             _, followed = follow_orders(settings, seed)
+            if GAPS in followed:
+                followed[GAPS] += measures.pop(GAPS)
             if both := (measures.keys() & followed.keys()) - {"trace"}:
                 raise gb.UsageError(f"follow and watch both measure {min(both)}; use one of them")
             measures |= followed
@@ -143,6 +148,8 @@ def _check_ranges(settings: RunSettings) -> None:
             raise gb.UsageError(f"{name} = {value}; give a positive number")
         if isinstance(value, int | float) and value < 0 and not name.startswith(("at.", PARAMS)):
             raise gb.UsageError(f"{name} = {value}; give 0 or more")
+        if name == "repair" and type(value) is not bool:
+            raise gb.UsageError(f"repair = {value!r}; give true or false")
         if name == "disk_ms" and len(value) != 2:
             raise gb.UsageError(f"{name} = {value}; give [shortest, longest]")
 
@@ -179,7 +186,8 @@ def follow_orders(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
             author = live[random.below(len(live))].index
             deliveries.submits.append(follow(cluster, author, random_order(random), waits))
             cluster.run_for(0.5 + random.below(500_000) / 1_000_000)  # no fixed phase to timers
-    measures = deliveries.measures() | {"equal_s": waits.samples()}
+    with _without_gap_warning():
+        measures = deliveries.measures() | {"equal_s": waits.samples()} | _gap_measures(cluster)
     measures |= _in_rounds(measures, settings, cluster, mean(live_counts))
     measures |= {"fanout": cluster.config.fanout, "trace": cluster.trace_hash.hex()[:16]}
     if settings.function("push"):  # which replaces the fan-out
@@ -224,7 +232,7 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Sub
 
     lacking = list(incarnations)
     has_failed_before = bool(waits.started_us)
-    deadline_s = cluster.now + (LATER_DEADLINE_S if has_failed_before else DEADLINE_S)
+    deadline_s = cluster.now + (LATER_DEADLINE_S if has_failed_before else _deadline_s(cluster))
     waits.start(submit.at_us)
     while cluster.now < deadline_s and submit.pending.error is None:
         if not cluster.peers[author].alive:
@@ -235,6 +243,27 @@ def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Sub
             break
         cluster.step()
     return submit
+
+
+def _deadline_s(cluster: Any) -> float:
+    return DEADLINE_S if _has_repair(cluster) else LATER_DEADLINE_S
+
+
+def _has_repair(cluster: Any) -> bool:
+    return getattr(cluster, "_repair", True)  # an older package always repairs
+
+
+def _gap_measures(cluster: Any) -> Measures:
+    """Without repair, count the deliveries that other measures miss. The study warns of them."""
+    return {} if _has_repair(cluster) else {GAPS: cluster._count_behind_gaps()}
+
+
+@contextmanager
+def _without_gap_warning() -> Iterator[None]:
+    """Suppress the warning of ``Cluster.arrivals``, which would be repeated by every run."""
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "a gap in a log")
+        yield
 
 
 def _is_waiting_for(command: gb.OrderId, peer: Any, incarnation: int) -> bool:
@@ -294,9 +323,10 @@ def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
         "entry_memory_bytes": grown_bytes / (peers * entries),
         "trace": cluster.trace_hash.hex()[:16],
     }
-    for watcher in watchers:
-        measures |= watcher.measures()
-    return cluster, measures
+    with _without_gap_warning():
+        for watcher in watchers:
+            measures |= watcher.measures()
+    return cluster, measures | _gap_measures(cluster)
 
 
 def _sample_times_s(every_s: float, end_s: float) -> list[float]:
@@ -310,7 +340,7 @@ def converge(cluster: gb.sim.Cluster) -> Measures:
     if cluster.partitioned:
         cluster.heal()
     try:
-        converged_s = cluster.run_until_converged(DEADLINE_S).simulated_s
+        converged_s = cluster.run_until_converged(_deadline_s(cluster)).simulated_s
     except gb.NotConverged:
         converged_s = inf  # some peers never reconnected
     books = book_measures(live_peers(cluster), undone_earlier=cluster.counters.commands_undone)

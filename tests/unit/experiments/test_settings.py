@@ -35,6 +35,7 @@ CHANGES = {
     "topology": "grid",
     "degree": 2,
     "push": f"{__name__}:push",
+    "repair": False,
     "gossip.compare_us": 300_000,
     "follow": 1,
     "load.orders_per_s": 5.0,

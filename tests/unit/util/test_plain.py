@@ -39,7 +39,9 @@ EXEMPT = {
         BookOrder Distribution LedgerPage LinkStatus PeerStatistics Reachability Update Forgotten
         Arrival ClusterReport PeerReport SentMessage NetworkCounters GossipStatistics Receipt
         Checkpoint ForkProof Seal StoredState""",
-    "only the library calls these": "SimulatedPeer.now",
+    "only the library calls these": """
+        SimulatedPeer.now Gossiper.on_entry Gossiper.on_duplicate Gossiper.on_message
+        Gossiper.on_link_up Gossiper.on_link_down""",
     "it converts, but needs multicast": "announce_and_find",
 }
 
@@ -162,6 +164,19 @@ def simulator(call):
     call(cluster.transcript)
 
 
+def gossipers(call):
+    cluster = call(gb.sim.Cluster, GENESIS, peers=2, gossiper=gb.sim.Gossiper, repair=False)
+    cluster.run_for(1)
+    cluster.submit(0, BUY)
+    gossiper = call(cluster.gossiper_of, 0)
+    sent = []
+    cluster.on_message(sent.append)
+    call(gossiper.push, 1, gb.sim.EntryRef(0, 0))
+    call(gossiper.send, [1], "hello", [2, "three"])
+    call(gossiper.after, 1, int)
+    call.note([(message.receiver, message.kind, message.data) for message in sent])
+
+
 async def live_cluster(call):
     options = {"dialable": [0], "store": "memory", "store_delay": (0, 0), "seed": 1}
     async with call(
@@ -281,6 +296,7 @@ SCRIPTS = (
     faults_and_adversaries,
     schedules,
     simulator,
+    gossipers,
     live_cluster,
     peers,
     stores_and_transports,

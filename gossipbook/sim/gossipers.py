@@ -1,0 +1,303 @@
+"""Runs a user's ``Gossiper`` beside the protocol of each simulated peer.
+
+A push is an ordinary ``News`` frame, which the receiver's protocol verifies and appends. A control
+message takes the same link, but goes to the gossiper instead::
+
+    Gossiper --push--> News ---------link--> protocol --verified--> on_entry, on_duplicate
+             --send--> ControlFrame -link-------------------------> on_message
+
+A gossiper is called only between two steps of its protocol. It does not see the responses to
+fetches: one could overtake a push, and make a protocol such as Plumtree prune a good link.
+"""
+
+from __future__ import annotations
+
+import inspect
+import traceback
+from collections.abc import Callable, Iterable
+from difflib import get_close_matches
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from gossipbook.errors import UsageError
+from gossipbook.framework.events import PeerDown, PeerUp
+from gossipbook.framework.interface import Emit, Output, Send
+from gossipbook.gossip.fetching import News
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import Entry, EntryId, encode_run
+from gossipbook.protocol.messages import encode_message
+from gossipbook.randomness import SeededRandom
+from gossipbook.sim.arrivals import entries_in
+from gossipbook.sim.control_frames import ControlEncoder, ControlFrame
+from gossipbook.sim.gossiper import HOST, EntryRef, Gossiper
+from gossipbook.sim.scheduler import GOSSIPER, Scheduler
+from gossipbook.sim.shared_state import SharedState, is_library
+from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.util.plain import plain
+
+CALLBACKS = [name for name in vars(Gossiper) if name.startswith("on_")]
+MISSPELLING = 0.85
+"""A method whose name is this similar to that of a missing callback is taken for a typing error."""
+
+
+class Gossipers:
+    """Creates and calls the gossipers of a cluster, and holds what outlives a restart."""
+
+    def __init__(
+        self,
+        factory: Callable[[], Gossiper],
+        *,
+        scheduler: Scheduler,
+        transmit: Callable[[SimulatedPeer, Send], None],
+        max_frame_bytes: int,
+    ) -> None:
+        if not callable(factory):
+            raise UsageError(
+                f"gossiper={factory!r}; give a subclass of Gossiper itself, or "
+                "functools.partial(subclass, name=value), since each peer needs its own object"
+            )
+        self.scheduler = scheduler
+        self.transmit = transmit
+        self.encoder = ControlEncoder(max_frame_bytes=max_frame_bytes)
+        self.hosts: dict[int, Host] = {}
+        """The latest host of each peer."""
+        self.hops: dict[tuple[int, EntryRef], int] = {}
+        """The hops with which an entry has reached a peer."""
+        self.caller: Host | None = None
+        """The host whose gossiper is executing now."""
+        self._factory = factory
+        self._authors: dict[PeerId, int] = {}
+        self._shared = SharedState()
+
+    def start(self, peer: SimulatedPeer, random: SeededRandom) -> None:
+        """Create and start the gossiper of a peer whose protocol has just been created."""
+        if not peer.incarnation:
+            self._authors.setdefault(peer.peer_id, peer.index)
+        host = Host(self, peer, random)
+        gossiper = self.call(host, self._factory)
+        _check_new(gossiper)
+        self._shared.add(gossiper)
+        host.gossiper = gossiper
+        vars(gossiper)[HOST] = self.hosts[peer.index] = host
+        self.call(host, gossiper.on_start)
+        self._shared.add(gossiper)  # with the state that it has created
+
+    def gossiper_of(self, index: int) -> Gossiper:
+        """Return a peer's latest gossiper to anybody but a gossiper."""
+        if self.caller is not None:
+            raise UsageError("gossiper_of is for measures; a peer learns of others by messages")
+        return self.hosts[index].gossiper
+
+    def call(self, host: Host, action: Callable[..., Any], *arguments: Any) -> Any:
+        """Call the user's code. Any failure raises UsageError, with the peer and the callback."""
+        earlier, self.caller = self.caller, host
+        try:
+            self._shared.before_call()
+            result = action(*arguments)
+            self._shared.after_call()
+            if result is not None:
+                _check_has_run(result)
+        except Exception as error:
+            place = f"{_name_of(action)} of peer {host.index}, at {host.now_s:.3f} s"
+            raise UsageError(f"{place}: {_describe(error, action)}") from error
+        finally:
+            self.caller = earlier
+        return result
+
+    def ref(self, entry: Entry) -> EntryRef:
+        """Return an entry's name. It consists of integers, so sets of names iterate repeatably."""
+        return EntryRef(self._authors.setdefault(entry.author, ~len(self._authors)), entry.seq)
+
+
+class Host:
+    """Connects one gossiper to one incarnation of its peer."""
+
+    gossiper: Gossiper
+
+    def __init__(self, gossipers: Gossipers, peer: SimulatedPeer, random: SeededRandom) -> None:
+        self._gossipers = gossipers
+        self._peer = peer
+        self._incarnation = peer.incarnation
+        self.index = peer.index
+        self.random = random
+        logs = peer.running.replica.logs.values()
+        self.entries = {gossipers.ref(entry): entry for log in logs for entry in log.entries}
+        self.linked: dict[int, PeerId] = {}
+        self._ever_linked: set[int] = set()
+        self._verifying: dict[EntryId, list[int]] = {}  # the senders, in order of arrival
+
+    @property
+    def now_s(self) -> float:
+        return self._gossipers.scheduler.now_us / 1_000_000
+
+    # ---------------------------------------------------------------- the gossiper's actions
+
+    def push(self, to: int | Iterable[int], ref: EntryRef) -> None:
+        self._check_may_act()
+        entry = self.entries.get(ref) if isinstance(ref, tuple) else None
+        if entry is None:
+            raise UsageError(f"cannot push {ref!r}; write push(to, entry), with one of `entries`")
+        self._transmit(to, "News", encode_message(News((encode_run([entry]),))))
+
+    def send(self, to: int | Iterable[int], kind: str, value: Any) -> None:
+        self._check_may_act()
+        frame = self._gossipers.encoder.encode(kind, value)
+        self._transmit(to, frame.label, frame)
+
+    def after(self, seconds: float, action: Callable[..., object], arguments: Any) -> None:
+        self._check_may_act()
+        seconds = plain(seconds)
+        if not (isinstance(seconds, int | float) and 0 <= seconds <= 1e9 and callable(action)):
+            raise UsageError(
+                f"after({seconds!r}, {action!r}); give seconds from 0 to 1e9, and a function "
+                "without calling it, as in after(0.1, self.tick)"
+            )
+        scheduler = self._gossipers.scheduler
+        at_us = scheduler.now_us + max(1, round(seconds * 1_000_000))  # a loop must advance time
+        scheduler.schedule(at_us, GOSSIPER, self._peer, partial(self._call, action, *arguments))
+
+    def _check_may_act(self) -> None:
+        if self._peer.incarnation != self._incarnation:
+            raise UsageError(
+                f"this gossiper ended when peer {self.index} stopped; after a restart, "
+                f"gossiper_of({self.index}) returns the new one"
+            )
+        if self._gossipers.caller not in (None, self):
+            raise UsageError(f"cannot act for peer {self.index}; send it a message")
+        self._peer._require_awake()
+
+    def _transmit(self, to: int | Iterable[int], label: str, frame: bytes) -> None:
+        peer = self._peer
+        now = peer.now(self._gossipers.scheduler.now_us)
+        for target in self._targets(to):
+            link = peer.running.link_to(self.linked[target]) if target in self.linked else None
+            if link is not None:  # a closed link loses the frame
+                peer.running.on_experiment_sent(link, label, len(frame), now)
+                self._gossipers.transmit(peer, Send(link.id, frame, droppable=True))
+
+    def _targets(self, to: int | Iterable[int]) -> list[int]:
+        to = plain(to)
+        targets = [*map(plain, to)] if isinstance(to, Iterable) else [to]
+        for target in targets:
+            if type(target) is not int or target not in self._ever_linked:
+                raise UsageError(
+                    f"cannot send to {target!r}; give one or more of the links, "
+                    f"{sorted(self.linked)}"
+                )
+        return sorted(targets)
+
+    # ---------------------------------------------------------------- the driver's reports
+
+    def on_outputs(self, outputs: list[Output]) -> None:
+        """Report the links that a step of the protocol has opened or closed."""
+        for output in outputs:
+            if type(output) is Emit and isinstance(output.event, PeerUp | PeerDown):
+                self._follow_links()
+                return
+
+    def _follow_links(self) -> None:
+        peer = self._peer
+        # A peer that is back with a new key may have two links. The newer one counts.
+        links = sorted(peer.running.links, key=lambda link: link.id)
+        current = {
+            peer.connections[link.id].linked_to(self.index): link.peer_id
+            for link in links
+            if link.id in peer.connections
+        }
+        for index, key in sorted(self.linked.items()):
+            if current.get(index) != key:
+                del self.linked[index]
+                self._call(self.gossiper.on_link_down, index)
+        for index in sorted(current.keys() - self.linked.keys()):
+            self.linked[index] = current[index]
+            self._ever_linked.add(index)
+            self._call(self.gossiper.on_link_up, index)
+
+    def on_control(self, sender: int, frame: ControlFrame) -> None:
+        """Deliver a control message that has arrived on an open link."""
+        if sender in self.linked:
+            self._call(self.gossiper.on_message, sender, frame.kind, frame.value)
+
+    def on_received(self, sender: int, data: bytes) -> None:
+        """Deliver the entries of a push that the protocol has just handled, or await the check."""
+        if sender not in self.linked:
+            return
+        for entry in entries_in(data, self._peer, with_responses=False):
+            if self._peer.running.is_verifying(entry.id):
+                self._verifying.setdefault(entry.id, []).append(sender)
+            else:
+                self._deliver(entry, sender)
+
+    def on_verified(self, entries: Iterable[Entry | None]) -> None:
+        """Deliver the pushes whose signatures the protocol has just accepted."""
+        for entry in filter(None, entries):
+            for sender in self._verifying.pop(entry.id, ()):
+                self._deliver(entry, sender)
+        for entry_id in list(self._verifying):
+            if not self._peer.running.is_verifying(entry_id):  # it was forged
+                del self._verifying[entry_id]
+
+    def on_signed(self, entries: Iterable[Entry]) -> None:
+        """Deliver the peer's own new entries, which have just been persisted."""
+        for entry in entries:
+            self._deliver(entry, None)
+
+    def _deliver(self, received: Entry, sender: int | None) -> None:
+        log = self._peer.running.replica.logs.get(received.author)
+        if log is None:
+            return
+        ref, known_hops = self._gossipers.ref(received), self._gossipers.hops
+        hops = 0 if sender is None else known_hops.get((sender, ref), 0) + 1
+        if ref in self.entries:
+            if sender is not None:
+                self._call(self.gossiper.on_duplicate, ref, sender, hops)
+        elif (entry := log.own_copy(received)) is not None:  # otherwise it is invalid or void
+            self.entries[ref] = entry
+            known_hops[self.index, ref] = hops
+            self._call(self.gossiper.on_entry, ref, sender, hops)
+
+    def _call(self, action: Callable[..., object], *arguments: Any) -> None:
+        self._gossipers.call(self, action, *arguments)
+
+
+def _check_new(gossiper: object) -> None:
+    """Raise UsageError unless this is an unused gossiper whose callbacks would all be called."""
+    if not isinstance(gossiper, Gossiper):
+        raise UsageError(f"gossiper returned {gossiper!r}; derive its class from gb.sim.Gossiper")
+    kind = type(gossiper)
+    if HOST in vars(gossiper):
+        raise UsageError(f"gossiper returned a used {kind.__name__}; return a new one each time")
+    missing = [name for name in CALLBACKS if getattr(kind, name) is getattr(Gossiper, name)]
+    for name in dir(kind):
+        if name.startswith("on") and name not in CALLBACKS:
+            for meant in get_close_matches(name, missing, 1, MISSPELLING):
+                raise UsageError(
+                    f"{kind.__name__}.{name} is no callback; name it {meant}, or less like that"
+                )
+
+
+def _check_has_run(result: object) -> None:
+    if inspect.iscoroutine(result) or inspect.isgenerator(result):
+        result.close()
+    elif not inspect.isasyncgen(result):
+        return
+    raise UsageError("it would never run; define it without async and yield, and wait with after()")
+
+
+def _name_of(action: object) -> str:
+    while isinstance(action, partial):
+        action = action.func
+    name = getattr(action, "__name__", type(action).__name__)
+    return f"{type(action.__self__).__name__}.{name}" if inspect.ismethod(action) else name
+
+
+def _describe(error: Exception, action: object) -> str:
+    """Return an error's text with the user's line, because a study shows no traceback of it."""
+    text = str(error) if isinstance(error, UsageError) else f"{type(error).__name__}: {error}"
+    place = ""
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        module = frame.f_globals.get("__name__", "")
+        if not is_library(module, own=getattr(action, "__module__", "")):
+            place = f" ({Path(frame.f_code.co_filename).name}, line {line})"
+    return text + place
