@@ -80,8 +80,14 @@ def show(options: argparse.Namespace) -> bool:
     rows = stored_rows(options).latest(lists=True, missing=True)
     selected = scenario.load(options.scenario)
     has_panels = rows and all(row.get("case") in selected.panels for row in rows)
-    if has_panels and not (options.x or options.y or options.by):
+    is_usual_view = not (options.x or options.y or options.by)
+    save_own_figure = getattr(scenario.import_world(selected.world), "save_figure", None)
+    if has_panels and is_usual_view:
         _show_panels(selected, rows, options)
+    elif save_own_figure and is_usual_view and options.save is not None:
+        print_table(view_of(rows, selected.show), rows)
+        save_own_figure(rows, options.save, title=selected.show.get("title", ""))
+        print(f"figure: {options.save}", flush=True)
     else:
         _show_view(selected.show, rows, options)
     return True

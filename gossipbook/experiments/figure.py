@@ -53,15 +53,16 @@ class Line(NamedTuple):
 
 def save_figure(view: View, rows: Sequence[Row], path: Path | None, *, width_in: float) -> Any:
     """Return the figure of one view, and save it as PNG, SVG or PDF if a path is given."""
-    return _save(lambda: draw_figure(view, rows, width_in=width_in), path)
+    return save_drawing(lambda: draw_figure(view, rows, width_in=width_in), path)
 
 
 def save_grid(title: str, parts: Sequence[Part], path: Path | None, *, width_in: float) -> Any:
     """Like `save_figure`, with a panel for each part, each ``width_in`` wide."""
-    return _save(lambda: draw_grid(title, parts, width_in=width_in), path)
+    return save_drawing(lambda: draw_grid(title, parts, width_in=width_in), path)
 
 
-def _save(draw: Callable[[], Any], path: Path | None) -> Any:
+def save_drawing(draw: Callable[[], Any], path: Path | None) -> Any:
+    """Draw a figure in the print style, and save it if a path is given."""
     from matplotlib import style
 
     from gossipbook.experiments.print_figure import STYLE

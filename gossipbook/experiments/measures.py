@@ -226,6 +226,9 @@ MEASURES = {
     # Slow markets and shared cores
     "frames_per_s": Caption("frames", "per peer and s"),
     "pings_per_s": Caption("pings and pongs", "per peer and s"),
+    # The race of gossip protocols
+    "since_s": Caption("time since the submit", "s"),
+    "informed": Caption("informed peers", "%"),
 }
 """The axis label and unit of each measure."""
 SETTINGS = {
