@@ -40,6 +40,8 @@ SHIFT_PT = 4
 """The distance between the error bars of two lines."""
 ALL_SHIFTS_PT = 16
 """The largest distance between the error bars of the first line and of the last."""
+UNBOUNDED = "_unbounded"
+"""The label of the triangles at a panel's upper edge. A legend omits it; the footnote has a key."""
 
 
 class Line(NamedTuple):
@@ -92,7 +94,7 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
         if panel is not panels.flat[-1] and view.x:
             panel.set_xlabel("")
         height_in += _add_legend(panel, shown, width_in) + _x_axis_in(panel)
-    note = _footnote([(view, rows)], summaries)
+    note = _footnote(figure, [(view, rows)], summaries)
     if view.stack:
         note = f"Bars: means. Total: {note}"
     note = fill(note, round(20 * width_in))
@@ -121,7 +123,7 @@ def draw_grid(title: str, parts: Sequence[Part], *, width_in: float) -> Any:
         added_in = _add_heading(panel, view.title, _fixed_settings(view, rows), width_in)
         added_in += _add_inner_legend(panel, width_in) + _x_axis_in(panel)
         tallest_in = max(tallest_in, GRID_PANEL_IN + added_in)
-    footnote = _footnote(parts, summaries)
+    footnote = _footnote(figure, parts, summaries)
     notes = [footnote, *dict.fromkeys(view.note for view, _ in parts)]
     texts = [
         figure.suptitle(fill(title, round(10 * whole_in)), fontsize=11, fontweight="bold"),
@@ -145,7 +147,7 @@ def _height_in(artists: Sequence[Any]) -> float:
     return max((item.get_window_extent().height / item.figure.dpi for item in artists), default=0)
 
 
-def _footnote(parts: Sequence[Part], summaries: list[Summary]) -> str:
+def _footnote(figure: Any, parts: Sequence[Part], summaries: list[Summary]) -> str:
     """Say what the marks are, and count what never happened and the runs without a result."""
     rows = [row for _, own in parts for row in own]
     note = f"{describe_intervals(summaries).capitalize()}."
@@ -154,6 +156,8 @@ def _footnote(parts: Sequence[Part], summaries: list[Summary]) -> str:
         note += " Some x values occur only in some of the runs."
     if censored := sum(summary.censored for summary in summaries):
         note += f" Samples that never finished, and count as infinite: {censored:,}."
+    if any(line.get_label() == UNBOUNDED for panel in figure.axes for line in panel.lines):
+        note += ' A triangle at the upper edge means "never", for a value or its upper bound.'
     if missing := sum(MISSING in row for row in rows):
         note += f" Runs without a result: {missing} of {len(rows)}."
     return note
@@ -334,7 +338,7 @@ def _mark_unbounded(
     for x, summary in points.items():
         if summary.high != inf:
             continue
-        panel.plot([x], [1], "^", transform=upper_edge, clip_on=False, **thin)
+        panel.plot([x], [1], "^", transform=upper_edge, clip_on=False, label=UNBOUNDED, **thin)
         panel.update_datalim([(x, 0)], updatey=False)
         if summary.low != inf:
             panel.annotate(

@@ -6,7 +6,7 @@ run, because only there are they imported.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -77,7 +77,7 @@ def gap_warnings(rows: Sequence[Row]) -> list[str]:
             f"warning: in {len(counts)} of {len(rows)} runs, gaps in logs hide {sum(counts):,} "
             "deliveries from arrivals and books, since an entry waits for its author's earlier "
             f"ones, which repair = false never fetches; see the measure {GAPS}, and use a fresh "
-            "author for each order"
+            "author for each order, as follow = 1 does"
         )
     ]
 
@@ -136,7 +136,7 @@ def check_functions(
     if failure := result.get("error") or result.get("lacks"):
         raise ScenarioError(failure)
     unused = list(zip(combinations, result["unused"], strict=True))
-    if problems := unused_settings(scenario, unused):
+    if problems := unused_settings(scenario, unused, result["advice"]):
         raise ScenarioError("\n".join(problems))
 
 
@@ -172,20 +172,25 @@ def _needs_inspection(settings: Settings) -> bool:
 
 
 def unused_settings(
-    scenario: Scenario, unused: Sequence[tuple[Settings, Collection[str]]]
+    scenario: Scenario,
+    unused: Sequence[tuple[Settings, Collection[str]]],
+    advice: Sequence[Mapping[str, list[str]]] = (),
 ) -> list[str]:
     """Describe each given value that some runs have, but none of them uses. ``unused`` has the
-    settings of each run, and the names of those that it does not use.
+    settings of each run, and the names of those that it does not use. ``advice`` has each run's
+    further lines on such names.
     """
     problems = {}
     for name, value in scenario.given:
         ignored = [name in names for settings, names in unused if settings.get(name) == value]
         if ignored and all(ignored):
             if name.startswith(PARAMS):
-                cause, remedy = "no function takes", "name it after a function's usual arguments"
+                cause, remedy = "no function takes", "add it to a function's or class's parameters"
             else:
                 cause, remedy = "no run used", "enable what it affects"
-            problems[name] = f"{cause} {name} = {value!r}; remove it, or {remedy}"
+            lines = dict.fromkeys(line for by_name in advice for line in by_name.get(name, ()))
+            problem = f"{cause} {name} = {value!r}; remove it, or {remedy}"
+            problems[name] = "\n  ".join([problem, *lines])
     return list(problems.values())
 
 

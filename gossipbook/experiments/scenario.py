@@ -295,6 +295,8 @@ def _checked(world: str, name: str, value: Any) -> Any:
     known = known_settings(world)
     if not is_setting(world, name):
         hint = _suggestion(name, known) or f"; use one of {', '.join(defaults(world))}"
+        if name.isidentifier() and is_setting(world, PARAMS + name):
+            hint += f"\n  if your own class or function takes {name}, write {PARAMS}{name}"
         raise ScenarioError(f"unknown setting {name!r}{hint}")
     if name.startswith(PARAMS) and not (
         name.removeprefix(PARAMS).isidentifier() and _is_plain(value)

@@ -231,17 +231,28 @@ def complete(
         is_resumed=len(todo) < len(distinct),
     )
     if failures:
-        return [f"{count} runs are missing: {failure}" for failure, count in failures.items()]
+        return [
+            f"{count} {'run is' if count == 1 else 'runs are'} missing: {failure}"
+            for failure, count in failures.items()
+        ]
     for warning in gap_warnings([rows.by_run[run_id] for run_id in distinct]):
         _report(warning)
     unarchived = sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]})
-    if unarchived:
-        _report(
-            f"runs that used {', '.join(unarchived)} will not be reused; import each function from "
-            "a module, list other files in `inputs`, and open them by that relative path"
-        )
+    _report_unarchived(unarchived)
     unused = [(item.settings, rows.details[item.id][UNUSED]) for item in runs]
     return unused_settings(scenario, unused)
+
+
+def _report_unarchived(names: list[str]) -> None:
+    """Say which runs will not be reused. That is normal for the functions of a notebook."""
+    functions = [name for name in names if name.startswith("<")]
+    if functions:
+        _report(f"note: runs of {', '.join(functions)} from a notebook or script are not reused")
+    if files := [name for name in names if name not in functions]:
+        _report(
+            f"runs that used {', '.join(files)} will not be reused; import each function from "
+            "a module, list other files in `inputs`, and open them by that relative path"
+        )
 
 
 def _execute_and_store(

@@ -7,7 +7,7 @@ Modules, in reading order::
 
     running peers    cluster.py, driver.py, simulated_peer.py, scheduler.py, approvals.py
     their network    network.py, connection.py, relays.py, topology.py, push_targets.py
-    own protocols    gossiper.py, gossipers.py, control_frames.py, shared_state.py
+    own protocols    gossiper.py, gossipers.py, callbacks.py, control_frames.py, shared_state.py
     workloads        order_flow.py, filler.py
     faults           faults.py, adversaries.py, corruption.py, sleep_state.py
     property tests   schedule.py, strategies.py, runner.py, checkers.py

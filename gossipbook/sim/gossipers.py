@@ -15,7 +15,6 @@ from __future__ import annotations
 import inspect
 import traceback
 from collections.abc import Callable, Iterable
-from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -29,16 +28,13 @@ from gossipbook.log.entry import Entry, EntryId, encode_run
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.arrivals import entries_in
+from gossipbook.sim.callbacks import check_callbacks
 from gossipbook.sim.control_frames import ControlEncoder, ControlFrame
 from gossipbook.sim.gossiper import HOST, EntryRef, Gossiper
 from gossipbook.sim.scheduler import GOSSIPER, Scheduler
 from gossipbook.sim.shared_state import SharedState, is_library
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.util.plain import plain
-
-CALLBACKS = [name for name in vars(Gossiper) if name.startswith("on_")]
-MISSPELLING = 0.85
-"""A method whose name is this similar to that of a missing callback is taken for a typing error."""
 
 
 class Gossipers:
@@ -98,7 +94,10 @@ class Gossipers:
             self._shared.after_call()
             if result is not None:
                 _check_has_run(result)
-        except Exception as error:
+        except BaseException as error:
+            self._shared.undo()
+            if not isinstance(error, Exception):
+                raise
             place = f"{_name_of(action)} of peer {host.index}, at {host.now_s:.3f} s"
             raise UsageError(f"{place}: {_describe(error, action)}") from error
         finally:
@@ -265,16 +264,10 @@ def _check_new(gossiper: object) -> None:
     """Raise UsageError unless this is an unused gossiper whose callbacks would all be called."""
     if not isinstance(gossiper, Gossiper):
         raise UsageError(f"gossiper returned {gossiper!r}; derive its class from gb.sim.Gossiper")
-    kind = type(gossiper)
     if HOST in vars(gossiper):
-        raise UsageError(f"gossiper returned a used {kind.__name__}; return a new one each time")
-    missing = [name for name in CALLBACKS if getattr(kind, name) is getattr(Gossiper, name)]
-    for name in dir(kind):
-        if name.startswith("on") and name not in CALLBACKS:
-            for meant in get_close_matches(name, missing, 1, MISSPELLING):
-                raise UsageError(
-                    f"{kind.__name__}.{name} is no callback; name it {meant}, or less like that"
-                )
+        name = type(gossiper).__name__
+        raise UsageError(f"gossiper returned a used {name}; return a new one each time")
+    check_callbacks(gossiper)
 
 
 def _check_has_run(result: object) -> None:

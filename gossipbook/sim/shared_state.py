@@ -12,12 +12,16 @@ following its attributes, its class, and its methods' defaults, closures and glo
 
 Each shared place is compared with its copy around every callback. Objects of libraries are opaque,
 except for containers and arrays: a logger may change as it likes.
+
+A refused change is undone. Otherwise the next run in a notebook would find its entry in ``seen``,
+change nothing, and be accepted.
 """
 
 from __future__ import annotations
 
 import dis
 import sys
+from array import array
 from collections import deque
 from collections.abc import (
     Callable,
@@ -28,6 +32,7 @@ from collections.abc import (
     MutableMapping,
     MutableSequence,
 )
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
@@ -69,6 +74,8 @@ class _Place:
     key: Hashable
     read: Callable[[], Any]
     """Returns a shallow copy of the contents. It also keeps the owner, and so its id, alive."""
+    write: Callable[[Any], None] | None = None
+    """Replaces the contents with such a copy."""
     children: Callable[[], Iterable[Named | _Place]] = tuple
     relevant: Callable[[Any], Any] = lambda contents: contents
     """Returns the part of a copy whose change counts."""
@@ -86,6 +93,12 @@ class _Place:
             return bool(self.relevant(contents) != self.relevant(self.copy))
         except Exception:  # a replaced item, such as an array, has no truth value for that
             return True
+
+    def undo(self) -> None:
+        """Restore the copy, if the place can be written."""
+        if self.write is not None:
+            with suppress(Exception):  # a container of the user's or of a library may refuse
+                self.write(self.copy)
 
 
 class SharedState:
@@ -125,9 +138,16 @@ class SharedState:
                 if place.has_changed:
                     raise _refusal(place, "has changed here")
 
+    def undo(self) -> None:
+        """Undo all changes of shared places. Call this whenever a callback has failed."""
+        for place in self._shared:
+            if place.has_changed:
+                place.undo()
+
     def _explore(self, roots: Iterable[Named | _Place], *, owner: object) -> None:
         """Visit what ``owner`` reaches from these roots; None stands for all gossipers."""
         visited: set[Hashable] = set()
+        changed: list[_Place] = []
         waiting = deque(roots)  # breadth first, which finds the shortest names
         while waiting:
             item = waiting.popleft()
@@ -140,12 +160,15 @@ class SharedState:
                 if is_new or owner is None:
                     place.copy, place.owner = place.read(), owner
                 if owner is None or place.owner is not owner:
+                    if place.has_changed:
+                        changed.append(place)
+                        place.undo()
                     self._share(place)
                 waiting += place.children()
+        if changed:
+            raise _refusal(changed[0], "has changed")
 
     def _share(self, place: _Place) -> None:
-        if place.has_changed:
-            raise _refusal(place, "has changed")
         place.owner = None
         if not place.is_constant:
             self._shared.append(place)
@@ -172,6 +195,7 @@ class SharedState:
             name = owner.__qualname__.rpartition("<locals>.")[2]
         slots = [] if isinstance(owner, type) else _slots_of(type(owner))
         read = partial(_attributes, owner, slots)
+        write = partial(_write_attributes, owner, slots)
 
         def children() -> Iterator[Named | _Place]:
             yield from ((f"{name}.{key}", value) for key, value in _ordinary(read()).items())
@@ -182,7 +206,7 @@ class SharedState:
                 yield from ((name, kind) for kind in kinds)
 
         key = id(owner), "attributes"
-        return _Place(f"an attribute of {name}", key, read, children, relevant=_ordinary)
+        return _Place(f"an attribute of {name}", key, read, write, children, relevant=_ordinary)
 
     def _surroundings(self, name: str, function: FunctionType) -> Iterator[Named | _Place]:
         """Yield a function's default arguments, and the outer variables that its code names."""
@@ -258,11 +282,41 @@ def _contents_of(name: str, value: Any) -> _Place | None:
         read = partial(bytes, value)
     elif isinstance(value, count):
         read = partial(repr, value)
+    elif _is_array_of_objects(value):
+        read = partial(_flattened, value)
     elif hasattr(type(value), "tobytes"):  # NumPy's arrays and Python's
         read = value.tobytes
     else:
         return None
-    return _Place(name, id(value), read, partial(_items, name, value))
+    return _Place(name, id(value), read, partial(_write_items, value), partial(_items, name, value))
+
+
+def _write_items(container: Any, copy: Any) -> None:
+    if isinstance(container, dict):
+        container.clear()
+        for key, item in copy.items():
+            container[key] = item
+    elif isinstance(container, set):
+        container.clear()
+        container.update(copy)
+    elif isinstance(container, list | deque | bytearray):
+        container.clear()
+        container.extend(copy)
+    elif isinstance(container, array):
+        container[:] = array(container.typecode, copy)
+    elif _is_array_of_objects(container):
+        for index, item in enumerate(copy):
+            container.flat[index] = item
+    elif hasattr(container, "dtype"):
+        container.flat[:] = sys.modules["numpy"].frombuffer(copy, container.dtype)
+
+
+def _is_array_of_objects(value: Any) -> bool:
+    return hasattr(type(value), "flat") and getattr(value, "dtype", None) == "O"
+
+
+def _flattened(objects: Any) -> list[Any]:
+    return list(objects.flat)
 
 
 def _items(name: str, container: Any) -> list[Named]:
@@ -271,14 +325,14 @@ def _items(name: str, container: Any) -> list[Named]:
         items = [*container, *container.values()]
     elif isinstance(container, list | deque | set | tuple | frozenset):
         items = container
-    elif getattr(getattr(container, "dtype", None), "kind", "") == "O":
+    elif _is_array_of_objects(container):
         items = container.flat
     return [(name, item) for item in items if type(item) not in _ATOMS]
 
 
 def _constant(name: str, value: Any, children: Callable[[], Iterable[Named]]) -> _Place:
     """Return a place that only leads to others."""
-    return _Place(name, id(value), lambda: (value,), children, is_constant=True)
+    return _Place(name, id(value), lambda: (value,), children=children, is_constant=True)
 
 
 def _wrapped_by(name: str, value: Any) -> list[Named]:
@@ -307,6 +361,19 @@ def _attributes(owner: Any, slots: list[str]) -> dict[str, Any]:
     return found
 
 
+def _write_attributes(owner: Any, slots: list[str], copy: dict[str, Any]) -> None:
+    base: Any = type if isinstance(owner, type) else object  # which also writes a frozen object
+    current, wanted = _ordinary(_attributes(owner, slots)), _ordinary(copy)
+    for name in current | wanted:
+        value = wanted.get(name, _ABSENT)
+        if value is current.get(name, _ABSENT):
+            continue
+        if value is _ABSENT:
+            base.__delattr__(owner, name)
+        else:
+            base.__setattr__(owner, name, value)
+
+
 def _ordinary(attributes: dict[str, Any]) -> dict[str, Any]:
     """Omit the attributes that Python maintains, some of which appear on first use."""
     return {
@@ -327,7 +394,16 @@ def _is_special(name: str) -> bool:
 
 
 def _global(variables: dict[str, Any], name: str) -> _Place:
-    return _variable(name, (id(variables), "global", name), lambda: (variables.get(name, _ABSENT),))
+    def read() -> tuple[Any]:
+        return (variables.get(name, _ABSENT),)
+
+    def write(copy: tuple[Any]) -> None:
+        if copy[0] is _ABSENT:
+            del variables[name]
+        else:
+            variables[name] = copy[0]
+
+    return _variable(name, (id(variables), "global", name), read, write)
 
 
 def _cell(name: str, cell: CellType) -> _Place:
@@ -337,11 +413,19 @@ def _cell(name: str, cell: CellType) -> _Place:
         except ValueError:  # not assigned yet
             return (_ABSENT,)
 
-    return _variable(name, id(cell), read)
+    def write(copy: tuple[Any]) -> None:
+        if copy[0] is _ABSENT:
+            del cell.cell_contents
+        else:
+            cell.cell_contents = copy[0]
+
+    return _variable(name, id(cell), read, write)
 
 
-def _variable(name: str, key: Hashable, read: Callable[[], tuple[Any]]) -> _Place:
-    return _Place(f"the variable {name}", key, read, lambda: [(name, *read())])
+def _variable(
+    name: str, key: Hashable, read: Callable[[], tuple[Any]], write: Callable[[tuple[Any]], None]
+) -> _Place:
+    return _Place(f"the variable {name}", key, read, write, lambda: [(name, *read())])
 
 
 def _instructions(code: CodeType) -> Iterator[dis.Instruction]:

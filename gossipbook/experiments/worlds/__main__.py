@@ -85,8 +85,8 @@ def _is_ours(module_name: str) -> bool:
 def execute(request: dict[str, Any]) -> dict[str, Any]:
     """Run the requested harness. The result has the key "measures" on success, "lacks" if the
     package lacks a required feature, and "error" otherwise. With "check", nothing runs: the
-    result has "unused" for each of those settings. With "check_any", it is empty if any of them
-    passes that check.
+    result has "unused" and "advice" for each of those settings. With "check_any", it is empty if
+    any of them passes that check.
     """
     pickled = request.get("pickled", "")
     settings = RunSettings(request["settings"], request["seed"], pickled)
@@ -94,7 +94,8 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
         harness = import_module(module_of(request["world"]))
         if "check" in request:
             planned = [RunSettings(values, 1, pickled) for values in request["check"]]
-            return {"unused": [sorted(harness.check(values)) for values in planned]}
+            unused = [sorted(harness.check(values)) for values in planned]
+            return {"unused": unused, "advice": [values.advice_on_params() for values in planned]}
         if "check_any" in request:
             return _check_any(harness, request["check_any"], pickled)
         measures = harness.run(settings, request["seed"])

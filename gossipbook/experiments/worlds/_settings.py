@@ -7,6 +7,7 @@ import pickle
 import random
 import sys
 from collections.abc import Callable, Mapping
+from difflib import get_close_matches
 from functools import cached_property, partial, wraps
 from importlib import import_module
 from importlib.util import find_spec
@@ -50,6 +51,7 @@ class RunSettings(dict[str, Any]):
         self._seed = seed
         self._pickled = pickled
         self._is_seeded = False
+        self._checked: dict[str, Function] = {}
 
     def __getitem__(self, name: str) -> Any:
         self.unused.discard(name)
@@ -100,6 +102,7 @@ class RunSettings(dict[str, Any]):
         if call is None:
             return
         function = vars(call)["__wrapped__"]  # with the user's own decorators
+        self._checked[key] = function
         params, arguments = self._params_of(key, function), _arguments_of(key, function)
         try:
             inspect.signature(function, follow_wrapped=False).bind(*arguments, **params)
@@ -110,6 +113,18 @@ class RunSettings(dict[str, Any]):
             ) from None
         self.unused -= {key, *(PARAMS + param for param in params)}
 
+    def advice_on_params(self) -> dict[str, list[str]]:
+        """Return, for each unused parameter, what the checked functions take instead."""
+        return {
+            name: [
+                _advice(name.removeprefix(PARAMS), key, function)
+                for key, function in self._checked.items()
+                if is_gossiper(function) or _further_names(key, function)
+            ]
+            for name in self.unused
+            if name.startswith(PARAMS)
+        }
+
     def _is_in_python_file(self, name: str) -> bool:
         return callable(self._python_file.get(name))
 
@@ -117,11 +132,7 @@ class RunSettings(dict[str, Any]):
         """Return the parameters that the function of a setting names after its usual arguments."""
         if key not in ARGUMENTS or not any(name.startswith(PARAMS) for name in self):
             return {}
-        names, usual_count = [], len(_arguments_of(key, function))
-        for place, item in enumerate(inspect.signature(function).parameters.values()):
-            is_further = item.kind is item.POSITIONAL_OR_KEYWORD and place >= usual_count
-            if is_further or item.kind is item.KEYWORD_ONLY:
-                names.append(item.name)
+        names = _further_names(key, function)
         return {name: self.get(PARAMS + name) for name in names if PARAMS + name in self}
 
     def _find(self, key: str, name: str, built_in: Mapping[str, Function]) -> Function:
@@ -192,6 +203,33 @@ def is_gossiper(function: object) -> bool:
 def _arguments_of(key: str, function: Function) -> tuple[str, ...]:
     """Return the positional arguments of a setting's function. A gossiper's class gets none."""
     return () if key == "push" and is_gossiper(function) else ARGUMENTS[key]
+
+
+def _further_names(key: str, function: Function) -> list[str]:
+    """Return the names that the function of a setting takes after its usual arguments."""
+    names, usual_count = [], len(_arguments_of(key, function))
+    for place, item in enumerate(inspect.signature(function).parameters.values()):
+        is_further = item.kind is item.POSITIONAL_OR_KEYWORD and place >= usual_count
+        if is_further or item.kind is item.KEYWORD_ONLY:
+            names.append(item.name)
+    return names
+
+
+def _advice(param: str, key: str, function: Function) -> str:
+    """Say what the function of a setting takes, and how a parameter that it lacks could fit."""
+    names = _further_names(key, function)
+    while isinstance(function, partial):
+        function = function.func
+    owner = getattr(function, "__name__", key)
+    takes = f"{owner} takes {', '.join(names) or 'no parameters'}"
+    is_attribute = is_gossiper(function) and hasattr(function, param)
+    if is_attribute and isinstance(value := getattr(function, param), str | int | float | tuple):
+        return (
+            f"{takes}; to make {param} one, use @dataclass and give the field a type, as in "
+            f"`{param}: {type(value).__name__} = {value!r}`"
+        )
+    meant = get_close_matches(param, names, 1)
+    return f"{takes}; did you mean {PARAMS}{meant[0]}?" if meant else takes
 
 
 def is_event(setting: str) -> bool:

@@ -7,7 +7,7 @@ import pytest
 
 import gossipbook as gb
 from gossipbook import experiments
-from gossipbook.experiments import scenario
+from gossipbook.experiments import preflight, scenario
 from gossipbook.experiments.preflight import check_values
 from gossipbook.experiments.worlds.__main__ import execute
 
@@ -35,6 +35,12 @@ class Greedy(Picky):
 class Broken(gb.sim.Gossiper):
     def on_start(self):
         len(self.index)
+
+
+@dataclass
+class Untyped(Broken):
+    fanout: int = 1
+    ttl = 2
 
 
 BOUND = partial(Picky, skipped=[])
@@ -84,6 +90,32 @@ def test_missing_parameter_is_found_without_a_run():
     assert "missing a required argument: 'skipped'" in result["error"]
 
 
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("fanuot", "; did you mean params.fanout?"),
+        (
+            "ttl",
+            "; to make ttl one, use @dataclass and give the field a type, as in `ttl: int = 2`",
+        ),
+        ("other", ""),
+    ],
+)
+def test_unknown_parameter_is_refused_with_those_of_the_class(name, advice, monkeypatch):
+    request = {"world": "simulated", "settings": {}, "seed": 1}
+    monkeypatch.setattr(preflight, "_ask", lambda _, check, dask: execute(request | check))
+    sweep = {"push": ["default", f"{__name__}:Untyped"], f"params.{name}": [1, 2]}
+    study = scenario.from_mapping({"follow": 1, "sweep": sweep})
+    with pytest.raises(gb.UsageError, match=f"no function takes params.{name}") as caught:
+        preflight.check_functions(study, None, context={}, dask=None)
+    assert str(caught.value).splitlines()[1:] == [f"  Untyped takes fanout{advice}"]
+
+
+def test_parameter_without_its_prefix_is_pointed_to_params():
+    with pytest.raises(gb.UsageError, match=r"takes skipped, write params\.skipped"):
+        scenario.from_mapping({"follow": 1, "push": Picky, "sweep": {"skipped": [1, 2]}})
+
+
 def test_repair_timer_is_reported_as_replaced():
     study = scenario.from_mapping({"follow": 1, "repair": False, "gossip": {"pull_us": 5}})
     assert check_values(study) == ["warning: repair = false replaces gossip.pull_us"]
@@ -106,3 +138,5 @@ def test_study_warns_once_of_gaps(tmp_path, capfd):
     printed = capfd.readouterr().err
     assert "warning: in 1 of 1 runs, gaps in logs hide" in printed
     assert "UserWarning" not in printed
+    assert "note: runs of <Late> from a notebook or script are not reused\n" in printed
+    assert "`inputs`" not in printed

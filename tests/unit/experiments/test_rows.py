@@ -242,7 +242,7 @@ def test_failed_run_is_reported_and_other_results_are_kept(
     answers = [OSError("disk full"), {"measures": {"all_s": 1.0}} | USED_ALL]
     monkeypatch.setattr(launch, "measure", MagicMock(side_effect=answers))
     assert run_scenario(tmp_path, "--set", "peers=2", "--seeds", "2") == 1
-    assert "1 runs are missing: OSError: disk full" in table(capsys)
+    assert "1 run is missing: OSError: disk full" in table(capsys)
     assert [row["seed"] for row in Rows(tmp_path / "mine.jsonl").latest()] == [2]
 
 

@@ -129,7 +129,7 @@ def test_error_that_all_runs_share_ends_the_study_at_the_first(body, changes, ca
 
 def test_invalid_measure_of_one_function_does_not_end_the_runs_of_another():
     Path("ideas.py").write_text("def bad(*_): return {'seed': 1}\ndef good(*_): return {'x': 1}")
-    with pytest.raises(gb.UsageError, match=r"^1 runs are missing"):
+    with pytest.raises(gb.UsageError, match=r"^1 run is missing"):
         run(sweep={"play": ["ideas:bad", "ideas:good"]})
 
 
@@ -160,6 +160,7 @@ def test_what_never_happened_is_counted_in_rows_summaries_and_figures():
     assert (stored["wait_s"], stored["censored.wait_s"]) == (None, 2)
     note = found.figure("wait.png", x="peers", y="wait_s").get_supxlabel()
     assert "count as infinite: 2" in " ".join(note.split())
+    assert 'triangle at the upper edge means "never"' in " ".join(note.split())
 
 
 def test_summary_has_means_and_shares_for_the_cases_in_their_order():

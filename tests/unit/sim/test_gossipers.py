@@ -367,7 +367,7 @@ class Asynchronous(Gossiper):
     ("options", "message"),
     [
         ({"gossiper": Early}, "Early of peer 0.*no peer yet; use its peer in on_start"),
-        ({"gossiper": Misspelt}, "on_duplicates is no callback; name it on_duplicate"),
+        ({"gossiper": Misspelt}, "on_duplicates is no callback; did you mean on_duplicate"),
         ({"gossiper": Asynchronous}, "without async"),
         ({"gossiper": Quiet()}, "each peer needs its own object"),
         ({"gossiper": partial(lambda same: same, Quiet())}, "returned a used Quiet"),
@@ -398,9 +398,11 @@ def test_frozen_dataclass_with_slots_can_be_a_gossiper() -> None:
     class Frozen(Gossiper):
         ttl: int = 1
 
+        def on_start(self) -> None: ...
+
     assert linked(Frozen).gossiper_of(1).links == [0, 2]
 
 
 def test_gossiper_of_needs_gossipers() -> None:
-    with pytest.raises(gb.UsageError, match="has no gossipers"):
+    with pytest.raises(gb.UsageError, match=r'has no gossipers.*in a study.*"default"'):
         gb.sim.Cluster(GENESIS).gossiper_of(0)

@@ -93,6 +93,55 @@ def test_shared_state_is_refused_by_its_name(name: str) -> None:
     assert name in str(caught.value)
 
 
+LEFTOVERS = [
+    ("seen = set()", "entry in seen", "seen.add(entry)"),
+    ("seen = set()", "tuple(entry) in seen", "seen.add(tuple(entry))"),
+    ("seen = collections.Counter([5])", "seen != {5: 1}", "seen[entry.seq] += 1"),
+    ("seen, more = [], collections.deque()", "seen or more", "seen.append(1); more.append(1)"),
+    ("import array; seen = array.array('i', [0])", "seen[0]", "seen[0] = 1"),
+    ("seen = False", "globals()['seen']", "global seen; seen = True"),
+    ("", "'seen' in globals()", "global seen; seen = True"),
+    ("box = Box()", "box.count", "box.count = 1"),
+    ("box = Slotted()", "hasattr(box, 'count')", "box.count = 1"),
+    ("", "hasattr(Mine, 'seen')", "Mine.seen = True"),
+    (
+        "def make(n=0):\n def f(by): nonlocal n; n += by; return n\n return f\nf = make()",
+        "f(0)",
+        "f(1)",
+    ),
+    ("seen = set()", "entry in seen", "seen.add(entry); 1 / 0"),
+]
+
+
+def refuse_twice(before: str, is_done: str, change: str, callback: str = "on_entry") -> None:
+    """Run a class that makes a change only once, as a notebook's cell that is run again."""
+    body = f"def {callback}(self, entry=None, *_):\n        if not ({is_done}): {change}"
+    variables: dict[str, Any] = {"__name__": "__main__"}
+    exec(
+        PROGRAM.format(before=before, inside="", on_entry=f"pass\n    {body}", factory=0), variables
+    )
+    for _ in range(2):
+        with pytest.raises(gb.UsageError, match=r"peers share|ZeroDivisionError"):
+            gb.sim.Cluster(GENESIS, peers=2, gossiper=variables["Mine"]).submit(0, limit())
+
+
+@pytest.mark.parametrize("parts", LEFTOVERS)
+def test_second_run_is_refused_like_the_first(parts: tuple[str, str, str]) -> None:
+    refuse_twice(*parts)
+
+
+def test_all_changes_of_the_first_peer_are_undone() -> None:
+    refuse_twice("a, b = [], []", "a or b", "a.append(1); b.append(1)", "on_start")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("dtype", ["float", "object"])
+def test_change_of_an_array_is_undone(dtype: str) -> None:
+    pytest.importorskip("numpy")
+    before = f"import numpy; seen = numpy.zeros((2, 3), {dtype}).T"
+    refuse_twice(before, "seen[1, 0]", "seen[1, 0] = 1")
+
+
 @pytest.mark.long
 def test_array_may_be_read_but_not_written() -> None:
     pytest.importorskip("numpy")
