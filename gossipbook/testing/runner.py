@@ -92,7 +92,8 @@ def run_programs(
         raise UsageError(
             "run_programs starts trio itself; call it from a plain def, or use open_cluster here"
         )
-    if not grace:  # after an early end, the last trades would have no time
+    # No early end if the last trades would have no time, or if the faults test a custom store.
+    if not grace or callable(store):
         schedule = replace(schedule, steps=tuple(schedule.steps))
     timeline = Timeline()
     player: Player | None = None

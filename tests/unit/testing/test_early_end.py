@@ -77,3 +77,7 @@ def test_order_that_is_not_final_keeps_the_faults():
 def test_schedules_draws_steps_that_may_end_early():
     first = settings(database=None, phases=[Phase.generate])
     assert type(find(testing.schedules(GENESIS), bool, settings=first).steps) is DrawnSteps
+
+
+def test_custom_store_meets_all_faults():
+    assert EARLY not in run(DrawnSteps(FIRST + LATER), store=gb.MemoryStore)
