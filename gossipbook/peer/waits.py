@@ -339,8 +339,12 @@ async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
     called_ms = driver.local_ms()
 
     def unsealed() -> set[Market]:
-        listings = protocol.own_approvals.unsealed_listings()
-        return {listing.market for listing in listings if listing.market.symbol == market}
+        """Return the own listings to await: none if the others have already made them all."""
+        signed = protocol.own_approvals.unsealed_listings()
+        listings = [listing for listing in signed if listing.market.symbol == market]
+        if all(map(protocol.replica.table.has_taken_effect, listings)):
+            return set()
+        return {listing.market for listing in listings}
 
     own_listings = unsealed()  # later ones must not move the beginning past a close
 

@@ -333,3 +333,19 @@ async def test_reopening_prolongs_a_wait_that_began_in_the_halt():
             nursery.start_soon(reopen)
             await host.wait_until_closed("ONE")
         assert 1.9 < trio.current_time() - halted_s < 4
+
+
+async def test_wait_does_not_await_an_own_listing_that_the_others_have_made():
+    def slow_from_the_last(sender, _):
+        latency_s = 3 if sender == "peer-3" else 0.01
+        return gb.Link(latency=(latency_s, latency_s))
+
+    async with cluster_of(4, witnesses=4) as cluster:
+        *others, slow = cluster.peers
+        await trio.sleep_until(2)
+        cluster.set_link(slow_from_the_last)
+        halt = gb.ListMarket(gb.Market("ONE", closes=gb.HALTED))
+        for witness in (slow, *others):
+            await witness.approve(halt)
+        with trio.fail_after(2):
+            await slow.wait_until_closed("ONE")
