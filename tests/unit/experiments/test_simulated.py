@@ -126,7 +126,8 @@ def test_votes_and_seals_are_counted_as_consensus_traffic() -> None:
 
 
 def test_traffic_categories_list_only_existing_message_kinds() -> None:
-    assert PURPOSE_OF.keys() <= {kind.__name__ for kind in messages.NUMBERS}
+    kinds = {kind.__name__ for kind in messages.NUMBERS}
+    assert PURPOSE_OF.keys() - kinds == {"Control"}  # a gossiper's messages
 
 
 @pytest.mark.long
