@@ -69,6 +69,9 @@ def reports(club, index):
 
 def assert_right_checkpoint_is_certified(club, honest=GUEST):
     own = club.peers[honest].replica.checkpoints[-1]
+    until_s = club.now + 1.5  # the certificate travels with the next comparison
+    while any(own.number not in peer.running.checkpoints.certificates for peer in club.peers):
+        assert club.step() and club.now < until_s
     assert not reports(club, honest), "its own checkpoints stand"
     for peer in club.peers:
         assert peer.running.checkpoints.certificates[own.number][:3] == own.vouched[:3]
