@@ -108,6 +108,7 @@ class ListingScenario(FaultScenario):
         self.wanted = self._finer()
         self._wait(self._approve, "the units are not revised")
         if others:
+            self._wait(lambda: maker.can_submit, "the maker cannot sign")
             cluster.approve(maker.index, gb.ListMarket(PENDING))
         self._place(maker)
         self._wait(lambda: maker.finality.complete, "the maker's entries are not final")
