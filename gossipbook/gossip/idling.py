@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import SAMPLED_INTERVALS, Link, PerLink
+from gossipbook.gossip.link import Link, PerLink
 from gossipbook.randomness import jittered
 
 IDLE_AFTER_US = 10_000_000
@@ -49,10 +49,9 @@ class Idling(Component):
     def wake(self) -> None:
         """Return to the full rate. If this peer was idle, run a round of pings at once."""
         if self.is_idle:
-            until_us = self._outbox.now_us + SAMPLED_INTERVALS * self._config.ping_us
             for link in self._links.values():
                 if link.has(Capability.ONE_LINK):
-                    link.sample_until(until_us)
+                    link.want_samples(self._outbox.now_us)
             self._outbox.after("ping", 0)
         self.is_idle = False
         self._woken_us = self._outbox.now_us

@@ -3,8 +3,9 @@
 A ping carries the sender's flags (``capabilities.py``) and its witness mesh (``mesh.py``). Its pong
 gives one sample of the link's round trip and clock offset (``clock_sync.py``). About once a second,
 a peer pings the links that lack its latest flags, and those of which either end wants samples. A
-ping without ``Capability.IDLE`` asks for them. All other pings are up to ``liveness.py``.
-``Peering`` acts on the results: only it closes links.
+ping without ``Capability.IDLE`` asks for them. It also pings a silent witness while an entry awaits
+its seal. When other silent links are pinged is up to ``liveness.py``. ``Peering`` acts on the
+results: only it closes links.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,7 +19,7 @@ from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, flags_in, me
 from gossipbook.gossip.clock_sync import ClockSync
 from gossipbook.gossip.flow_control import round_trip_us
 from gossipbook.gossip.idling import Idling
-from gossipbook.gossip.link import SAMPLED_INTERVALS, Link, PerLink
+from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.liveness import Liveness
 from gossipbook.gossip.mesh import NO_MESH, mesh_digest
 from gossipbook.identity import PeerId
@@ -117,7 +118,7 @@ class Pings(Component):
         exchange, offers_time = self._exchanges[link], self._clock_sync.offers_time_to(link)
         if offers_time != exchange.offers_time:
             exchange.offers_time = offers_time
-            link.sample_until(self._outbox.now_us + SAMPLED_INTERVALS * self._config.ping_us)
+            link.want_samples(self._outbox.now_us)
 
     def _is_due(self, link: Link) -> bool:
         """Return whether either end wants samples, the peer may lack our latest flags, or it is a
