@@ -23,16 +23,7 @@ PAGES = sorted(
     for page in DOCS.rglob("*.md")
     if "_build" not in page.relative_to(DOCS).parts
 )
-PAGES_WITH_CODE = [
-    "design/core.md",
-    "guides/asyncio.md",
-    "guides/ledger.md",
-    "guides/markets.md",
-    "guides/protocols.md",
-    "guides/testing.md",
-    "guides/trading_program.md",
-    "tutorial.md",
-]
+PAGES_WITH_CODE = [page for page in PAGES if "```python\n" in (DOCS / page).read_text()]
 SCRIPTS = ["guides/protocols.md"]
 """The pages whose code runs as a script. A study's processes would import a module again."""
 PAGES_OUTSIDE_DOCS = [
@@ -54,10 +45,6 @@ OLD_RELEASE = re.compile(r"(?<![\d.])0\.[1-4](?:\.\d)?\b(?!\s(?:[mµ]?s\b|[kMG]B
 
 NOTHING_COLLECTED = 5
 """pytest's exit status for a file that imports successfully and contains no tests."""
-
-
-def test_every_page_with_python_blocks_is_executed() -> None:
-    assert [page for page in PAGES if "```python\n" in text_of(page)] == PAGES_WITH_CODE
 
 
 @pytest.mark.long
@@ -92,6 +79,15 @@ def test_links_resolve_to_existing_files_and_headings(page: str) -> None:
         elif anchor and anchor not in anchors_of(file.read_text()):
             broken.append(f"{target}#{anchor}")
     assert not broken, f"{page} has broken links: {', '.join(broken)}"
+
+
+def test_pages_and_headings_that_the_source_cites_exist() -> None:
+    source = "".join(file.read_text() for file in (ROOT / "gossipbook").rglob("*.py"))
+    cited = set(re.findall(r"docs/([\w/]+\.md)(?:#([\w-]+))?", source))
+    assert ("operations/recovery.md", "") in cited
+    for page, anchor in sorted(cited):
+        assert page in PAGES
+        assert not anchor or anchor in anchors_of(text_of(page)), f"{page}#{anchor}"
 
 
 @pytest.mark.parametrize("page", sorted({*ALL_PAGES} - {*PAGES_ABOUT_OLD_RELEASES}))
