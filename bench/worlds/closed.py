@@ -145,7 +145,7 @@ async def _trade(guest: gb.Peer) -> None:
 async def _halt(host: gb.Peer, *symbols: str) -> None:
     for symbol in symbols:
         await host.approve(gb.ListMarket(gb.Market(symbol, closes=gb.HALTED)), wait=True)
-        await trio.sleep(1)  # for the audit, the certificate and the pruning
+        await trio.sleep(1)  # for the recheck, the certificate and the pruning
 
 
 async def _cost(work: Callable[[], Awaitable[object]], meter: Meter) -> float:

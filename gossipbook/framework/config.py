@@ -180,7 +180,7 @@ class GossipConfig:
     two round trips. The time is proportional to this value, and to ``ping_us``.
     """
 
-    # Persisting, applying, confirming the own log, auditing
+    # Persisting, applying, confirming the own log, rechecking
     persist_us: int = 200_000
     """Other authors' entries are batched for this long before they are written. The peer's own
     entries are written at once.

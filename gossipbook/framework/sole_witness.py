@@ -95,12 +95,12 @@ class SoleWitness:
 
     def certifies_alone(self, checkpoint: Checkpoint) -> bool:
         """Return whether this peer's vote alone certifies a checkpoint, as it does her handover.
-        Nobody could outvote her corrupt memory, so she must audit the checkpoint first.
+        Nobody could outvote her corrupt memory, so she must recheck the checkpoint first.
         """
         return sole_witness_of(checkpoint.signers) == self._own_id
 
     @property
-    def audits_next_checkpoint(self) -> bool:
+    def rechecks_next_checkpoint(self) -> bool:
         """Whether this peer will certify the next checkpoint alone."""
         return self.is_this_peer
 

@@ -4,6 +4,7 @@ Modules, in reading order::
 
     the contract of a store  interface.py, environment.py
     implementations          memory.py, memory_ledger.py, sqlite/
-    tools for store files    offline_peer.py, audit.py, backup.py, continuation.py, member_names.py
+    tools for store files    offline_peer.py, signature_check.py, backup.py, continuation.py,
+                             member_names.py
     exported logs            tape.py, tape_markets.py
 """

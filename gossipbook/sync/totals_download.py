@@ -21,7 +21,7 @@ from gossipbook.gossip.peering import Peering
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.trade_sums import TradeTotals, digest_of, most_bytes
-from gossipbook.sync.checkpoint_audit import divergence_at
+from gossipbook.sync.checkpoint_recheck import divergence_at
 from gossipbook.sync.checkpoints import Checkpoints
 
 POLL_US = 250_000

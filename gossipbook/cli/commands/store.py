@@ -18,15 +18,15 @@ from gossipbook.cli.common.store_report import (
     show_audit,
     store_verdict,
 )
-from gossipbook.cli.ledger.audit import audit_ledger
+from gossipbook.cli.ledger.block_check import check_blocks
 from gossipbook.cli.prompt.members import answer_members
 from gossipbook.cli.prompt.names import load_names
 from gossipbook.peer import inspection
-from gossipbook.storage.audit import audit_store, is_complete
 from gossipbook.storage.backup import CorruptStore, back_up
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
 from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_store, read_store
+from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.tape import write_tape
 
@@ -47,8 +47,8 @@ def audit(store: str, as_json: bool) -> None:
     verified. The store is not modified. It may be read-only, and its peer may be running.
     """
     with open_whole_store(store) as (peer, stored_ledger):
-        ledger = audit_ledger(stored_ledger)
-    in_store, on_trust = audit_store(peer, progress=partial(progress, what="audit"))
+        ledger = check_blocks(stored_ledger)
+    in_store, on_trust = check_signatures(peer, progress=partial(progress, what="audit"))
     problems = [*in_store, *ledger.problems]
     report = {"store": store, "sound": not problems, "problems": problems, **contents_fields(peer)}
     report["begins_with"] = beginning_fields(
@@ -104,7 +104,7 @@ def backup(store: str, folder: Path) -> None:
     try:
         with back_up(Path(store), folder) as copy:
             with open_ledger(copy) as stored_ledger:
-                ledger = audit_ledger(stored_ledger)
+                ledger = check_blocks(stored_ledger)
             if ledger.problems:
                 print_lines(Line(f"DAMAGED: {problem}") for problem in ledger.problems)
                 raise click.ClickException(f"no backup was made. {ledger.verdict()}")

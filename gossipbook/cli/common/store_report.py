@@ -12,8 +12,8 @@ from gossipbook.cli.common.output import print_lines, table
 from gossipbook.peer import inspection
 from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
 from gossipbook.services.json_fields import pick
-from gossipbook.storage.audit import is_complete
 from gossipbook.storage.offline_peer import StoredPeer
+from gossipbook.storage.signature_check import is_complete
 from gossipbook.storage.sqlite.archive import earlier_copies
 from gossipbook.storage.sqlite.files import absolute
 

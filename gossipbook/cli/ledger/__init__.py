@@ -4,5 +4,5 @@ Modules, in reading order::
 
     an export of trades   source.py, export.py
     resuming exports      series.py, cursors.py
-    verifying the blocks  audit.py
+    verifying the blocks  block_check.py
 """

@@ -3,5 +3,5 @@
 Modules, in reading order::
 
     the digests that peers compare   cuts.py
-    checking a book by replaying it  audit.py
+    checking a book by replaying it  book_recheck.py
 """

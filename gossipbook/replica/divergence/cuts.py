@@ -18,7 +18,7 @@ from gossipbook.log.clock import hlc_at, hlc_second
 from gossipbook.log.entry import NO_ENTRY, Entry
 from gossipbook.log.frontier import Frontier, Head, set_leaf
 from gossipbook.log.merge import second_of
-from gossipbook.replica.divergence.audit import Audit
+from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.market import NEVER, MarketReplica, ReplicaSettings
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.waiting_tail import WaitingTail
@@ -102,11 +102,11 @@ class Cuts:
         recorded = self._recorded.get(number)
         return None if recorded is None else recorded.cut
 
-    def audits(self, number: int) -> list[Audit]:
-        """Return an audit of each market that existed at a retained cut."""
+    def rechecks(self, number: int) -> list[BookRecheck]:
+        """Return a recheck of each market that existed at a retained cut."""
         _, digests, counts = self._recorded[number]
         return [
-            Audit(market, market.order.applied_first(count), digest)
+            BookRecheck(market, market.order.applied_first(count), digest)
             for market, count, digest in zip(self._markets, counts, digests, strict=False)
         ]
 

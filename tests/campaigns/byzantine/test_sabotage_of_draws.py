@@ -51,9 +51,9 @@ def await_only_proven_addresses(monkeypatch):
     monkeypatch.setattr(HeadCheck, "_is_dialling", is_dialling)
 
 
-def certify_without_audit(monkeypatch):
+def certify_without_recheck(monkeypatch):
     monkeypatch.setattr(SoleWitness, "certifies_alone", lambda *_: False)
-    monkeypatch.setattr(SoleWitness, "audits_next_checkpoint", NEVER)
+    monkeypatch.setattr(SoleWitness, "rechecks_next_checkpoint", NEVER)
 
 
 def forget_claimants(add, pauses, *claim, **options):
@@ -97,7 +97,7 @@ SABOTAGES = {
         "double vote",
     ),
     "guest does not wait": (await_only_proven_addresses, 91, "fork"),
-    "no audit": (certify_without_audit, 4, "ledger"),
+    "no recheck": (certify_without_recheck, 4, "ledger"),
     "advice ignores unanimity": (replaced(events, "can_recover", ignore_unanimity), 16, "advice"),
 }
 """Each with a seed that finds it, and the violation."""

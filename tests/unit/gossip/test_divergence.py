@@ -1,5 +1,5 @@
-"""Divergence detection: if two replicas have equal entries but different books, each replica audits
-itself by replaying its history.
+"""Divergence detection: if two replicas have equal entries but different books, each replica
+rechecks itself by replaying its history.
 """
 
 from types import SimpleNamespace
@@ -18,7 +18,7 @@ from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.divergence.audit import Audit
+from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.replica import Replica
 from gossipbook.sim.corruption import corrupt
@@ -85,13 +85,13 @@ class Harness:
 
     def receive(self, theirs: list[Cut], peer_id: PeerId = ALICE) -> list[Divergence]:
         """Compare a peer's cuts (Merkle roots of log prefixes and of their books) with ours. Run
-        any audits that are due, and return the ``Divergence`` events.
+        any rechecks that are due, and return the ``Divergence`` events.
         """
         self.outbox.now = Instant(self.elapsed_s * SECOND_US, 0)
         self.detector.compare(self.links[peer_id], theirs)
         while self.outbox.due_us("audit") is not None:
             self.outbox.reset("audit", None)
-            self.detector.audit()
+            self.detector.recheck()
         emitted = [output.event for output in self.outbox.take() if isinstance(output, Emit)]
         return [event for event in emitted if isinstance(event, Divergence)]
 
@@ -127,7 +127,7 @@ def test_peer_answers_only_when_a_dispute_begins_or_ends() -> None:
 
 
 @pytest.mark.parametrize(("market", "target"), [("BBB", "trades"), ("AAA", "book")])
-def test_audit_repairs_only_the_corrupt_replica(market: str, target: str) -> None:
+def test_recheck_repairs_only_the_corrupt_replica(market: str, target: str) -> None:
     healthy, corrupted = Harness(), Harness()
     healthy.idle(2)
     corrupted.corrupt(market, target)
@@ -168,7 +168,7 @@ def test_report_about_an_old_cut_repairs_a_later_corruption() -> None:
     assert (healed.status, healed.cut) == ("healed", claimed.cut + 2)
 
 
-def test_unchanged_books_are_audited_once() -> None:
+def test_unchanged_books_are_rechecked_once() -> None:
     healthy = Harness()
     for peer_id in (ALICE, BOB) * 5:
         healthy.receive(falsified(healthy.idle()), peer_id)
@@ -185,7 +185,7 @@ def test_lasting_dispute_alerts_after_the_grace_period_and_every_ten_minutes() -
     assert healthy.dispute(20) == {621 - 610: ["unresolved"]}
 
 
-def test_dispute_over_confirmed_books_alerts_without_another_audit() -> None:
+def test_dispute_over_confirmed_books_alerts_without_another_recheck() -> None:
     healthy = Harness()
     healthy.receive(falsified(healthy.idle()), ALICE)
     assert healthy.receive(falsified(healthy.idle()), BOB) == []
@@ -228,12 +228,12 @@ def test_link_does_not_show_different_books_once_the_cuts_are_withdrawn() -> Non
 
 
 @pytest.fixture
-def slow_audits(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make an audit of the two markets count as two seconds."""
-    monkeypatch.setattr(Audit, "cost_us", SECOND_US)
+def slow_rechecks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a recheck of the two markets count as two seconds."""
+    monkeypatch.setattr(BookRecheck, "cost_us", SECOND_US)
 
 
-@pytest.mark.usefixtures("slow_audits")
+@pytest.mark.usefixtures("slow_rechecks")
 @pytest.mark.parametrize("agrees_in_turn", [False, True])
 def test_liars_share_a_twentieth_of_a_core(agrees_in_turn: bool) -> None:
     healthy = Harness()
@@ -247,21 +247,21 @@ def test_liars_share_a_twentieth_of_a_core(agrees_in_turn: bool) -> None:
     assert healthy.outbox.statistics.audits == (30 + 80 // 20) // 2
 
 
-@pytest.mark.usefixtures("slow_audits")
-def test_exhausted_budget_delays_a_repair_by_at_most_twenty_audit_costs() -> None:
+@pytest.mark.usefixtures("slow_rechecks")
+def test_exhausted_budget_delays_a_repair_by_at_most_twenty_recheck_costs() -> None:
     peer = Harness()
     peer.dispute(42)
-    assert peer.outbox.statistics.audits == 17, "the last audit has just run"
+    assert peer.outbox.statistics.audits == 17, "the last recheck has just run"
     peer.corrupt()
     assert ["healed"] in peer.dispute(38).values()
 
 
-@pytest.mark.usefixtures("slow_audits")
-def test_grace_period_grows_with_the_cost_of_an_audit() -> None:
+@pytest.mark.usefixtures("slow_rechecks")
+def test_grace_period_grows_with_the_cost_of_a_recheck() -> None:
     assert Harness().dispute(80) == {0: ["claimed"], 20 + 25 * 2: ["unresolved"]}
 
 
-@pytest.mark.usefixtures("slow_audits")
+@pytest.mark.usefixtures("slow_rechecks")
 def test_repairs_do_not_use_up_the_budget() -> None:
     peer = Harness()
     for _ in range(30):
@@ -269,9 +269,9 @@ def test_repairs_do_not_use_up_the_budget() -> None:
         assert statuses(peer.receive(falsified(peer.cuts()))) == ["claimed", "healed"]
 
 
-def test_audit_cost_counts_commands_and_resting_orders() -> None:
+def test_recheck_cost_counts_commands_and_resting_orders() -> None:
     healthy = Harness()
     (cut,) = healthy.cuts()
-    audit, _ = healthy.replica.cuts.audits(cut.number)
-    assert audit.step(1_000)
-    assert audit.cost_us == 100 + 4 * SECONDS + 15 * SECONDS
+    recheck, _ = healthy.replica.cuts.rechecks(cut.number)
+    assert recheck.step(1_000)
+    assert recheck.cost_us == 100 + 4 * SECONDS + 15 * SECONDS

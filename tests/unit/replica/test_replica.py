@@ -32,7 +32,7 @@ from gossipbook.log.entry import Entry, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.divergence.audit import Audit
+from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR, ReplicaSettings, Update
 from gossipbook.replica.replica import Replica
 from gossipbook.sim.corruption import corrupt
@@ -502,7 +502,7 @@ def test_cut_is_not_reported_while_an_earlier_entry_is_held_back() -> None:
     assert replica.cuts.at(second(38)) == honest.cuts.at(second(38)) is not None
 
 
-# ---------------------------------------------------------------- audits and repair
+# ---------------------------------------------------------------- rechecks and repair
 
 
 def corrupted(what: str) -> tuple[Replica, list[Entry]]:
@@ -513,34 +513,34 @@ def corrupted(what: str) -> tuple[Replica, list[Entry]]:
     return replica, entries
 
 
-def audit_of(replica: Replica, market: int, *, local_ms: int = START_MS + 40_000) -> Audit:
-    """Return the audit of a market at the newest cut."""
-    return replica.cuts.audits(replica.cuts.recent(local_ms=local_ms, count=1)[-1].number)[market]
+def recheck_of(replica: Replica, market: int, *, local_ms: int = START_MS + 40_000) -> BookRecheck:
+    """Return the recheck of a market at the newest cut."""
+    return replica.cuts.rechecks(replica.cuts.recent(local_ms=local_ms, count=1)[-1].number)[market]
 
 
 @pytest.mark.parametrize("what", ["book", "trades"])
-def test_audit_finds_and_repairs_a_corrupt_market(what: str) -> None:
+def test_recheck_finds_and_repairs_a_corrupt_market(what: str) -> None:
     replica, entries = corrupted(what)
-    audit = audit_of(replica, 0)
+    recheck = recheck_of(replica, 0)
     steps = 0
-    while not audit.step(5):
+    while not recheck.step(5):
         steps += 1
-    assert steps > 3 and audit.damage() is not None
-    replica.heal(audit)
+    assert steps > 3 and recheck.damage() is not None
+    replica.heal(recheck)
     assert observable_state(replica) == observable_state(filled(entries))
 
 
-def test_repair_keeps_entries_that_arrived_during_the_audit() -> None:
+def test_repair_keeps_entries_that_arrived_during_the_recheck() -> None:
     replica, entries = corrupted("book")
-    audit = audit_of(replica, 0)
-    audit.step(3)
+    recheck = recheck_of(replica, 0)
+    recheck.step(3)
     late = TestAuthor(9)
     more = [late.write(buy(9, 4), hlc=at(500)), late.write(sell(8, 4), hlc=at(50_000))]
     replica.add(map(fresh, more), local_ms=LATER_MS)
     settled(replica)
-    while not audit.step(3):
+    while not recheck.step(3):
         pass
-    replica.heal(audit)
+    replica.heal(recheck)
     assert observable_state(replica) == observable_state(filled([*entries, *more]))
 
 
@@ -550,10 +550,10 @@ def test_cuts_after_a_repair_match_the_reference_model() -> None:
     replica = filled(entries)
     now_ms = START_MS + 14_000
     assert corrupt(replica.market("AAA").engine, "book", SeededRandom(1))
-    audit = audit_of(replica, 0, local_ms=now_ms)
-    while not audit.step(100):
+    recheck = recheck_of(replica, 0, local_ms=now_ms)
+    while not recheck.step(100):
         pass
-    replica.heal(audit)
+    replica.heal(recheck)
     entries.append(author.write(buy(5), hlc=at(13_000)))
     replica.add([fresh(entries[-1])], local_ms=now_ms)
     settled(replica, local_ms=now_ms)

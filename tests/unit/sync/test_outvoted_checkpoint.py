@@ -20,7 +20,7 @@ def outvote_last_peer(club):
     club.run_for(1)
     ENCODED["ticket"](outvoted.replica.market("TEA").engine)
     outvoted.corrupted = True
-    outvoted.running.checkpoints.audit.confirms = lambda *_, **__: True
+    outvoted.running.checkpoints.recheck.confirms = lambda *_, **__: True
     club.peers[0].place([ORDER] * INTERVAL)
     return outvoted
 

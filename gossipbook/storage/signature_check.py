@@ -1,4 +1,4 @@
-"""Offline verification of a store: the signatures of its entries, votes and checkpoints."""
+"""Verifies the signatures of a store's entries, votes and checkpoints, for `gossipbook audit`."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeAlias
@@ -13,8 +13,8 @@ Progress: TypeAlias = Callable[[Sequence[Entry]], Iterable[Entry]]
 """A function that wraps the entries to be verified, for example to display a progress bar."""
 
 
-class StoreAudit(NamedTuple):
-    """The result of auditing a store. The ledger is audited separately."""
+class StoreFindings(NamedTuple):
+    """The result of checking a store. The ledger is checked separately."""
 
     problems: list[str]
     on_trust: bool
@@ -23,7 +23,7 @@ class StoreAudit(NamedTuple):
     """
 
 
-def audit_store(peer: StoredPeer, *, progress: Progress = iter) -> StoreAudit:
+def check_signatures(peer: StoredPeer, *, progress: Progress = iter) -> StoreFindings:
     """Verify all signatures in the store. The result lists the invalid ones, and the corruption
     that was found when the store was loaded.
     """
@@ -32,7 +32,7 @@ def audit_store(peer: StoredPeer, *, progress: Progress = iter) -> StoreAudit:
     for part in peer.before_gaps:
         found = _bad_signatures(part, progress)
         problems += [problem for problem in found if problem not in problems]
-    return StoreAudit(problems, on_trust)
+    return StoreFindings(problems, on_trust)
 
 
 def is_complete(peer: StoredPeer) -> bool:

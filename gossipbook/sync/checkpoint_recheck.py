@@ -1,7 +1,7 @@
-"""Checkpoint audits: confirms our checkpoints by replaying the signed logs, or repairs them.
+"""Checkpoint rechecks: confirms our checkpoints by replaying the signed logs, or repairs them.
 
-A checkpoint is only as right as the one before it. So an audit starts at the latest checkpoint that
-is known to be right, and whose copy in memory still has its hash. It then replays one interval
+A checkpoint is only as right as the one before it. So a recheck starts at the latest checkpoint
+that is known to be right, and whose copy in memory still has its hash. It then replays one interval
 after another::
 
     the replay agrees       the checkpoint is confirmed
@@ -16,7 +16,7 @@ from gossipbook.replica.recomputation import Recomputation
 from gossipbook.replica.stored import NEVER
 
 
-class CheckpointAudit(Component):
+class CheckpointRecheck(Component):
     """Replays each checkpoint interval at most once, unless it finds corruption."""
 
     def __init__(self, context: Context) -> None:
@@ -39,7 +39,7 @@ class CheckpointAudit(Component):
         self._has_intact_copy = True
 
     def confirms(self, checkpoint: Checkpoint, *, certified: int, at_once: bool) -> bool:
-        """Continue the audit, and return whether it has confirmed a retained checkpoint.
+        """Continue the recheck, and return whether it has confirmed a retained checkpoint.
 
         Our checkpoints up to number ``certified`` equal their certificates. Unless ``at_once`` is
         set, one call replays only a slice.
@@ -79,7 +79,7 @@ class CheckpointAudit(Component):
         self._replayed = max(self._replayed, ours.number)
         if not replay.is_equal:
             self._repair(ours)
-        elif self._sole_witness.audits_next_checkpoint:
+        elif self._sole_witness.rechecks_next_checkpoint:
             replay.prune()
             self._replay = replay
 

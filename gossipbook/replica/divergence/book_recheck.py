@@ -1,6 +1,6 @@
-"""Detects memory corruption: replays a market's entries in a fresh engine, and compares digests.
+"""Book rechecks: replays a market's entries in a fresh engine, to detect memory corruption.
 
-An audit runs in slices, so that a long history does not block the peer.
+A recheck runs in slices, so that a long history does not block the peer.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from gossipbook.replica.revisions.market_table import KeyedCommands
 MARKET_COST_US = 100
 COMMAND_COST_US = 4
 ORDER_COST_US = 15
-"""The estimated time that an audit takes for an empty market, for each command or change to an
+"""The estimated time that a recheck takes for an empty market, for each command or change to an
 order, and for each resting order that it decodes or hashes. The estimates are constants so that
 simulations are deterministic.
 """
@@ -37,7 +37,7 @@ class Damage(NamedTuple):
     right: bytes
 
 
-class Audit:
+class BookRecheck:
     """A check for memory corruption. It replays a given prefix of one market's entries in a new
     matching engine, in steps.
     """
@@ -62,7 +62,7 @@ class Audit:
         return MatchingEngine(self._revision.market, begin=self._begin)
 
     def step(self, command_count: int) -> bool:
-        """Replay about ``command_count`` commands, and return whether the audit is complete."""
+        """Replay about ``command_count`` commands, and return whether the recheck is complete."""
         target = self.engine.position + command_count
         while self._next < len(self.entries) and self.engine.position < target:
             entry = self.entries[self._next]
@@ -79,7 +79,7 @@ class Audit:
 
     @property
     def cost_us(self) -> int:
-        """The estimated CPU time of a complete audit, including the comparison of digests."""
+        """The estimated CPU time of a complete recheck, including the comparison of digests."""
         engine = self.engine
         commands = engine.replay_cost_from(engine.first_position)
         orders = engine.first_position + engine.resting_count  # at the start, and at the end
@@ -87,7 +87,7 @@ class Audit:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether a checkpoint has replaced the market's initial state since the audit began."""
+        """Whether a checkpoint has replaced the market's initial state since the recheck began."""
         return self._begin is not self.market.begin
 
     @property

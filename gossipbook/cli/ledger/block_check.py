@@ -1,4 +1,4 @@
-"""Ledger audit: verifies every block of trades that the latest checkpoint refers to.
+"""Verifies the ledger blocks that a store's latest checkpoint refers to, for `gossipbook audit`.
 
 The blocks form a Merkle tree. A stored block must match its hash, and contain the trades that the
 reference to it describes. An absent block is not corruption: retention has dropped the block, or
@@ -34,8 +34,8 @@ Amounts = dict[PeerId, list[Decimal]]
 
 
 @dataclass
-class MarketAudit:
-    """The result of auditing one market's ledger."""
+class MarketFindings:
+    """The result of checking one market's ledger."""
 
     snapshot: Snapshot
     block_count: int = 0
@@ -65,10 +65,10 @@ class MarketAudit:
 
 
 @dataclass
-class LedgerAudit:
-    """The result of auditing a store's ledger; empty in a network without witnesses."""
+class LedgerFindings:
+    """The result of checking a store's ledger; empty in a network without witnesses."""
 
-    markets: list[MarketAudit]
+    markets: list[MarketFindings]
     file_damage: list[str]
     mismatch: str | None = None
     """A warning that the ledger file is newer than the store."""
@@ -120,30 +120,30 @@ class LedgerAudit:
         )
 
 
-def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
+def check_blocks(ledger: StoredLedger) -> LedgerFindings:
     """Verify the ledger of each market. Raises StoreError if the disk fails."""
     if not ledger.peer.genesis.witnesses:
-        return LedgerAudit([], [])
+        return LedgerFindings([], [])
     peer = ledger.peer
     markets = []
     checkpoint, totals = inspection.latest_checkpoint(peer)
     ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
     for index, market in enumerate(peer.genesis.markets):
-        audit = MarketAudit(inspection.ledger_snapshots(peer, market.symbol)[0])
-        _walk(audit, ledger)
+        findings = MarketFindings(inspection.ledger_snapshots(peer, market.symbol)[0])
+        _walk(findings, ledger)
         if index < len(checkpoint.market_parts):
-            _compare(audit, checkpoint, index, _in_decimals(market, totals.markets[index]))
+            _compare(findings, checkpoint, index, _in_decimals(market, totals.markets[index]))
         else:
-            audit.positions_match = True  # listed after the checkpoint, so it has no trades there
-        audit.trade_count += sum(span.end - span.first for span, _ in audit.snapshot.segments)
-        audit.amounts.clear()
-        markets.append(audit)
-    return LedgerAudit(markets, [*ledger.file.damage], ledger.mismatch)
+            findings.positions_match = True  # listed after the checkpoint: no trades there
+        findings.trade_count += sum(span.end - span.first for span, _ in findings.snapshot.segments)
+        findings.amounts.clear()
+        markets.append(findings)
+    return LedgerFindings(markets, [*ledger.file.damage], ledger.mismatch)
 
 
-def _walk(audit: MarketAudit, ledger: StoredLedger) -> None:
-    """Verify every ledger block of a market, in any order, and record the results in ``audit``."""
-    symbol, stack = audit.snapshot.symbol, list(audit.snapshot.roots)
+def _walk(findings: MarketFindings, ledger: StoredLedger) -> None:
+    """Verify every ledger block of a market, in any order. The results go into ``findings``."""
+    symbol, stack = findings.snapshot.symbol, list(findings.snapshot.roots)
     while stack:
         reference = stack.pop()
         span, name = reference.span, f"ledger block {reference.id.hex()[:16]}"
@@ -151,22 +151,22 @@ def _walk(audit: MarketAudit, ledger: StoredLedger) -> None:
         is_corrupt = stored is not None and block_id(stored) != reference.id
         if is_corrupt:
             effect = "its trades can be recomputed" if data else describe_gap(symbol, span)
-            audit.problems.append(f"{name} is corrupt: {effect}")
+            findings.problems.append(f"{name} is corrupt: {effect}")
         if data is None:
-            anchors = anchors_within(audit.snapshot.anchors, reference)
-            lost = audit.corrupt if is_corrupt or ledger.file.damage else audit.absent
+            anchors = anchors_within(findings.snapshot.anchors, reference)
+            lost = findings.corrupt if is_corrupt or ledger.file.damage else findings.absent
             lost += _without(span, anchors)
             stack += anchors
             continue
         try:
-            stack += _check_block(audit, reference, data)
+            stack += _check_block(findings, reference, data)
         except EncodingError as error:
-            audit.problems.append(f"{name} of {symbol} is invalid: {error}")
-            audit.is_contradictory = True
+            findings.problems.append(f"{name} of {symbol} is invalid: {error}")
+            findings.is_contradictory = True
 
 
-def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots:
-    """Validate a ledger block, add its trades to ``audit``, and return its child references.
+def _check_block(findings: MarketFindings, reference: Reference, data: bytes) -> Roots:
+    """Validate a ledger block, add its trades to ``findings``, and return its child references.
 
     Raises EncodingError if the block does not match ``reference``.
     """
@@ -175,7 +175,7 @@ def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots
     times_ms, positions = rows.columns.times_ms, rows.columns.positions
     own = Span(rows.first, rows.first + rows.count, positions[-1] + 1, min(times_ms), max(times_ms))
     parts = [*(child.span for child in children), own]
-    if rows.market.symbol != audit.snapshot.symbol:
+    if rows.market.symbol != findings.snapshot.symbol:
         raise EncodingError(f"the block holds trades of {rows.market.symbol}")
     if [child.rank for child in children] != [*reversed(range(reference.rank))]:
         raise EncodingError(f"the block's children do not match its rank, {reference.rank}")
@@ -189,34 +189,37 @@ def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots
         part.earliest_ms < span.earliest_ms or part.latest_ms > span.latest_ms for part in parts
     ):
         raise EncodingError("the block's trade times or command counts contradict its reference")
-    audit.block_count += 1
-    audit.trade_count += rows.count
+    findings.block_count += 1
+    findings.trade_count += rows.count
     for author, amounts in _in_decimals(rows.market, _totals_of(rows)).items():
-        audit.amounts[author] = [*map(add, audit.amounts.get(author, [ZERO] * 4), amounts)]
+        findings.amounts[author] = [*map(add, findings.amounts.get(author, [ZERO] * 4), amounts)]
     return children
 
 
-def _compare(audit: MarketAudit, checkpoint: Checkpoint, index: int, positions: Amounts) -> None:
+def _compare(
+    findings: MarketFindings, checkpoint: Checkpoint, index: int, positions: Amounts
+) -> None:
     """Compare a market's ledger with the trade count and member positions in the checkpoint."""
-    symbol, first, roots = audit.snapshot.symbol, audit.snapshot.first, audit.snapshot.roots
+    snapshot = findings.snapshot
+    symbol, first, roots = snapshot.symbol, snapshot.first, snapshot.roots
     end, count = roots[-1].span.end if roots else first, checkpoint.totals[index].trades
     if end != count:
-        audit.is_contradictory = True
-        audit.problems.append(
+        findings.is_contradictory = True
+        findings.problems.append(
             f"the ledger of {symbol} ends after {end:,} trades, but checkpoint "
             f"{checkpoint.number} counts {count:,}"
         )
-    if first or audit.trade_count != count:
+    if first or findings.trade_count != count:
         return
     differing = sorted(
         author
-        for author in {*positions, *audit.amounts}
-        if positions.get(author) != audit.amounts.get(author)
+        for author in {*positions, *findings.amounts}
+        if positions.get(author) != findings.amounts.get(author)
     )
-    audit.positions_match = not differing
+    findings.positions_match = not differing
     if differing:
-        audit.is_contradictory = True
-        audit.problems.append(
+        findings.is_contradictory = True
+        findings.problems.append(
             f"the ledger of {symbol} does not add up to the positions in checkpoint "
             f"{checkpoint.number}, for {', '.join(map(short, differing[:5]))}"
         )

@@ -12,8 +12,8 @@ from trio.testing import MockClock
 
 import gossipbook as gb
 from gossipbook.log.entry import Entry
-from gossipbook.storage.audit import audit_store, is_complete
 from gossipbook.storage.offline_peer import read_store
+from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.schema import checksum_of
 
 GENESIS = gb.Genesis("audited", [gb.Market("ONE")])
@@ -35,7 +35,7 @@ def store(tmp_path: Path) -> Path:
 
 def test_intact_store_is_complete_and_has_no_problems(store: Path) -> None:
     peer = read_store(store)
-    assert audit_store(peer) == ([], False)
+    assert check_signatures(peer) == ([], False)
     assert is_complete(peer)
 
 
@@ -46,7 +46,7 @@ def test_progress_callback_receives_every_entry(store: Path) -> None:
         seqs.extend(entry.seq for entry in entries)
         return entries
 
-    audit_store(read_store(store), progress=progress)
+    check_signatures(read_store(store), progress=progress)
     assert seqs == [0, 1, 2]
 
 
@@ -58,4 +58,4 @@ def test_invalid_signature_is_reported_with_author_and_sequence_number(store: Pa
             (forged, checksum_of(entry.id, forged)),
         )
     expected = f"log of {entry.author.hex()[:8]}: entry 1: bad signature"
-    assert audit_store(read_store(store)).problems == [expected]
+    assert check_signatures(read_store(store)).problems == [expected]

@@ -172,7 +172,7 @@ def test_comparison_does_not_replace_a_book_by_the_replay_of_a_corrupt_copy():
 def test_corruption_of_the_replay_itself_changes_nothing():
     club = traded_club()
     pass_checkpoint(club)
-    second = club.peers[HOST].running.checkpoints.audit._replay._second
+    second = club.peers[HOST].running.checkpoints.recheck._replay._second
     CORRUPTIONS["ticket"](second.market("TEA").engine)
     pass_checkpoint(club)
     assert_right_checkpoint_is_certified(club)
@@ -184,7 +184,7 @@ def test_replay_keeps_no_history():
     for _ in range(3):
         club.peers[GUEST].place([ASKS[0], BUY])
         pass_checkpoint(club)
-    second = club.peers[HOST].running.checkpoints.audit._replay._second
+    second = club.peers[HOST].running.checkpoints.recheck._replay._second
     assert len(second.checkpoints) == 1 and not (second.seals or second.unwritten)
     assert not second.market("TEA")._retired
 
@@ -223,7 +223,7 @@ def test_long_interval_is_replayed_in_slices(then, monkeypatch):
         club.submit_nowait(GUEST, [FILLER] * 256)
     while not slices:
         club.run_for(0.001)
-    assert host.running.checkpoints.audit.is_running == (then != "hands over")
+    assert host.running.checkpoints.recheck.is_running == (then != "hands over")
     if then == "restarts":
         club.crash(HOST)
         club.restart(HOST)
@@ -265,7 +265,7 @@ def test_only_a_certificate_that_contradicts_the_replay_is_unresolved(
 ):
     club = traded_club()
     host, guest = club.peers
-    host.running.checkpoints.audit.confirms = lambda *_, **__: True  # as in 0.6, or as a liar
+    host.running.checkpoints.recheck.confirms = lambda *_, **__: True  # as in 0.6, or as a liar
     spoil(*((guest, "ticket") if is_right else (host, "trades")))
     if is_certificate_first:
         guest.running.checkpoints.after_step = lambda: None
@@ -292,7 +292,7 @@ def test_final_trade_that_changes_in_skipped_history_is_unresolved(is_changed):
     club = traded_club()
     host, guest = club.peers
     club.partition({GUEST})
-    host.running.checkpoints.audit.confirms = lambda *_, **__: True
+    host.running.checkpoints.recheck.confirms = lambda *_, **__: True
     if is_changed:
         spoil(host)
     for _ in range(4):

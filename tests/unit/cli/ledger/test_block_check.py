@@ -33,7 +33,7 @@ from unit.cli.ledgers import (
 )
 
 import gossipbook as gb
-from gossipbook.cli.ledger.audit import audit_ledger
+from gossipbook.cli.ledger.block_check import check_blocks
 from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Reference
 from gossipbook.storage.offline_peer import open_ledger
@@ -179,8 +179,9 @@ def test_audit_detects_block_reference_with_wrong_metadata(
             return snapshot._replace(roots=(forge(snapshot.roots[0]),)) if is_tea else snapshot
 
         replica.queries.ledger = forged  # type: ignore[method-assign]
-        audit = audit_ledger(ledger)
-    assert message in "; ".join(audit.problems) and "contradicts its checkpoint" in audit.verdict()
+        findings = check_blocks(ledger)
+    assert message in "; ".join(findings.problems)
+    assert "contradicts its checkpoint" in findings.verdict()
 
 
 def test_mismatch_between_trades_and_positions_is_detected(store: Path) -> None:
@@ -191,7 +192,7 @@ def test_mismatch_between_trades_and_positions_is_detected(store: Path) -> None:
         tea, *others = sums.markets
         swapped = dict(zip(tea, reversed([*tea.values()]), strict=True))
         history.totals_at = lambda number: replace(sums, markets=(swapped, *others))  # type: ignore[method-assign]
-        (problem,) = audit_ledger(ledger).problems
+        (problem,) = check_blocks(ledger).problems
     assert problem.startswith("the ledger of TEA does not add up to the positions in checkpoint")
 
 
