@@ -6,7 +6,8 @@ Modules, in reading order::
     inputs in, outputs out      driver.py, submissions.py
     the driver's network tasks  dialer.py, connections.py, forwarder.py
     the driver's disk tasks     writer.py, ledger_io.py
-    waiting                     waiting.py, waits.py, approving.py
+    how a task waits            waiting.py
+    what the calls wait for     conditions.py, approving.py
     notifying the program       subscriptions.py, update_feeds.py, event_log.py
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py

@@ -30,7 +30,7 @@ from gossipbook.ledger.tree import Reference
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.log.frontier import Head
 from gossipbook.market_data.positions import Position
-from gossipbook.peer import approving, waits
+from gossipbook.peer import approving, conditions
 from gossipbook.peer.invitation import Invitation
 from gossipbook.peer.invitation_table import Issued
 from gossipbook.peer.peer import Peer
@@ -62,12 +62,12 @@ async def wait_until(peer: Peer, condition: Callable[[], object]) -> None:
 
 async def wait_until_sealed(peer: Peer) -> bool:
     """Wait a few seconds for the peer's own log to become final, and return whether it did."""
-    return await waits.until_log_is_sealed(peer._driver)
+    return await conditions.until_log_is_sealed(peer._driver)
 
 
 async def wait_until_meshed(peer: Peer) -> None:
     """Wait a few seconds for three or more witnesses to report links to each other."""
-    await waits.until_meshed(peer._driver)
+    await conditions.until_meshed(peer._driver)
 
 
 def seal_time_ms(peer: PeerView) -> int:

@@ -2,7 +2,7 @@
 
 A waiting task sleeps until its trigger or its deadline, and then checks its condition again. The
 narrower the trigger, the cheaper the wait. Under load, hundreds of tasks wait for their entries,
-and a seal wakes only its own.
+and a seal wakes only its own. ``conditions.py`` has what the public calls wait for.
 """
 
 from collections.abc import Callable

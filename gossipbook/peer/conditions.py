@@ -1,4 +1,4 @@
-"""What a running peer's calls wait for: listings, seals, results and closes.
+"""The conditions that a running peer's calls wait for: listings, seals, results and closes.
 
 Each function states a condition, and hands it to the driver's ``Waits.until``. So all of them raise
 PeerClosed if the peer closes first, and NotAMember or IdentityForked if its key is excluded.
