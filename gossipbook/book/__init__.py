@@ -13,6 +13,6 @@ Modules, in reading order::
     history and its queries   outcomes.py, reports.py, accounts.py, trade_columns.py
     what a rollback changes   journal.py, tentative.py, rollbacks.py
     Merkle roots              digest.py, book_trees.py, scrubber.py
-    checkpoints               hand_over.py, snapshot.py, carry_over.py
+    checkpoints               checkpointed_state.py, snapshot.py, carry_over.py
     replay in bounded memory  streaming.py
 """

@@ -68,7 +68,7 @@ class BookTrees:
             else:
                 self._scrubbed_orders |= dict.fromkeys(part)
 
-    def hand_over(self, successor: BookTrees, *, order_count: int) -> None:
+    def pass_to(self, successor: BookTrees, *, order_count: int) -> None:
         """Pass the trees on to the same book's next engine, unless hashing it anew is cheaper."""
         successor._scrubber = self._scrubber
         if self._digested >= 0 and len(touched := self._touched_orders()) <= order_count:

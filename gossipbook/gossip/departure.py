@@ -1,4 +1,4 @@
-"""Departure: hands a peer's entries over to its links before it stops.
+"""Departure: sends a peer's entries to its links before it stops.
 
 A push reaches only some links, and may be lost. Anti-entropy repairs that, but only while a peer
 that has the entries is running. So a departing peer runs it at once, with each link that may lack
@@ -46,16 +46,16 @@ class Departure(Component):
         self._lengths: dict[PeerId, int] = {}  # of all logs, when the departure began
         # Earlier runs have reported their own entries.
         self._confirmed_length = self._replica.head(self._own_id).length
-        self._outbox.add_timer("depart", self._hand_over)
+        self._outbox.add_timer("depart", self._offer_entries)
         peering.link_lost_callbacks.append(self._keep_confirmation)
 
     def begin(self) -> None:
-        """Start to hand over the present entries, and our own that are still being written."""
+        """Start to offer the present entries, and our own that are still being written."""
         self._lengths = {head.author: head.length for head in self._replica.frontier.heads()}
         for link in self._peering.member_links():
             if link.peer_id in self._lengths:  # it cannot ask us at its own departure
                 self._outbox.send(link.id, News(runs=(), heads=(self._replica.head(link.peer_id),)))
-        self._hand_over()
+        self._offer_entries()
 
     @property
     def is_complete(self) -> bool:
@@ -73,7 +73,7 @@ class Departure(Component):
             return range(0)
         return range(max(self._confirmed_length, log.sealed_length), log.length)
 
-    def _hand_over(self) -> None:
+    def _offer_entries(self) -> None:
         self._push.push_before_leaving()
         links = self._peering.member_links()
         for link in links:

@@ -105,7 +105,7 @@ def count_calls(monkeypatch, owner, name):
 
 @pytest.mark.long
 def test_checkpoints_cuts_and_updates_equal_those_of_rebuilding_every_market(monkeypatch):
-    replaced = count_calls(monkeypatch, MatchingEngine, "hand_over")
+    replaced = count_calls(monkeypatch, MatchingEngine, "rotate")
     seen, trace_hash = play_term()
     replaced_count, retain = replaced.total(), SealCuts._retain_seal
 

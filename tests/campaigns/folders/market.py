@@ -283,7 +283,7 @@ class Market:
                 await _until(lambda: taker.membership.witnesses == (taker.peer_id,))
                 self._check_successor(takers[0])
             except gb.GossipbookError as error:
-                self.note(f"the hand-over fails: {error}")
+                self.note(f"the handover fails: {error}")
         self.note(f"the witnesses are {self.witness_names}")
 
     def _check_successor(self, process):

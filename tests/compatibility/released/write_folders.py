@@ -14,10 +14,10 @@ Bob has sold 1 to Ann and 1 to José, each at 100, and still offers 2 at 150.
 ``handed_over.tar.gz`` has a market that Ann has handed over to Bob:
 
     ann    the founder, now a plain member, whose folder still has a watermark
-    bob    the sole witness, whose folder has had a watermark since the hand-over
+    bob    the sole witness, whose folder has had a watermark since the handover
     cat    a guest whom Bob has invited
 
-Ann has sold 1 to Bob before the hand-over, and 1 to Cat after it.
+Ann has sold 1 to Bob before the handover, and 1 to Cat after it.
 """
 
 from __future__ import annotations

@@ -69,5 +69,5 @@ def test_cap_follows_the_book_through_rollbacks_and_checkpoints(policy):
         if chance.random() < 0.05:
             engine.rewind(max(engine.first_position, engine.position - chance.randrange(15)))
         elif chance.random() < 0.01:
-            engine = chance.choice([engine.successor, lambda old=engine: old.hand_over()[1]])()
+            engine = chance.choice([engine.successor, lambda old=engine: old.rotate()[1]])()
     assert rejected > 50

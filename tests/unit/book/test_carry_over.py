@@ -75,7 +75,7 @@ def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
             reused.scrub(3)
         if random.below(80) == 0:
             old, expected = reused, rebuilt.snapshot()
-            snapshot, reused = old.hand_over()
+            snapshot, reused = old.rotate()
             old.retire()
             model.prune()
             assert snapshot == expected
@@ -110,7 +110,7 @@ def test_live_book_and_its_dump_have_the_same_encoding() -> None:
     engine._states[A, 2, 0].quantity += 1 << 70  # type: ignore[union-attr]
     times = (3_000,), (1_002, 1_004, 1_001, 1_003, 1_005)
     expected = MarketSnapshot(engine.totals, 7, engine._book.dump(), times, {}).encode()
-    snapshot, successor = engine.hand_over()
+    snapshot, successor = engine.rotate()
     assert snapshot == expected
     assert decode_market(snapshot).times == times
     status = successor.order((A, 4, 0))
@@ -118,14 +118,14 @@ def test_live_book_and_its_dump_have_the_same_encoding() -> None:
 
 
 @pytest.mark.parametrize(("levels", "hash_count"), [(1, 1), (500, 2)])
-def test_digest_after_a_handover_hashes_only_what_changed(
+def test_digest_after_a_rotation_hashes_only_what_changed(
     levels: int, hash_count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One order is cancelled before the handover, and one placed after it."""
+    """One order is cancelled before the rotation, and one placed after it."""
     engine = with_asks(1_000, levels=levels)
     engine.digest()
     engine.apply((A, 1_000, 0), Cancellation(0, target_seq=7, target_index=0), 3_000)
-    snapshot, successor = engine.hand_over()
+    snapshot, successor = engine.rotate()
     rebuilt = MatchingEngine(MARKET, begin=snapshot)
     for each in (successor, rebuilt):
         each.apply((B, 0, 0), Placement(0, SELL, price=100, quantity=1, order_type=GTC), 3_000)
@@ -165,7 +165,7 @@ def test_command_or_rollback_invalidates_cached_level_encoding(change: str, slic
     if slices == 2:
         engine.encode_ahead(100)
     expected = engine.snapshot()
-    snapshot, successor = engine.hand_over()
+    snapshot, successor = engine.rotate()
     assert snapshot == expected
     successor.check()
     assert successor.initial_keys() == MatchingEngine(MARKET, begin=snapshot).initial_keys()
@@ -176,17 +176,17 @@ def test_corruption_after_encoding_appears_only_in_next_checkpoint() -> None:
     expected = engine.snapshot()
     engine.encode_ahead(40)
     ENCODED["ticket"](engine)
-    snapshot, successor = engine.hand_over()
+    snapshot, successor = engine.rotate()
     assert snapshot == expected
     successor.encode_ahead(40)
-    assert successor.hand_over()[0] != expected
+    assert successor.rotate()[0] != expected
 
 
 def test_successor_engine_resumes_scrubbing_at_the_same_level() -> None:
     engine = with_asks(4, levels=4)
     engine.scrub(3)  # from the worst price on
     engine.digest()
-    _, successor = engine.hand_over()
+    _, successor = engine.rotate()
     root = successor.digest().root
     successor._states[A, 0, 0].remaining -= 1  # type: ignore[union-attr]
     successor.scrub(1)
@@ -194,32 +194,32 @@ def test_successor_engine_resumes_scrubbing_at_the_same_level() -> None:
 
 
 @pytest.mark.parametrize("name", DETECTED)
-def test_handover_rejects_inconsistent_book(name: str) -> None:
+def test_rotation_rejects_inconsistent_book(name: str) -> None:
     engine = with_asks()
     DETECTED[name](engine)
     with pytest.raises(AssertionError, match="corrupt book"):
-        engine.hand_over()
+        engine.rotate()
 
 
 @pytest.mark.parametrize("name", REPLACED)
-def test_handover_replaces_corrupt_lookup_tables(name: str) -> None:
+def test_rotation_replaces_corrupt_lookup_tables(name: str) -> None:
     engine = with_asks()
     REPLACED[name](engine)
     with pytest.raises(AssertionError):
         engine.check()
-    snapshot, successor = engine.hand_over()
+    snapshot, successor = engine.rotate()
     successor.check()
     assert snapshot == with_asks().snapshot()
 
 
-@pytest.mark.parametrize("is_handed_over", [False, True])
+@pytest.mark.parametrize("is_rotated", [False, True])
 def test_book_snapshot_keeps_its_merkle_root_after_its_engine_is_replaced(
-    is_handed_over: bool,
+    is_rotated: bool,
 ) -> None:
     engine = with_asks()
     book = engine.book()
-    if is_handed_over:
-        _, successor = engine.hand_over()
+    if is_rotated:
+        _, successor = engine.rotate()
         successor.apply((B, 0, 0), Placement(0, BUY, price=100, quantity=7, order_type=GTC), 2_000)
         successor.digest()
     else:
@@ -228,7 +228,7 @@ def test_book_snapshot_keeps_its_merkle_root_after_its_engine_is_replaced(
 
 
 def test_closed_orders_are_listed_newest_first_across_a_checkpoint() -> None:
-    _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
+    _, engine = with_asks().rotate()  # in the book: 0, 2, 4, then 1, 3, 5
     engine.apply(
         (A, 6, 0), Placement(0, BUY, price=100, quantity=15, order_type=GTC), 2_000
     )  # fills 0, 2 and 4
@@ -242,7 +242,7 @@ def test_closed_orders_are_listed_newest_first_across_a_checkpoint() -> None:
 
 
 def test_closings_list_each_closed_order_once_from_the_last_to_close() -> None:
-    _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
+    _, engine = with_asks().rotate()  # in the book: 0, 2, 4, then 1, 3, 5
     engine.apply(
         (A, 6, 0), Placement(0, BUY, price=90, quantity=1, order_type=GTC, expires_ms=2_003), 2_000
     )

@@ -82,7 +82,7 @@ def test_walk_keeps_its_place_across_a_checkpoint() -> None:
     book = Book()
     book.engine.scrub(2)
     book.engine.digest()
-    _, book.engine = book.engine.hand_over()
+    _, book.engine = book.engine.rotate()
     book.engine.digest()
     book.corrupt(128)
     assert book.step_changes_root()

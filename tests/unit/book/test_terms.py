@@ -125,7 +125,7 @@ class Comparison:
         self.compare_all()
         if self.random.below(2):
             expected = self.engine.snapshot()
-            snapshot, self.engine = self.engine.hand_over()
+            snapshot, self.engine = self.engine.rotate()
             assert snapshot == expected == self.engine.snapshot()
         else:
             self.engine = MatchingEngine(self.engine.market, begin=self.engine.snapshot())

@@ -9,7 +9,7 @@ from support.trio_peers import at_address, keypair, raw_connection, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.peer.driver import HAND_OVER_S
+from gossipbook.peer.driver import DEPARTURE_S
 
 pytestmark = virtual_time
 
@@ -55,7 +55,7 @@ async def test_unconfirmed_commands_are_named_and_sent_at_the_next_start(ending,
                 await bot.submit(gb.LimitOrder("TWO", "buy", price=1, quantity=1))
                 stopped_s = trio.current_time()
                 await end()
-        assert trio.current_time() - stopped_s < HAND_OVER_S + 0.5
+        assert trio.current_time() - stopped_s < DEPARTURE_S + 0.5
         assert warnings_in(caplog) == ["2 cancels in ONE, 1 order in TWO"]
         network.heal()
         async with at_address(network, 2, "bot", "host", store=store):
@@ -83,7 +83,7 @@ async def test_link_that_never_confirms_delays_the_stop_only_briefly(caplog):
             await until(bot.peers, "it is linked")
             await bot.submit(limit())
             stopped_s = trio.current_time()
-        assert trio.current_time() - stopped_s == pytest.approx(HAND_OVER_S, abs=0.1)
+        assert trio.current_time() - stopped_s == pytest.approx(DEPARTURE_S, abs=0.1)
     assert warnings_in(caplog) == ["1 order in ONE"]
 
 

@@ -17,7 +17,7 @@ from gossipbook.book.tentative import TentativeChanges
 
 
 class CheckpointedState(EngineState):
-    """An engine's state that can be serialized, and handed over to an engine without history."""
+    """An engine's state that can be serialized, and passed to an engine without history."""
 
     _encoded: EncodedLevels | None = None
 
@@ -34,14 +34,14 @@ class CheckpointedState(EngineState):
         return carry_over._replace(holdings=self._balances.holdings())
 
     def encode_ahead(self, order_count: int) -> int:
-        """Encode about `order_count` orders in advance, so that `hand_over` is faster. Returns the
+        """Encode about `order_count` orders in advance, so that `rotate` is faster. Returns the
         number of orders encoded.
         """
         if self._encoded is None:
             self._encoded = EncodedLevels(self._book, self._journal_orders)
         return self._encoded.encode(order_count)
 
-    def hand_over(self) -> tuple[bytes, Self]:
+    def rotate(self) -> tuple[bytes, Self]:
         """Return a serialized snapshot of the market, and a successor engine, for a checkpoint.
 
         The successor reuses this book and its Merkle trees, and equals an engine built from the
@@ -53,7 +53,7 @@ class CheckpointedState(EngineState):
             self._encoded.discard_changed()
         carry_over = self._carry_over(self._encoded)
         snapshot, engine = carry_over.encode(), type(self)(self.market, begin=carry_over)
-        self._trees.hand_over(engine._trees, order_count=len(carry_over.states))
+        self._trees.pass_to(engine._trees, order_count=len(carry_over.states))
         self._book = OrderBook()
         self._trees = BookTrees(self._book, self._journal_orders)
         self._balances = self._expired = None
@@ -64,7 +64,7 @@ class CheckpointedState(EngineState):
         """Return a new snapshot for a checkpoint if this engine needs no successor: it has applied
         no command, and is still in its initial state `begin`. Otherwise return None.
 
-        This checks all that `hand_over` reads, so it exposes the same memory corruption. Raises an
+        This checks all that `rotate` reads, so it exposes the same memory corruption. Raises an
         exception if the book is corrupt.
         """
         holdings = self._balances.unchanged_holdings() if self._balances else {}
