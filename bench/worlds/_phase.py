@@ -1,5 +1,5 @@
 """The random phase of a fault. Peers that start together have their timers in step, so a fault at a
-fixed time would always come just before a round of pings, or just after one.
+fixed time would always come just before a ping round, or just after one.
 """
 
 from __future__ import annotations

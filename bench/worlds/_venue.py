@@ -36,7 +36,7 @@ SETTINGS: dict[str, Any] = {
     "checkpoint_every": 16_384,
     "directory": "",
 }
-ROUNDS = 16  # one-second rounds per checkpoint interval
+BURSTS = 16  # one-second bursts per checkpoint interval
 DAY_MS = 86_400_000
 
 
@@ -77,12 +77,12 @@ async def _trade(folder: Path, settings: dict[str, Any], seed: int) -> int:
     ):
         link, replica = await gateway.dial(WITNESS.encode(), None), peer.replica
         nursery.start_soon(_discard, link)
-        rounds, rounds_left = _rounds(genesis, settings, seed), ROUNDS // 2
-        while rounds_left:
+        bursts, bursts_left = _bursts(genesis, settings, seed), BURSTS // 2
+        while bursts_left:
             await trio.sleep(1)
-            await link.send([encode_message(News((run,))) for run in next(rounds)])
+            await link.send([encode_message(News((run,))) for run in next(bursts)])
             trades = sum(total.trades for total in replica.checkpoints[-1].totals)
-            rounds_left -= trades >= settings["trades"]
+            bursts_left -= trades >= settings["trades"]
         await trio.sleep(2)
         assert replica.oldest_unsealed_ms() is None and not replica.unwritten
         nursery.cancel_scope.cancel()
@@ -94,11 +94,11 @@ async def _discard(link: Any) -> None:
         await link.receive()
 
 
-def _rounds(genesis: gb.Genesis, settings: dict[str, Any], seed: int) -> Iterator[list[bytes]]:
+def _bursts(genesis: gb.Genesis, settings: dict[str, Any], seed: int) -> Iterator[list[bytes]]:
     """Yield one list of encoded entries for each second of virtual time."""
     random, batch = SeededRandom(seed).child("venue"), settings["batch"]
     logs = [Log(keypair_of(f"author-{at}"), genesis) for at in range(settings["authors"])]
-    orders, count = _orders(settings, random), max(1, genesis.checkpoint_every // ROUNDS // batch)
+    orders, count = _orders(settings, random), max(1, genesis.checkpoint_every // BURSTS // batch)
     for start_ms in range(EPOCH_MS, EPOCH_MS + DAY_MS, 1_000):
         times_ms = [start_ms + 1_000 * number // count for number in range(count)]
         entries = [random.choice(logs).write(at, [*islice(orders, batch)]) for at in times_ms]

@@ -1,8 +1,8 @@
-"""The scrubber: walks a book in rounds, and selects the next orders to rehash.
+"""The scrubber: walks a book in passes, and selects the next orders to rehash.
 
 Digests are incremental, so a corrupt order that no command touches would never change a root. One
 step of the walk covers a short queue, or the next 64 orders of a long one. So every step has about
-the same maximum cost, and a round reaches every order that rests throughout it.
+the same maximum cost, and a pass reaches every order that rests throughout it.
 """
 
 from bisect import bisect_right
@@ -29,7 +29,7 @@ class Scrubber:
         self._next: RestingOrder | None = None
         """The order at which the current level resumes; None if the level is finished."""
         self._last_ticket = 0
-        """Where the current level ended when we reached it. Later orders wait for the next round,
+        """Where the current level ended when we reached it. Later orders wait for the next pass,
         since a growing queue would otherwise hold up the walk for ever.
         """
 

@@ -46,7 +46,7 @@ class SealPush(Component):
         self._pushed_us = -SHED_US
         self._shed_links: list[Link] = []
         self._outbox.add_timer("shed seals", self._serve_shed)
-        pings.round_callbacks.append(self._announce)
+        pings.ping_round_callbacks.append(self._announce)
         peering.link_lost_callbacks.append(lambda _: self._announce())
 
     def push(self, seal: Seal) -> None:

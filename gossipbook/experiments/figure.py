@@ -22,7 +22,7 @@ from textwrap import fill
 from typing import Any, NamedTuple
 
 from gossipbook.experiments import axes
-from gossipbook.experiments.measures import MODELS, REFERENCES, ROUNDS
+from gossipbook.experiments.measures import GOSSIP_ROUNDS, MODELS, REFERENCES
 from gossipbook.experiments.rows import MISSING, Row
 from gossipbook.experiments.scenario import ScenarioError
 from gossipbook.experiments.show import View, grouped, is_list, setting_of
@@ -438,9 +438,9 @@ def _draw_stack(
 
 
 def _has_references(view: View, names: list[str]) -> bool:
-    """Return whether a panel gets the reference lines: those of rounds do, or else the first."""
-    of_rounds = [panel for panel in view.y if not set(panel).isdisjoint(ROUNDS)]
-    return names in (of_rounds or view.y[:1])
+    """Return whether a panel gets the reference lines: those of gossip rounds, else the first."""
+    of_gossip_rounds = [panel for panel in view.y if not set(panel).isdisjoint(GOSSIP_ROUNDS)]
+    return names in (of_gossip_rounds or view.y[:1])
 
 
 def _draw_references(
@@ -458,5 +458,5 @@ def _draw_references(
         else:
             labels = {1: name}  # the other models ignore the fan-out
         for fanout, label in labels.items():
-            rounds = [REFERENCES[name](size, fanout) for size in sizes]
-            panel.plot(sizes, rounds, next(dashes), label=label, **GREY)
+            predicted = [REFERENCES[name](size, fanout) for size in sizes]
+            panel.plot(sizes, predicted, next(dashes), label=label, **GREY)

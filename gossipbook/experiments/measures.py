@@ -280,7 +280,7 @@ HEADLINES = (
     "settled_s",
 )
 """The main measures of the simulator harness. They are shown if a scenario selects no measures."""
-ROUNDS = "half_rounds", "most_rounds", "all_rounds"
+GOSSIP_ROUNDS = "half_rounds", "most_rounds", "all_rounds"
 """The measures that the reference lines predict."""
 MODELS = ("push_model_s",)
 """The measures that are computed from theory. Figures draw them as dashed lines."""
@@ -291,7 +291,7 @@ REFERENCES: dict[str, Callable[[float, int], float]] = {
 }
 """Theoretical models of the number of gossip rounds until a message reaches all peers. Each is a
 function of network size and fan-out. The last two models ignore the fan-out: one assumes a single
-push per round, the other a push and a pull.
+push per gossip round, the other a push and a pull.
 """
 
 

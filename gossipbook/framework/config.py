@@ -269,7 +269,7 @@ class GossipConfig:
     def __post_init__(self) -> None:
         for name in [field.name for field in fields(self)]:
             given, minimum = getattr(self, name), _MINIMUMS.get(name, 0)
-            value = _as_int(given, rounds="_us" in name)
+            value = _as_int(given, may_round="_us" in name)
             if value is None or value < minimum:
                 expected = "microseconds" if name.endswith("_us") else "a whole number"
                 raise UsageError(f"invalid {name}={given!r}; give {expected}, {minimum:,} or more")
@@ -296,12 +296,12 @@ _MINIMUMS = {
 }
 
 
-def _as_int(value: object, *, rounds: bool) -> int | None:
-    """Return the value as an int, rounded if ``rounds`` allows it; None if that is impossible."""
+def _as_int(value: object, *, may_round: bool) -> int | None:
+    """Return the value as an int, rounded if ``may_round`` is set; None if that is impossible."""
     if isinstance(value, bool) or not isinstance(value, Real):
         return None
     try:
         whole = round(value)
     except (ValueError, OverflowError):  # NaN or infinity
         return None
-    return int(whole) if rounds or whole == value else None
+    return int(whole) if may_round or whole == value else None

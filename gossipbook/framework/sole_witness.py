@@ -67,7 +67,7 @@ class SoleWitness:
 
     @property
     def decided_latest_seal(self) -> bool:
-        """Whether one witness decided the latest seal. It then needed no round of votes, and all
+        """Whether one witness decided the latest seal. It then needed no voting round, and all
         its copies leave by her uplink.
         """
         return sole_witness_of(self._replica.sealed.deciders) is not None

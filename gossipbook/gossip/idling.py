@@ -47,7 +47,7 @@ class Idling(Component):
         self.is_idle = self._outbox.now_us >= self._woken_us + IDLE_AFTER_US
 
     def wake(self) -> None:
-        """Return to the full rate. If this peer was idle, run a round of pings at once."""
+        """Return to the full rate. If this peer was idle, run a ping round at once."""
         if self.is_idle:
             for link in self._links.values():
                 if link.has(Capability.ONE_LINK):
@@ -57,8 +57,8 @@ class Idling(Component):
         self._woken_us = self._outbox.now_us
 
     def next_delay_us(self, interval_us: int) -> int:
-        """Return a jittered interval. An idle peer takes the one that ends with its next round of
-        pings, if the jitter allows that, so that it wakes once for both.
+        """Return a jittered interval. An idle peer takes the one that ends with its next ping
+        round, if the jitter allows that, so that it wakes once for both.
         """
         ping_us = self._outbox.due_us("ping")
         if self.is_idle and ping_us is not None:

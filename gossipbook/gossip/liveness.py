@@ -50,7 +50,7 @@ MAX_GRACE_US = 20_000_000
 GAP_PER_LAG = 8
 MAX_GAP_US = 2_000_000
 """A peer whose timers lag keeps its gossip rounds this many lags apart, up to this limit. A frame
-costs about the same CPU time with one entry as with many, so fewer rounds shorten the queue.
+costs about the same CPU time with one entry as with many, so fewer frames shorten the queue.
 """
 
 FRAME_WEIGHT_BYTES = 1_024
@@ -95,7 +95,7 @@ class Liveness(Component):
         self.stale_callbacks: list[Callable[[], None]] = []
         """Called when some link has become stale."""
         self._probes: dict[LinkId, _Probe] = {}
-        self._load: dict[LinkId, int] = {}  # the weighted bytes received, halved in each round
+        self._load: dict[LinkId, int] = {}  # weighted bytes received, halved in each ping round
         self._turn_us = 0  # when it is the next link's turn
         self._outbox.add_timer("suspect", self._check)
 
@@ -136,8 +136,8 @@ class Liveness(Component):
         loads = self._load.values()
         return gap_us if 2 * max(loads, default=0) > sum(loads) else stretched_us
 
-    def on_round(self, *, next_us: int) -> None:
-        """Do the periodic work, in a round of pings. The next one is at ``next_us``."""
+    def on_ping_round(self, *, next_us: int) -> None:
+        """Do the periodic work, in a ping round. The next one is at ``next_us``."""
         self._load = {link: load // 2 for link, load in self._load.items()}
         self._take_turns(until_us=next_us)
         self._schedule_check()

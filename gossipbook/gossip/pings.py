@@ -66,7 +66,7 @@ class Pings(Component):
         clock_sync: ClockSync,
         links: Mapping[LinkId, Link],
         by_peer: Mapping[PeerId, Link],
-        before_round: Callable[[], None],
+        before_ping_round: Callable[[], None],
         on_silence: Callable[[Link], None],
     ) -> None:
         super().__init__(context)
@@ -75,15 +75,15 @@ class Pings(Component):
         self._clock_sync = clock_sync
         self._links = links
         self._by_peer = by_peer
-        self._before_round = before_round
+        self._before_ping_round = before_ping_round
         self.liveness = Liveness(
             context, idling=idling, links=links, ping=self.send, on_death=on_silence
         )
         self._exchanges = PerLink(lambda _: _Exchange())
         self.ping_callbacks: list[Callable[[Link], None]] = []
         """Called for each link about once a second, pinged or not, for retries of requests."""
-        self.round_callbacks: list[Callable[[], None]] = []
-        """Called once after each round of pings."""
+        self.ping_round_callbacks: list[Callable[[], None]] = []
+        """Called once after each ping round."""
         self._capabilities: Capability = ALWAYS_SENT
         self._mesh = NO_MESH  # as announced in our latest pings
         self._outbox.add_timer("ping", self.ping)
@@ -95,13 +95,13 @@ class Pings(Component):
         return self._mesh != NO_MESH and link.mesh == self._mesh
 
     def ping(self) -> None:
-        """Run one round: ping each link that is due, and call the callbacks."""
+        """Run one ping round: ping each link that is due, and call the callbacks."""
         next_us = self._outbox.now_us + jittered(self._config.ping_us, self._random)
         self._clock_sync.before_pings()
-        self._before_round()
+        self._before_ping_round()
         self._mesh = self._current_mesh()
         self._observe_activity()
-        # This round also serves for any that the calls above have asked for.
+        # This ping round also serves for any that the calls above have asked for.
         self._outbox.reset("ping", next_us)
         for link in self._links.values():
             self._sample_if_offer_changed(link)
@@ -109,9 +109,9 @@ class Pings(Component):
                 self.send(link)
             for callback in self.ping_callbacks:
                 callback(link)
-        self.liveness.on_round(next_us=next_us)
-        for round_callback in self.round_callbacks:
-            round_callback()
+        self.liveness.on_ping_round(next_us=next_us)
+        for after_pings in self.ping_round_callbacks:
+            after_pings()
 
     def _sample_if_offer_changed(self, link: Link) -> None:
         """Make the remote peer ping us, if our pongs now have another kind of time."""

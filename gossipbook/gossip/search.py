@@ -42,7 +42,7 @@ class Search(Component):
         """How long a dial of the present search counts as a link."""
         self._until_us: int | None = None
         self._budget_s = TokenBucket(1, BUDGET_DIALS * REFILL_S)  # a dial costs `REFILL_S`
-        peering.pings.round_callbacks.append(self._after_pings)
+        peering.pings.ping_round_callbacks.append(self._after_pings)
         peering.pings.liveness.stale_callbacks.append(self._start_if_silent)
 
     @property

@@ -166,7 +166,7 @@ async def open_peer(
             verifier=verifier or Verifier(),
         )
         # The driver's first write converts an older store, so a cancelled start must end here. A
-        # cancellation that came during the replay above takes trio one round to deliver.
+        # cancellation that came during the replay above takes trio one scheduler tick to deliver.
         await trio.lowlevel.cancel_shielded_checkpoint()
         await trio.lowlevel.checkpoint()
         async with background_tasks() as nursery:

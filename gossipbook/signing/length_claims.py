@@ -1,8 +1,8 @@
 """Claims that our own log is longer than we know, and how long each may stay unbacked.
 
-Claims expire together, in rounds. A peer whose claim has expired, or that has withdrawn it, cannot
-make another. A further peer can, since it may be the honest holder of the entries. But its round is
-shorter, and the number of rounds is limited because keys may be free.
+Claims expire together, in *cohorts*. A peer whose claim has expired, or that has withdrawn it,
+cannot make another. A further peer can, since it may be the honest holder of the entries. But its
+cohort expires sooner, and the number of cohorts is limited because keys may be free.
 """
 
 from collections.abc import Iterable
@@ -12,19 +12,19 @@ from gossipbook.identity import PeerId
 from gossipbook.util.limits import drop_oldest
 
 LATER_TIMEOUT_US = 5_000_000
-MAX_ROUNDS = 4
+MAX_COHORTS = 4
 
 MAX_CLAIMANTS = 1_024
 
 
 class LengthClaims:
-    """The claims of the current round, and the peers whose claims have ended."""
+    """The claims of the current cohort, and the peers whose claims have ended."""
 
     def __init__(self) -> None:
         self.timer = ClaimTimer()
         self._lengths: dict[PeerId, int] = {}  # a claim outlasts its link
         self._refuted: dict[PeerId, None] = {}
-        self._rounds_expired = 0
+        self._cohorts_expired = 0
         self._is_waiting = False
 
     @property
@@ -34,14 +34,14 @@ class LengthClaims:
 
     @property
     def timeout_us(self) -> int:
-        """How long the claims of this round may keep us waiting without progress."""
-        return LATER_TIMEOUT_US if self._rounds_expired else CLAIM_TIMEOUT_US
+        """How long the claims of this cohort may keep us waiting without progress."""
+        return LATER_TIMEOUT_US if self._cohorts_expired else CLAIM_TIMEOUT_US
 
     def add(self, peer_id: PeerId, length: int, *, has_delivered: bool = False) -> bool:
         """Record a claim, and return whether it counts. It always does if the peer has just
         delivered entries of our log.
         """
-        is_credible = peer_id not in self._refuted and self._rounds_expired < MAX_ROUNDS
+        is_credible = peer_id not in self._refuted and self._cohorts_expired < MAX_COHORTS
         if not (is_credible or has_delivered):
             return False
         self._lengths[peer_id] = max(length, self._lengths.get(peer_id, 0))
@@ -55,13 +55,13 @@ class LengthClaims:
             self._refute([peer_id])
 
     def wait(self, now_us: int, *, progress: int) -> int:
-        """Record that claims keep us waiting, and return for how long their round has run.
+        """Record that claims keep us waiting, and return for how long their cohort has run.
 
-        A round whose claims were withdrawn still ends at its deadline. A claim that arrives after
-        that starts the next round.
+        A cohort whose claims were withdrawn still ends at its deadline. A claim that arrives after
+        that starts the next cohort.
         """
         if not self._is_waiting and self.timer.wait(now_us, progress=progress) >= self.timeout_us:
-            self._start_next_round()
+            self._start_next_cohort()
         self._is_waiting = True
         return self.timer.wait(now_us, progress=progress)
 
@@ -70,13 +70,13 @@ class LengthClaims:
         self._is_waiting = False
 
     def expire(self) -> None:
-        """Discard the claims of this round."""
+        """Discard the claims of this cohort."""
         self._refute(self._lengths)
         self._lengths = {}
-        self._start_next_round()
+        self._start_next_cohort()
 
-    def _start_next_round(self) -> None:
-        self._rounds_expired += 1
+    def _start_next_cohort(self) -> None:
+        self._cohorts_expired += 1
         self.timer.reset()
 
     def _refute(self, peer_ids: Iterable[PeerId]) -> None:

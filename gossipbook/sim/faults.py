@@ -206,11 +206,11 @@ class Absence(Fault):
         awake = [peer for peer in cluster.correct_peers if peer._is_awake]
         author = next((peer for peer in awake if peer.can_submit), None)
         if author is not None and author.genesis.witnesses:
-            for _ in range(filler.ROUNDS):
+            for _ in range(filler.INTERVALS):
                 with suppress(GossipbookError):  # the author is affected by another fault
                     for batch in filler.batches(author.genesis, author.peer_id):
                         cluster.submit(author.index, batch)
-                cluster.run_for(filler.ROUND_S)
+                cluster.run_for(filler.INTERVAL_S)
         cluster.restart(self.peer)
 
 

@@ -5,12 +5,12 @@ from gossipbook.book.payload import MAX_COMMANDS
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 
-ROUNDS = 3
+INTERVALS = 3
 """The number of checkpoint intervals to fill. Peers retain history since the second-latest
 checkpoint, and some peers may not have the latest checkpoint's certificate yet.
 """
 
-ROUND_S = 1.5
+INTERVAL_S = 1.5
 """The time allowed for sealing one checkpoint interval of commands and certifying the checkpoint.
 """
 

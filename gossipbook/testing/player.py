@@ -162,11 +162,11 @@ class Player:
         ]
         if not (authors and cluster.genesis.witnesses):
             return
-        for _ in range(filler.ROUNDS):
+        for _ in range(filler.INTERVALS):
             with suppress(GossipbookError):  # the author is affected by another fault
                 for batch in filler.batches(cluster.genesis, authors[0].peer_id):
                     await authors[0].submit(batch)
-            await trio.sleep(filler.ROUND_S)
+            await trio.sleep(filler.INTERVAL_S)
 
 
 class _ClusterAdapter:

@@ -3,12 +3,12 @@
 Idle peers wake every second to ping and compare. With those timers held, the virtual clock goes
 straight to the next one that matters: a program's sleep, an expiry, a close or a fault::
 
-    running -- a round of pings has had no effect; healthy and converged --> resting
+    running -- a ping round has had no effect; healthy and converged --> resting
        ^                                                                        |
        '---------------- a fault, or any output that is not routine ------------'
 
 No clock is moved and no other timer is held, so all other work goes on, and ends the rest as soon
-as it shows. Nor is the routine needed: its last round of pings has done nothing, and each peer
+as it shows. Nor is the routine needed: its last ping round has done nothing, and each peer
 begins the rest by comparing with every link. If that finds a difference, the repair ends the rest.
 """
 
@@ -27,8 +27,8 @@ AFTER_FAULT_S = 60.0
 The slowest is a link's round trip: the median of five pings, which are up to 10 s apart.
 """
 
-LONGEST_ROUND = 1.25
-"""The longest time between two rounds of pings, relative to ``ping_us``."""
+LONGEST_PING_GAP = 1.25
+"""The longest time between two ping rounds, relative to ``ping_us``."""
 
 
 class Rest:
@@ -51,7 +51,7 @@ class Rest:
         self._members = members
         self._is_calm = is_calm
         self._pause = pause
-        self._round_s = LONGEST_ROUND * ping_us / 1e6
+        self._ping_gap_s = LONGEST_PING_GAP * ping_us / 1e6
         self._is_allowed = False
         self._fault_s = -inf
         self._active_s = 0.0  # the time of the latest output that was not routine
@@ -89,7 +89,7 @@ class Rest:
         self.end()
 
     def end(self) -> None:
-        """End the rest, if there is one. The next may begin after a round of pings."""
+        """End the rest, if there is one. The next may begin after a ping round."""
         self._active_s = trio.current_time()
         self._earlier_s = self.total_s
         held, self._held = self._held, []
@@ -104,14 +104,14 @@ class Rest:
 
     async def _run(self) -> None:
         while True:
-            due_s = max(self._active_s + self._round_s, self._fault_s + AFTER_FAULT_S)
+            due_s = max(self._active_s + self._ping_gap_s, self._fault_s + AFTER_FAULT_S)
             if trio.current_time() < due_s:
                 await trio.sleep_until(due_s)
             elif self._may_begin():
                 self._begin()
                 await self.wait_until_ended()
             else:
-                await self._pause(self._round_s)
+                await self._pause(self._ping_gap_s)
 
     def _may_begin(self) -> bool:
         return self._is_calm() and all(

@@ -1,8 +1,8 @@
-"""A plain model of rumour mongering, in the synchronous rounds of Demers et al. (1987).
+"""A plain model of rumour mongering, in the synchronous gossip rounds of Demers et al. (1987).
 
 The paper leaves three rules open, which were chosen so that the model fits its tables: a useful
-push resets the counter, a push is needless only if its target knew before this round, and the coin
-is tossed after the push.
+push resets the counter, a push is needless only if its target knew before this gossip round, and
+the coin is tossed after the push.
 
 Run this file to print the model's tables for 100 and for 1,000 sites.
 """
@@ -12,11 +12,12 @@ from statistics import fmean
 
 
 def spread(sites: int, random: Random, *, table: int, k: int) -> tuple[float, float, float, float]:
-    """Return one rumour's residue, its pushes per site, and its mean and last round of arrival.
+    """Return one rumour's residue, its pushes per site, and its mean and last gossip round of
+    arrival.
 
     Table 1 has feedback and a counter. Table 2 is blind, with a coin.
     """
-    heard_in = {0: 0}  # the round, by site
+    heard_in = {0: 0}  # the gossip round, by site
     hot = {0: 0}  # the needless pushes in a row, by site
     pushes = now = 0
     while hot:
@@ -30,8 +31,8 @@ def spread(sites: int, random: Random, *, table: int, k: int) -> tuple[float, fl
             hot[site] = hot[site] + 1 if heard_in[target] < now else 0
             if hot[site] == k if table == 1 else random.random() < 1 / k:
                 del hot[site]
-    rounds = list(heard_in.values())[1:]
-    return 1 - len(heard_in) / sites, pushes / sites, fmean(rounds), max(rounds)
+    arrivals = list(heard_in.values())[1:]
+    return 1 - len(heard_in) / sites, pushes / sites, fmean(arrivals), max(arrivals)
 
 
 def sample(sites: int, count: int, *, table: int, k: int) -> list[tuple[float, ...]]:

@@ -80,13 +80,13 @@ def test_departed_peer_blocks_nobody_and_can_rejoin() -> None:
 @pytest.mark.long
 def test_churn_under_load_loses_nothing() -> None:
     cluster = cluster_of(5, seed=8, link=gb.sim.Link(loss=0.1))
-    for round_ in range(4):
-        trade(cluster, 20, at=[0, 1], seed=round_)
+    for turn in range(4):
+        trade(cluster, 20, at=[0, 1], seed=turn)
         cluster.join()
-        trade(cluster, 20, at=[0, 1], seed=round_)
-        (cluster.crash if round_ % 2 else cluster.leave)(4 - round_ % 3)
-        trade(cluster, 20, at=[0, 1], seed=round_)
-        cluster.restart(4 - round_ % 3)
+        trade(cluster, 20, at=[0, 1], seed=turn)
+        (cluster.crash if turn % 2 else cluster.leave)(4 - turn % 3)
+        trade(cluster, 20, at=[0, 1], seed=turn)
+        cluster.restart(4 - turn % 3)
     cluster.run_until_converged(30)
     assert len(cluster.correct_peers) == 9
     judge(cluster)

@@ -33,7 +33,7 @@ def tmp_path() -> Iterator[Path]:
 
 async def start_second_process(peers: StoredPeers) -> gb.Peer:
     """Start a second process with Alice's key while she trades, and return it once caught up."""
-    await peers.trade("alice", "bob", rounds=3)
+    await peers.trade("alice", "bob", turns=3)
     second = await peers.open("alice 2")
     await trio.sleep(3)
     await peers.trade("alice", "bob")
@@ -84,7 +84,7 @@ async def test_restarted_process_is_not_mistaken_for_a_duplicate(
     tmp_path: Path, silently: bool
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        await peers.trade("alice", "bob", rounds=3)
+        await peers.trade("alice", "bob", turns=3)
         await trio.sleep(1)
         if silently:
             peers.network.partition(["alice"])  # the links stay open, but unresponsive

@@ -111,7 +111,7 @@ async def test_corrupt_logs_of_others_are_refetched_and_persisted(
     tmp_path: Path, damage: Corruption
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        await peers.trade("alice", "bob", "carol", rounds=5)
+        await peers.trade("alice", "bob", "carol", turns=5)
         await peers.converge()
         store = await peers.close("alice")
         damage(store, peers.id("bob"))
@@ -175,7 +175,7 @@ async def test_corrupt_own_log_is_recovered_from_peers_before_signing(
     tmp_path: Path, damage: Corruption, alone: bool
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        await peers.trade("alice", "bob", rounds=5)
+        await peers.trade("alice", "bob", turns=5)
         await peers.converge()
         damage(await peers.close("alice"), peers.id("alice"))
         alice = await peers.open("alice", alone=alone)
@@ -196,7 +196,7 @@ async def test_peer_with_corrupt_own_log_signs_nothing_without_peers(
 ) -> None:
     """This holds even with ``alone``, and after another restart."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
-        await peers.trade("alice", "bob", rounds=5)
+        await peers.trade("alice", "bob", turns=5)
         await peers.converge()
         await peers.close("bob")
         damage(await peers.close("alice"), peers.id("alice"))
@@ -217,10 +217,10 @@ async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path
     length that its store records.
     """
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        await peers.trade("alice", rounds=2)
+        await peers.trade("alice", turns=2)
         await peers.converge()
         peers.network.partition(["bob"])
-        await peers.trade("alice", rounds=3)
+        await peers.trade("alice", turns=3)
         await until(lambda: peers.length("alice", at="carol") == 5, "carol has seen all")
         store = await peers.close("alice")
         await peers.close("carol")
@@ -248,7 +248,7 @@ async def test_corruption_outside_own_log_does_not_prevent_signing_without_peers
 ) -> None:
     """The corruption affects neither the peer's own log nor the record of its length."""
     async with stored_peers(tmp_path, "alice") as peers:
-        await peers.trade("alice", rounds=3)
+        await peers.trade("alice", turns=3)
         store = await peers.close("alice")
         overwrite(store, root_page(store, "sqlite_autoindex_proofs_1"), bytes(PAGE_BYTES))
         alice = await peers.open("alice", contacts=[], alone=True)
@@ -264,14 +264,14 @@ async def test_peer_restored_from_old_backup_recovers_its_log_before_signing(
     tmp_path: Path, while_running: bool
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        await peers.trade("alice", "bob", rounds=3)
+        await peers.trade("alice", "bob", turns=3)
         await peers.converge()
         if while_running:
             backup = back_up(peers.store("alice"))
         else:
             backup = back_up(await peers.close("alice"))
             await peers.open("alice")
-        await peers.trade("alice", "bob", rounds=5)
+        await peers.trade("alice", "bob", turns=5)
         await peers.converge()
         restore_backup(backup, await peers.crash("alice"))
         alice = await peers.open("alice")
@@ -285,10 +285,10 @@ async def test_restored_peer_waits_for_its_known_peers_before_signing(
     tmp_path: Path,
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob") as peers:
-        await peers.trade("alice", "bob", rounds=2)
+        await peers.trade("alice", "bob", turns=2)
         await peers.converge()
         backup = back_up(peers.store("alice"))
-        await peers.trade("alice", rounds=2)
+        await peers.trade("alice", turns=2)
         await peers.converge()
         await peers.close("bob")
         restore_backup(backup, await peers.close("alice"))
@@ -310,7 +310,7 @@ async def test_peer_with_deleted_store_recovers_its_log_before_signing(
     tmp_path: Path, names: tuple[str, ...]
 ) -> None:
     async with stored_peers(tmp_path, *names) as peers:
-        await peers.trade(*names, rounds=40)
+        await peers.trade(*names, turns=40)
         await peers.converge()
         delete(await peers.close("alice"))
         alice = await peers.open("alice")
@@ -327,7 +327,7 @@ async def test_wiped_peer_recovers_its_log_even_if_it_finds_peers_late(
 ) -> None:
     """As with LAN discovery, no peer is known at startup, although the key has signed before."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
-        await peers.trade("alice", "bob", rounds=4)
+        await peers.trade("alice", "bob", turns=4)
         await peers.converge()
         peers.network.set_dialable(peers.running["alice"], False)  # or bob would redial her
         delete(await peers.close("alice"))
@@ -353,7 +353,7 @@ async def test_wiped_peer_recovers_its_log_even_if_it_finds_peers_late(
 async def test_calling_join_triggers_the_double_sign_check(tmp_path: Path) -> None:
     """The check applies even to a peer that was started without a bootstrap address."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
-        await peers.trade("alice", "bob", rounds=4)
+        await peers.trade("alice", "bob", turns=4)
         await peers.converge()
         delete(await peers.close("alice"))
         alice = await peers.open("alice", contacts=[])
@@ -365,7 +365,7 @@ async def test_calling_join_triggers_the_double_sign_check(tmp_path: Path) -> No
 
 async def test_recovered_own_log_is_fully_persisted(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob") as peers:
-        await peers.trade("alice", "bob", rounds=10)
+        await peers.trade("alice", "bob", turns=10)
         await peers.converge()
         delete(await peers.close("alice"))
         await peers.open("alice")
@@ -383,12 +383,12 @@ async def test_recovered_own_log_is_fully_persisted(tmp_path: Path) -> None:
 async def fork(peers: StoredPeers, name: str) -> None:
     """Run a second peer on a copy of the store, so that both sign the same seqs."""
     clone = f"{name} 2"
-    await peers.trade(name, rounds=2)
+    await peers.trade(name, turns=2)
     await peers.converge()
     restore_backup(back_up(peers.store(name)), peers.store(clone))
     peers.network.partition([clone])
     await peers.open(clone, contacts=[], alone=True)
-    await peers.trade(name, clone, rounds=2)
+    await peers.trade(name, clone, turns=2)
     peers.network.heal()
     await until(
         lambda: all(len(peer.proofs()) == 1 for peer in peers.running.values()),
@@ -417,10 +417,10 @@ async def test_running_two_copies_of_one_store_yields_a_fork_proof(tmp_path: Pat
 async def test_signing_alone_from_an_old_backup_raises_identity_forked(tmp_path: Path) -> None:
     """The peer is still writing its new entry to a slow disk when its earlier entries arrive."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
-        await peers.trade("alice", "bob", rounds=3)
+        await peers.trade("alice", "bob", turns=3)
         await peers.converge()
         backup = back_up(peers.store("alice"))
-        await peers.trade("alice", rounds=3)
+        await peers.trade("alice", turns=3)
         await peers.converge()
         restore_backup(backup, await peers.close("alice"))
         alice = await peers.open("alice", alone=True, write_s=1.0)
@@ -464,7 +464,7 @@ async def test_random_store_faults_cause_no_fork_and_lose_no_entry(
     names = ["alice", "bob", "carol"]
     tally: Counter[str] = Counter()
     async with stored_peers(tmp_path, *names, seed=number) as peers:
-        receipts = await peers.trade(*names, rounds=3)
+        receipts = await peers.trade(*names, turns=3)
         await peers.converge()
         for name in names:
             back_up(peers.store(name))

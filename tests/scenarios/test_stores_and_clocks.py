@@ -275,8 +275,8 @@ def test_future_dated_entries_are_held_back_until_their_timestamp() -> None:
 @pytest.mark.long
 def test_clocks_jumping_back_and_forth_cause_no_fork() -> None:
     cluster = cluster_of(4, seed=2)
-    for round_ in range(6):
-        cluster.set_clock_offset(round_ % 4, (-1) ** round_ * 45)
+    for turn in range(6):
+        cluster.set_clock_offset(turn % 4, (-1) ** turn * 45)
         for index in range(4):
             try:
                 cluster.submit(index, limit())

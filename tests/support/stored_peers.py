@@ -96,11 +96,11 @@ class StoredPeers(PeerTasks):
         await super().crash(name)
         return self.store(name)
 
-    async def trade(self, *names: str, rounds: int = 1) -> list[gb.Receipt]:
-        """Submit one order per round at each named peer, and return the receipts."""
+    async def trade(self, *names: str, turns: int = 1) -> list[gb.Receipt]:
+        """Submit one order per turn at each named peer, and return the receipts."""
         return [
             await self.running[name].submit(limit("buy" if turn % 2 else "sell", 100 + turn))
-            for turn in range(rounds)
+            for turn in range(turns)
             for name in names
         ]
 

@@ -188,25 +188,27 @@ def follow_orders(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
             cluster.run_for(0.5 + random.below(500_000) / 1_000_000)  # no fixed phase to timers
     with _without_gap_warning():
         measures = deliveries.measures() | {"equal_s": waits.samples()} | _gap_measures(cluster)
-    measures |= _in_rounds(measures, settings, cluster, mean(live_counts))
+    measures |= _in_gossip_rounds(measures, settings, cluster, mean(live_counts))
     measures |= {"fanout": cluster.config.fanout, "trace": cluster.trace_hash.hex()[:16]}
     if settings.function("push"):  # which replaces the fan-out
         measures |= {"fanout": None, "push_model_s": None}
     return cluster, measures
 
 
-def _in_rounds(measures: Measures, settings: RunSettings, cluster: Any, live: float) -> Measures:
-    """Return the delivery times in rounds of the mean latency, and the time that theory gives."""
+def _in_gossip_rounds(
+    measures: Measures, settings: RunSettings, cluster: Any, live: float
+) -> Measures:
+    """Return the delivery times in gossip rounds (mean latencies), and the time by theory."""
     names = "half", "most", "all"
     if settings.function("link.function") or not any(settings["link.latency_ms"]):
         return dict.fromkeys([*(f"{name}_rounds" for name in names), "push_model_s"])
-    round_s = mean(settings["link.latency_ms"]) / 1_000
+    latency_s = mean(settings["link.latency_ms"]) / 1_000
     pushes = cluster.config.fanout * (1 - settings["link.loss"]) * live / len(cluster.peers)
-    in_rounds: Measures = {}
+    converted: Measures = {}
     for name in names:
-        in_rounds[f"{name}_rounds"] = [time_s / round_s for time_s in measures[f"{name}_s"]]
-    in_rounds["push_model_s"] = round_s * push_rounds(live, pushes) if pushes else None
-    return in_rounds
+        converted[f"{name}_rounds"] = [time_s / latency_s for time_s in measures[f"{name}_s"]]
+    converted["push_model_s"] = latency_s * push_rounds(live, pushes) if pushes else None
+    return converted
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Submit:

@@ -406,7 +406,7 @@ def _empty_history(schedule: testing.Schedule) -> History:
         elif (
             isinstance(step, testing.End) and type(schedule.faults[step.number]) is testing.Absence
         ):
-            time_s += filler.ROUNDS * filler.ROUND_S
+            time_s += filler.INTERVALS * filler.INTERVAL_S
     return History(faults_s, trading_ends_s=time_s + TRADING_AFTER_STEPS_S)
 
 

@@ -18,10 +18,10 @@ SMALL = GENESIS.changed(checkpoint_every=8)
 
 async def prune(peer, genesis=SMALL):
     """Submit filler commands until the connected peers have pruned all earlier history."""
-    for _ in range(filler.ROUNDS):
+    for _ in range(filler.INTERVALS):
         for batch in filler.batches(genesis, peer.peer_id):
             await peer.submit(batch)
-        await trio.sleep(filler.ROUND_S)
+        await trio.sleep(filler.INTERVAL_S)
 
 
 async def test_offline_author_later_sees_no_wrong_status_for_a_rejected_order():

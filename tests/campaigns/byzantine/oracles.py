@@ -59,8 +59,8 @@ IDLE_BYTES_PER_S = 50_000
 """What an idle honest peer may send, on average. Without a liar it sends less than a fifth."""
 
 RECORDS_PER_SEAL = 15
-"""What a witness stores for a seal: three copies, and the votes of five witnesses in two rounds,
-with its own twice.
+"""What a witness stores for a seal: three copies, and the votes of five witnesses in two voting
+rounds, with its own twice.
 """
 
 MAX_HELD_BYTES = 2 * (MAX_WAITING_BYTES + MAX_PAYLOAD_BYTES)
@@ -138,7 +138,7 @@ class OneVoteEach:
         membership = peer.replica.sealed.membership
         for vote in votes:
             if vote.witness == peer.peer_id and vote.kind in (ACCEPT, FINAL, SKIP):
-                # A view has two rounds, and the second ends with either "final" or "skip".
+                # A view has two voting rounds, and the second ends with either "final" or "skip".
                 key = vote.witness, vote.number, vote.view, vote.kind == ACCEPT
                 first = self._values.setdefault(key, (vote.kind, vote.value))
                 require(

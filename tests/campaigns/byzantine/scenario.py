@@ -122,7 +122,7 @@ class Scenario:
         self._safety = oracles.Safety()
         self._final_trades = {}  # by number, as they were first seen
         self._without_votes = {LATE_WITNESS} if self.world.late_witness else set()
-        self._round = 0
+        self._turn = 0
         self._step = STEPS[0]
         self._disturbed_until_s = 0  # until then, links or tunnels may be missing
 
@@ -261,13 +261,13 @@ class Scenario:
         before or just after it, in turn, so that each comes to depend on the other's entries.
         """
         peer = self.peers[index]
-        self._round += 1
-        if self._round % 2 == 0:
+        self._turn += 1
+        if self._turn % 2 == 0:
             self.trade_as_liar()
             self.pass_time(ARRIVAL_S)
         self.await_signing(index)
         receipt = self.cluster.submit(index, orders)[-1]
-        if self._round % 2 == 1:
+        if self._turn % 2 == 1:
             self.pass_time(ARRIVAL_S)
             self.trade_as_liar()
         self.await_result("final", self._final_bound_s, lambda: peer._is_sealed(receipt))
@@ -304,7 +304,7 @@ class Scenario:
                 gb.CancelOrder(second),
                 gb.ReplaceOrder(first, price=6, reduce_by=1, expires=timedelta(seconds=1)),
             ]
-            self.cluster.submit_nowait(liar.index, commands, client_id=self._round)
+            self.cluster.submit_nowait(liar.index, commands, client_id=self._turn)
 
     def approve(self, change, indices=(*WITNESSES, TRADER)):
         """Approve a change at these witnesses, and wait until the honest approvals are final."""

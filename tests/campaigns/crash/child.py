@@ -303,8 +303,8 @@ class Process:
             await trio.sleep(self.random.uniform(0, 0.02))
 
     async def _run_script(self, trader: Trader, witness: gb.Peer) -> None:
-        """Run rounds ("waves") of three concurrent ``submit`` calls. Remove a persistent disk fault
-        once ``heal_after`` rounds have had a refused call.
+        """Run waves of three concurrent ``submit`` calls. Remove a persistent disk fault
+        once ``heal_after`` waves have had a refused call.
         """
         refused_waves = 0
         for _ in range(self.task.waves):

@@ -27,13 +27,13 @@ class Task:
     trade_s: float = 1.0
     """The duration of the ``trade`` scenario, unless the process is killed earlier."""
     waves: int = 10
-    """The number of rounds in a script, each with three concurrent ``submit`` calls."""
+    """The number of waves in a script, each with three concurrent ``submit`` calls."""
     heal_after: int = 3
-    """When to remove a persistent disk fault: after this many rounds have had a refused ``submit``
+    """When to remove a persistent disk fault: after this many waves have had a refused ``submit``
     call.
     """
     die_after: str = ""
-    """When to kill the process. "failure": after the first round of ``submit`` calls in which a
+    """When to kill the process. "failure": after the first wave of ``submit`` calls in which a
     disk call failed. "recovery": after the disk is healed and the peer has had time to recover.
     """
     file_limit_bytes: int = 0

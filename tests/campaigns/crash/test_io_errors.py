@@ -50,7 +50,7 @@ def test_io_error_at_any_disk_call_loses_no_acknowledged_order(
 def test_peer_recovers_from_full_disk_without_restart(
     server: ForkServer, folder: Path, tmp_path: Path, at: int
 ) -> None:
-    """The disk fills up at a write during trading, and stays full for three rounds of ``submit``
+    """The disk fills up at a write during trading, and stays full for three waves of ``submit``
     calls.
     """
     with keeping_evidence(tmp_path):

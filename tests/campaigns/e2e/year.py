@@ -63,7 +63,7 @@ def _play(
 
 
 def incident_names(length_s: float, names: Sequence[str], seed: int) -> Iterator[str]:
-    """Yield incident names for ``length_s`` seconds, in shuffled rounds that contain each once."""
+    """Yield incident names for ``length_s`` seconds, in shuffled cycles that contain each once."""
     random, end_s = Random(f"mishaps {seed}"), time.monotonic() + length_s
     while True:
         for name in random.sample(names, len(names)):

@@ -8,7 +8,7 @@ from campaigns.folders.judge import Violation
 import gossipbook as gb
 from gossipbook.services import health
 
-ROUND_S = 3.0
+TURN_S = 3.0
 PATIENCE_S = 30.0
 """How long a user waits before taking a drastic remedy. That outlasts a recovery."""
 RESUME_S = 300.0
@@ -84,7 +84,7 @@ class Users:
                 if process not in ordering:
                     ordering.add(process)
                     process.start_soon(self._order, process)
-            await self._wait_a_round()
+            await self._wait_a_turn()
             market.judge.check_signatures()
             if not self._stuck:
                 return True
@@ -98,9 +98,9 @@ class Users:
             if other.peer.peer_id not in process.peer.peers():
                 process.peer.join(other.machine.address, peer_id=other.peer.peer_id)
 
-    async def _wait_a_round(self):
+    async def _wait_a_turn(self):
         for _ in range(6):
-            await trio.sleep(ROUND_S / 6)
+            await trio.sleep(TURN_S / 6)
             if not self._stuck:
                 return
 

@@ -1,7 +1,7 @@
 """The fuzzing campaign: runs the targets under atheris, one process at a time.
 
-Inputs that add coverage are saved in the corpus folder, and the next round starts from them. A seed
-therefore repeats a round only on the same corpus, and a failure is replayed from its input.
+Inputs that add coverage are saved in the corpus folder, and the next run starts from them. A seed
+therefore repeats a run only on the same corpus, and a failure is replayed from its input.
 """
 
 import importlib.util
@@ -17,12 +17,12 @@ from campaigns.fuzz.seeds import write_seeds
 from campaigns.fuzz.targets import TARGETS
 
 TESTS = Path(__file__).parents[2]
-ROUND_INPUTS = 1_000_000
+RUN_INPUTS = 1_000_000
 LIBFUZZER = ("-print_final_stats=1", "-timeout=30", "-rss_limit_mb=2048", "-verbosity=0")
 
 
-def fuzz(seed, *, count=ROUND_INPUTS, minutes=0, only="all", replay=None, folder=Path(".fuzz")):
-    """Share a round of inputs among the targets, or run one target on the file ``replay``."""
+def fuzz(seed, *, count=RUN_INPUTS, minutes=0, only="all", replay=None, folder=Path(".fuzz")):
+    """Share the inputs of a run among the targets, or run one target on the file ``replay``."""
     if only not in TARGETS and (replay or only != "all"):
         raise SystemExit(f"{only!r} is no target: give --only with one of {', '.join(TARGETS)}")
     if replay:
@@ -36,7 +36,7 @@ def fuzz(seed, *, count=ROUND_INPUTS, minutes=0, only="all", replay=None, folder
     with Popen(command, cwd=TESTS, stdin=PIPE, stdout=PIPE, text=True) as server:
         for name in names:
             flags = [
-                f"-runs={ceil(min(count, ROUND_INPUTS) * TARGETS[name].share / total)}",
+                f"-runs={ceil(min(count, RUN_INPUTS) * TARGETS[name].share / total)}",
                 f"-max_total_time={ceil(60 * minutes / len(names))}",
                 f"-seed={1 + seed % 2**30}",  # 0 would select a random one
             ]

@@ -134,7 +134,7 @@ STEPS = (
 
 EQUAL_WITHIN_US = 40_000_000
 HOP_US = 1_000
-MAX_ROUNDS = 4_000
+MAX_PASSES = 4_000
 
 
 def play(data: bytes) -> Harness:
@@ -195,7 +195,7 @@ class Script:
                 )
             )
             self._converge()
-        for _ in range(MAX_ROUNDS):
+        for _ in range(MAX_PASSES):
             if self.side.replica.checkpoints[0].number > 0:
                 break
             self.harness.advance(HOP_US)
@@ -517,7 +517,7 @@ class Script:
         """Run until the sides are equal and nothing is pending."""
         harness = self.harness
         until_us = harness.now_us + EQUAL_WITHIN_US
-        for _ in range(MAX_ROUNDS):
+        for _ in range(MAX_PASSES):
             self._complete_all_io()
             if self._has_converged():
                 break
@@ -527,7 +527,7 @@ class Script:
             harness.advance(HOP_US if busy else max(HOP_US, soonest_us - harness.now_us))
             assert harness.now_us < until_us, f"not equal after 40 s: {self._difference()}"
         else:
-            raise AssertionError(f"not equal after {MAX_ROUNDS} rounds: {self._difference()}")
+            raise AssertionError(f"not equal after {MAX_PASSES} passes: {self._difference()}")
 
     def _complete_all_io(self) -> None:
         for side in self.harness.sides.values():

@@ -73,7 +73,7 @@ class LedgerScenario(ChangingScenario):
         if self.random.below(2):
             self.cluster.begin_outdated()
             for _ in range(self.random.between(2, 5)):
-                self._trade_round()
+                self._trade_burst()
 
     def _turn_byzantine(self, index: int) -> None:
         cluster, random = self.cluster, self.random
@@ -129,7 +129,7 @@ class LedgerScenario(ChangingScenario):
         self.tally["absences"] += 1
         for _ in range(self.random.between(3, 5)):
             self._approve_listings(probability=40_000)
-            self._trade_round()
+            self._trade_burst()
 
     def _end_benign_faults(self) -> None:
         self.cluster.heal()
@@ -155,7 +155,7 @@ class LedgerScenario(ChangingScenario):
 
     # ---------------------------------------------------------------- trading
 
-    def _trade_round(self) -> None:
+    def _trade_burst(self) -> None:
         for peer in self.random.sample(self._up(), min(2, len(self._up()))):
             self._submit(peer, 6)
         self.cluster.run_for(0.35)
@@ -237,7 +237,7 @@ class LedgerScenario(ChangingScenario):
             cluster.upgrade(index)
         self._activate()
         self._approve_listings(probability=65_536)
-        self._trade_round()
+        self._trade_burst()
         for adversary in self.adversaries:
             if isinstance(adversary, RevisionGuesser):
                 adversary.done = True  # or there would always be an unsealed entry
@@ -248,7 +248,7 @@ class LedgerScenario(ChangingScenario):
         def is_active() -> bool:
             return any(peer.replica.is_upgraded for peer in self._up())
 
-        self._trade_round()
+        self._trade_burst()
         self._wait(is_active, "the upgrade is not activated", within_s=90)
 
     def _repair_corruption(self) -> None:
@@ -259,7 +259,7 @@ class LedgerScenario(ChangingScenario):
         def is_repaired() -> bool:
             if all(peer.running.checkpoints.number > sealed for peer in corrupted_peers):
                 return True
-            self._trade_round()
+            self._trade_burst()
             return False
 
         self._wait(is_repaired, "no checkpoint is certified at a corrupted peer")

@@ -55,7 +55,7 @@ class Book:
 )
 def test_each_step_rehashes_the_next_64_orders(seq: int, step: int) -> None:
     book = Book()
-    for _ in range(2):  # the second round begins at the front again
+    for _ in range(2):  # the second pass begins at the front again
         book.corrupt(seq)
         assert [at for at in range(6) if book.step_changes_root()] == [step]
 

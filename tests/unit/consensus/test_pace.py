@@ -105,13 +105,13 @@ def test_sole_author_of_a_seal_does_not_overtake_another_one(other_is_active, pa
 
 
 @pytest.mark.long
-def test_rounds_on_slow_disks_take_at_most_half_of_the_time():
+def test_consensus_rounds_on_slow_disks_take_at_most_half_of_the_time():
     cluster = members(link=LAN, store_delay=(0.01, 0.01))
     before = cluster.peers[0].finality.seal
     for number in range(100):
         cluster.submit_nowait(number % 4, limit())
         cluster.run_for(0.01)
-    assert cluster.peers[0].finality.seal - before <= 1 / (2 * 3 * 0.01)  # three commits a round
+    assert cluster.peers[0].finality.seal - before <= 1 / (2 * 3 * 0.01)  # three commits a seal
 
 
 @pytest.mark.long

@@ -24,10 +24,10 @@ def matched(peer: gb.Peer) -> int:
     return peer.replica.applied_count
 
 
-async def place_concurrently(peers, orders, *, rounds: int) -> None:
+async def place_concurrently(peers, orders, *, turns: int) -> None:
     async def place(peer: gb.Peer, start_s: float) -> None:
         await trio.sleep(start_s)
-        for _ in range(rounds):
+        for _ in range(turns):
             await peer.place(orders)
 
     async with trio.open_nursery() as nursery:
@@ -41,7 +41,7 @@ async def test_each_order_is_matched_once_if_nobody_reads_tentative_state(has_fi
     async with linked_peers(3, genesis=SEALED) as peers, AsyncExitStack() as stack:
         for peer in peers if has_final_subscriber else ():
             await stack.enter_async_context(peer.subscribe(final=True))
-        await place_concurrently(peers[:2], CROSSING[:48], rounds=5)  # the third only votes
+        await place_concurrently(peers[:2], CROSSING[:48], turns=5)  # the third only votes
         await trio.sleep(1)
         assert peers[0].replica.checkpoints[-1].number > 0
         assert [matched(peer) for peer in peers] == [6 * 5 * 48] * 3

@@ -24,27 +24,27 @@ def entry_id(branch: str, seq: int) -> EntryId:
 @pytest.mark.long
 @settings(max_examples=300)
 @given(st.integers(1, 10**7), st.data())
-def test_bisection_finds_first_conflicting_entry_in_logarithmic_number_of_rounds(
+def test_bisection_finds_first_conflicting_entry_in_logarithmic_number_of_steps(
     length: int, data: st.DataObject
 ) -> None:
     least = data.draw(st.integers(0, length - 1))
     search = Bisection(A, 1, high=length - 1, deadline_us=0)
-    rounds = 0
+    steps = 0
     while seqs := search.next_seqs():
         assert len(seqs) <= 16 and all(search.low <= seq < search.high for seq in seqs)
-        rounds += 1
+        steps += 1
         theirs = tuple((seq, entry_id("b" if seq >= least else "a", seq)) for seq in seqs)
         assert search.narrow(theirs, lambda seq: entry_id("a", seq))
     assert search.high == least
-    assert rounds <= rounds_allowed(length)
+    assert steps <= steps_allowed(length)
 
 
-def rounds_allowed(length: int) -> int:
+def steps_allowed(length: int) -> int:
     """Return ceil(log16(length)), computed in integers."""
-    rounds = 0
-    while 16**rounds < length:
-        rounds += 1
-    return rounds
+    steps = 0
+    while 16**steps < length:
+        steps += 1
+    return steps
 
 
 def test_reply_that_omits_requested_ids_aborts_fork_search() -> None:

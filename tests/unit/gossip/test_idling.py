@@ -121,7 +121,7 @@ def test_corruption_is_repaired_as_soon_as_when_awake(seed, witnesses, monkeypat
     awake = idle_star(witnesses=witnesses, seed=seed)
     monkeypatch.setattr("gossipbook.gossip.idling.REST_US", 0)
     awake.run_for(10)
-    assert idle_s <= repair_s(awake) + 1.25  # the phase of the rounds differs
+    assert idle_s <= repair_s(awake) + 1.25  # the phase of the ping rounds differs
 
 
 def test_idle_peer_scrubs_its_books_once_for_every_second(monkeypatch):
@@ -146,7 +146,7 @@ def test_download_is_accompanied_by_pings():
     assert count(messages_in(cluster, 1.25), "Ping", 1, 0)
 
 
-def test_changed_flag_is_announced_in_the_next_round():
+def test_changed_flag_is_announced_in_the_next_ping_round():
     cluster = idle_star()
     await_pong(cluster, 1, 0)
     cluster.peers[1].running._peering.pings.announce(Capability.RELAY, False, at_once=False)

@@ -193,7 +193,7 @@ def test_answered_ping_does_not_wake_the_peer_again():
     while watched.now_us < until_us:
         wakes += not watched._pongs
         watched.step()
-    assert wakes < 160  # one for each round of pings, and the rarer timers
+    assert wakes < 160  # one for each ping round, and the rarer timers
 
 
 def test_late_pongs_prolong_only_their_own_link_and_only_by_the_cap():

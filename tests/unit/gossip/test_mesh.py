@@ -81,7 +81,7 @@ def test_votes_in_excess_of_quorum_are_not_verified(monkeypatch):
     cluster.submit(0, limit())
     cluster.run_for(0.5)
     assert cluster.peers[0].finality.complete
-    assert len(checks) <= 7 * 2 * 5, "two rounds, and a quorum of five in each"
+    assert len(checks) <= 7 * 2 * 5, "two voting rounds, and a quorum of five in each"
 
 
 @pytest.mark.long

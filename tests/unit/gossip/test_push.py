@@ -44,7 +44,7 @@ def test_run_that_would_overfill_the_frame_is_only_announced(spare_bytes, runs_a
     assert (len(news.runs), len(news.heads)) == runs_and_heads
 
 
-def test_own_entry_overtakes_entries_that_wait_for_the_next_round():
+def test_own_entry_overtakes_entries_that_wait_for_the_next_gossip_round():
     peer, other = forwarder(frame_gap_us=10_000), TestAuthor(9)
     assert pushed_authors(deliver(peer, other.write())) == [other.author]
     assert not pushed_authors(deliver(peer, other.write()))

@@ -28,8 +28,8 @@ def opening(number: int, network: gb.MemoryNetwork, **options: Any) -> Any:
 
 
 async def trade(peer: gb.Peer, count: int = 12) -> None:
-    """Run ``count`` rounds of a resting bid at 90, an ask at 100, and a bid that takes the ask.
-    Each round is final before the next starts, so a checkpoint is made every few rounds.
+    """Run ``count`` turns of a resting bid at 90, an ask at 100, and a bid that takes the ask.
+    Each turn is final before the next starts, so a checkpoint is made every few turns.
     """
     for _ in range(count):
         orders = limit("buy", 90), limit("sell", 100), limit("buy", 100)

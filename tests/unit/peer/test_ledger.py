@@ -15,14 +15,14 @@ pytestmark = virtual_time
 GENESIS = gb.Genesis("club", [gb.Market("ONE")], checkpoint_every=16)
 KEY = keypair(1)
 ALONE = GENESIS.changed(witnesses=[KEY.peer_id])
-ROUND = [limit("sell", 5), limit("buy", 5)] * 8
+BATCH = [limit("sell", 5), limit("buy", 5)] * 8
 
 
-async def trade(peer, rounds, pause_s=0):
-    """Trade for this many rounds, each of which ends with a checkpoint, and return the trades."""
+async def trade(peer, batches, pause_s=0):
+    """Trade for this many batches, each of which ends with a checkpoint, and return the trades."""
     trades = []
-    for _ in range(rounds):
-        await peer.place(ROUND)
+    for _ in range(batches):
+        await peer.place(BATCH)
         trades += peer.trades("ONE", 8)
         await trio.sleep(pause_s)
     return trades
@@ -31,9 +31,9 @@ async def trade(peer, rounds, pause_s=0):
 async def test_ledger_returns_pruned_and_recent_trades_after_a_restart(tmp_path):
     async with gb.open_peer(ALONE, KEY, store=tmp_path / "a.db") as peer:
         trades = await trade(peer, 6)
-        await peer.place(ROUND[:2])
+        await peer.place(BATCH[:2])
         trades += peer.trades("ONE", 1)
-        await peer.submit(ROUND[:2])
+        await peer.submit(BATCH[:2])
         assert await peer.ledger("ONE") == trades, "the tentative trade is left out"
         await trio.sleep(1)
         trades += peer.trades("ONE", 1)
@@ -60,7 +60,7 @@ async def test_ledger_needs_witnesses_and_a_known_market():
 
 async def test_ledger_accepts_a_cursor_into_pruned_history():
     async with gb.open_peer(ALONE, KEY) as peer:
-        await peer.place(ROUND[:2])
+        await peer.place(BATCH[:2])
         cursor = peer.final_position("ONE")
         trades = await trade(peer, 4)
         with pytest.raises(gb.HistoryForgotten, match=r"ledger\(since=\.\.\.\)"):

@@ -148,7 +148,7 @@ def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
     assert isinstance(verify, Verify)
     peer.link(2, 3, b"three", dialled=True)
     outputs = peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
-    assert sent_messages(outputs, News, link=2)  # a push round with another author's entry
+    assert sent_messages(outputs, News, link=2)  # a gossip round with another author's entry
     outputs = peer.handle(Submit(1, (buy(5),)))
     assert not sent_messages(outputs, News)
     others, persist = outputs_of(outputs, Persist)  # earlier entries are persisted first
@@ -157,7 +157,7 @@ def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
     ]
     assert isinstance(persist, Persist) and not sent_messages(peer.wait(5_000), News)
     pushed = sent_messages(peer.handle(Persisted(persist.token)), News)
-    assert len(pushed) == 2  # immediately, although a push round has just been sent
+    assert len(pushed) == 2  # immediately, although a gossip round has just been sent
 
 
 def test_seen_by_is_thread_safe_while_a_link_is_added() -> None:
@@ -191,11 +191,11 @@ def test_relayed_entries_are_batched_to_keep_a_minimum_gap_between_frames() -> N
 
 
 @pytest.mark.parametrize(
-    ("late_us", "senders", "rounds"),
+    ("late_us", "senders", "gossip_rounds"),
     [(0, (1, 3, 4), 20), (20_000, (1, 3, 4), 20), (70_000, (1, 3, 4), 5), (70_000, (1,), 20)],
 )
 def test_gossip_rounds_are_eight_lags_apart_unless_one_link_causes_the_load(
-    late_us, senders, rounds
+    late_us, senders, gossip_rounds
 ) -> None:
     peer, author, frames = Peer(), TestAuthor(9), 0
     for link in range(1, 5):
@@ -210,7 +210,7 @@ def test_gossip_rounds_are_eight_lags_apart_unless_one_link_causes_the_load(
         outbox._expected_us = peer.now_us - late_us
         outputs += peer.handle(TimerFired())
         frames += len(sent_messages(outputs, News, link=2)) if number >= 5 else 0
-    assert frames == rounds
+    assert frames == gossip_rounds
 
 
 def test_own_entries_are_batched_while_timers_fire_late() -> None:

@@ -10,7 +10,7 @@ from gossipbook.gossip.fetching import News
 from gossipbook.gossip.peering import KeyInUse
 from gossipbook.log.entry import decode_run, encode_run
 from gossipbook.signing.head_check import YourHead
-from gossipbook.signing.length_claims import MAX_ROUNDS, LengthClaims
+from gossipbook.signing.length_claims import MAX_COHORTS, LengthClaims
 
 LIAR, TRADER = 4, 5
 
@@ -120,7 +120,7 @@ def test_true_claim_still_counts_after_a_false_one_has_expired():
 
 def test_further_keys_can_renew_a_claim_only_a_few_times():
     claims = LengthClaims()
-    for number in range(MAX_ROUNDS):
+    for number in range(MAX_COHORTS):
         assert claims.add(bytes([number]), 7) and claims.length == 7
         claims.expire()
         assert not claims.add(bytes([number]), 7)

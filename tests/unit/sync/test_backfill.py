@@ -11,15 +11,15 @@ from gossipbook.sim import Cluster
 from gossipbook.sync.block_exchange import DEADLINE_US, Block, GetBlock
 
 GENESIS = gb.Genesis("club", [gb.Market("ONE")], checkpoint_every=16)
-ROUND = [limit("sell", 5), limit("buy", 5)] * 8
+BATCH = [limit("sell", 5), limit("buy", 5)] * 8
 
 
-def traded(peers=2, rounds=12):
-    """Return a cluster with one ledger block per round, and its final trades in order."""
+def traded(peers=2, batches=12):
+    """Return a cluster with one ledger block per batch, and its final trades in order."""
     cluster, trades = Cluster(GENESIS, peers=peers, witnesses=1), []
     cluster.run_for(1)
-    for _ in range(rounds):
-        cluster.peers[0].place(ROUND)
+    for _ in range(batches):
+        cluster.peers[0].place(BATCH)
         trades += cluster.peers[0].trades("ONE", 8)
     cluster.run_for(1)
     return cluster, trades
@@ -128,11 +128,11 @@ def test_backfill_completes_under_loss():
 
 
 def test_nothing_is_pruned_before_its_trades_are_on_disk(monkeypatch):
-    cluster, trades = traded(1, rounds=0)
+    cluster, trades = traded(1, batches=0)
     (peer,) = cluster.peers
     monkeypatch.setattr(type(peer.store), "write_blocks", lambda *_: False)
     for _ in range(5):
-        peer.place(ROUND)
+        peer.place(BATCH)
         trades += peer.trades("ONE", 8)
     assert peer.store.checkpoint is None
     cluster.crash(0)
@@ -155,7 +155,7 @@ def test_ledger_block_requests_are_rate_limited_separately_from_votes():
 
 
 def test_block_requests_on_a_fast_link_are_five_milliseconds_apart():
-    cluster, _ = traded(1, rounds=6)
+    cluster, _ = traded(1, batches=6)
     cluster.set_link(gb.Link(latency=(0.0001, 0.0001)))
     asked_us = []
     cluster.on_message(lambda sent: sent.kind == "GetBlock" and asked_us.append(cluster.now_us))
@@ -165,14 +165,14 @@ def test_block_requests_on_a_fast_link_are_five_milliseconds_apart():
 
 
 def test_archive_serves_its_trades_even_if_later_ones_are_unavailable():
-    cluster, trades = traded(rounds=7)
+    cluster, trades = traded(batches=7)
     witness, archive = cluster.peers
-    witness.place(ROUND[:2])
+    witness.place(BATCH[:2])
     trades += witness.trades("ONE", 1)
     cluster.run_for(1)
     cluster.crash(1)
     for _ in range(4):
-        witness.place(ROUND)
+        witness.place(BATCH)
     blocks, witness.store.blocks = witness.store.blocks, {}
     for _ in ("state sync", "restart"):
         cluster.crash(1)

@@ -63,7 +63,7 @@ def test_idle_peer_recomputes_digests_only_for_rehashed_markets(
 def test_idle_network_repairs_corruption_in_any_market(market: str, witnesses: int) -> None:
     cluster = idle_cluster(markets=12, used=range(12), witnesses=witnesses)
     assert cluster.corrupt(1, market)
-    cluster.run_for(8)  # three rounds of scrubbing, and the comparison
+    cluster.run_for(8)  # three passes of scrubbing, and the comparison
     healed = [event for event in events_of(cluster, 1, gb.Divergence) if event.status == "healed"]
     assert [event.market for event in healed] == [market]
     assert cluster.peers[1].book(market) == cluster.peers[0].book(market)

@@ -71,25 +71,25 @@ changes = st.sampled_from([None, {"price": 5}, {"quantity": 3}, {"reduce_by": 2}
 @settings(max_examples=40)
 @given(
     self_trade=st.sampled_from(["allow", "allow", "cancel-both", "cancel-resting"]),
-    rounds=st.tuples(batches, batches, batches, batches),
+    phases=st.tuples(batches, batches, batches, batches),
     changes=st.lists(st.tuples(st.integers(0, 4), changes), max_size=3),
     is_revised=st.booleans(),
 )
-def test_outcomes_equal_those_at_a_peer_that_stayed_online(self_trade, rounds, changes, is_revised):
+def test_outcomes_equal_those_at_a_peer_that_stayed_online(self_trade, phases, changes, is_revised):
     cluster = cluster_of(self_trade)
     witness = cluster.peers[WITNESS]
-    witness.place(rounds[0])
-    sealed = [result.order.order_id for result in cluster.peers[MEMBER].place(rounds[1])]
+    witness.place(phases[0])
+    sealed = [result.order.order_id for result in cluster.peers[MEMBER].place(phases[1])]
     commands = [
         gb.ReplaceOrder(sealed[at], **change) if change else gb.CancelOrder(sealed[at])
         for at, change in changes
         if at < len(sealed)
     ]
-    unsealed = leave_after_signing(cluster, [*commands, *rounds[2]])[len(commands) :]
+    unsealed = leave_after_signing(cluster, [*commands, *phases[2]])[len(commands) :]
     if is_revised:
         cluster.approve(WITNESS, gb.ListMarket(gb.Market("ONE", "0.5", "0.1", self_trade)))
         cluster.run_for(0.3)
-    witness.place(rounds[3])
+    witness.place(phases[3])
     cluster.run_for(4)
     witness.place(limit("buy", 1))  # removes the expired orders from the book
     truth = [witness.order(id) for id in [*sealed, *[receipt.order_id for receipt in unsealed]]]
