@@ -112,7 +112,7 @@ $(VENV)/.docs-installed: $(STAMP)
 release-check: $(VENV)/.long-installed $(VENV)/.docs-installed $(VENV)/.fuzz-installed  ## all that CI omits: other versions, mutants, fuzzing, short soaks; resumable
 	VENV=$(VENV) .ci/release-check
 
-mutants: $(VENV)/.long-installed  ## check that the tests of CI kill the sampled mutants of the core; resumable
+mutants: $(VENV)/.long-installed  ## check that the tests of CI kill the sampled mutants; resumable
 	$(BIN)/python -m tests.mutants
 
 soak: $(STAMP)  ## every campaign that runs in one process, by the hour; resumable (SOAK_HOURS=1 SOAK_ONLY= SOAK_SIZE=)

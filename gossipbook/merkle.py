@@ -1,4 +1,4 @@
-"""A persistent Merkle trie with incremental updates and hashes by key prefix.
+"""A persistent Merkle Patricia (radix) trie, with incremental updates and hashes by key prefix.
 
 A `MerkleTree` maps keys of one fixed size to 32-byte digests. Its root depends only on the set of
 (key, digest) pairs, never on the order of updates. Leaves, branches and the empty tree are hashed

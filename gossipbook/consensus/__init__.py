@@ -1,5 +1,7 @@
 """Byzantine fault tolerant (BFT) consensus: the witnesses finalize one seal after another.
 
+The voting rules are a variant of Simplex.
+
 Modules, in reading order::
 
     the voting rules              voting.py

@@ -1,4 +1,8 @@
-"""The voting rules of BFT consensus: witnesses decide on one seal at a time.
+"""The voting rules of BFT consensus, after Simplex: witnesses decide on one seal at a time.
+
+Our "accept", "final" and "skip" are the notarize, finalize and nullify votes of Commonware's
+Simplex. It pipelines its blocks, whereas each seal is a separate instance of consensus here.
+``docs/design/related_work.md`` lists the differences.
 
 Each seal number has views 0, 1, 2, ... with one leader each. There are three kinds of votes::
 

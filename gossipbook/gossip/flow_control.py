@@ -1,5 +1,7 @@
 """Flow control for bulk transfers, and timeouts that adapt to a link's round trip.
 
+The window follows BBR's model of a path, without its pacing and its probing phases.
+
 A link is one FIFO stream, so pings and votes queue behind any data that was requested before them.
 The receiver therefore limits the bytes in flight to the bandwidth-delay product, plus a short
 queue::

@@ -1,4 +1,7 @@
-"""Liveness: a failure detector after SWIM and Lifeguard, which reports its suspicion as phi.
+"""Liveness: a failure detector after SWIM and Lifeguard, with the suspicion level of phi accrual.
+
+Unlike in SWIM, a peer judges only its own links: it neither asks others to probe, nor gossips its
+suspicions. Unlike in phi accrual, the expected time until an answer is fixed, not learned.
 
 Any frame proves life, a link dies only of unanswered pings, and our own lateness does not count::
 

@@ -1,5 +1,6 @@
 """The Merkle forest over one market's ledger blocks, and the roots that a checkpoint holds.
 
+It is append-only like a Merkle mountain range, but every node holds trades, not just the leaves.
 Blocks form binomial trees, like the digits of a binary counter. A new block takes the trailing
 roots of rank 0, 1, 2, ... as its children, and replaces them::
 

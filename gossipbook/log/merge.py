@@ -1,5 +1,7 @@
 """Merge order: the total order of one market's entries, and the insertion of late entries.
 
+As in Bayou, a tentative suffix is rolled back and replayed until its order is committed.
+
 Sealed entries come first, seal by seal, and never move again. All others follow in the order
 ``(effective hlc, author, seq)``; without witnesses, these are the whole history. Entries arrive out
 of order, so they are merged in two steps. First, ``add`` buffers an entry and lowers the mark, the

@@ -1,6 +1,17 @@
 """The replicated state machine: a peer's logs, their merge order, and the resulting order books.
 
-Entries arrive in any order; books, trades and net changes are derived from them.
+Entries arrive in any order; books, trades and net changes are derived from them. Peers with the
+same entries and seals derive the same books, members, markets and checkpoints.
+
+A replica also holds local state, which differs between peers, and which no replicated decision may
+read:
+
+- what has arrived but is not applied yet (``delivery.py``, ``waiting_tail.py``);
+- how much history it retains, and its summary of the rest, with its own orders (``history/``);
+- the roster, which it learns from the witnesses' statements (``names/``);
+- its logical clock, its statistics, and what it needs to detect and repair its own corruption.
+
+What this peer intends to sign or approve is not here, but in ``signing`` and ``approvals``.
 
 Modules, in reading order::
 

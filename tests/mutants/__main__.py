@@ -1,4 +1,4 @@
-"""Mutation testing of the core: ``make mutants``.
+"""Mutation testing of the protocol, the replicated state and the peer: ``make mutants``.
 
 Each mutant of the sample first meets the test that last killed it. If any remain, the control runs,
 and they meet the tests that reach them, likeliest first, up to a budget. So a score is a lower

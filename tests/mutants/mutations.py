@@ -1,4 +1,4 @@
-"""The mutations of the core's functions, and how one is applied to a running process.
+"""The mutations of the functions in ``PACKAGES``, and how one is applied to a running process.
 
 A mutant is named by its function and text, so edits elsewhere in its file do not affect it.
 """
@@ -101,7 +101,7 @@ def rewrite(mutants: Iterable[Mutant], edit: Callable[[Mutant, ast.AST, ast.AST]
 
 @cache
 def loaded_functions() -> dict[tuple, FunctionType]:
-    """Import the core, and return all functions by their place, however they are decorated."""
+    """Import ``PACKAGES``, and return all functions by their place, however they are decorated."""
     for file in _files():
         name = file.removesuffix(".py").removesuffix("/__init__")
         importlib.import_module("gossipbook." + name.replace("/", "."))
