@@ -6,12 +6,12 @@ An order's market, side and type never change. A replacement may change its pric
 expiry. Those three are compared only if no replacement can lie between the call and the checkpoint.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple, cast
 
 from gossipbook.book.commands import SIDES
 from gossipbook.book.events import OrderStatus
-from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY, RESTING_TYPES
+from gossipbook.book.order_types import ORDER_TYPES
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.book.snapshot import decode_market
 from gossipbook.genesis import Genesis
@@ -25,18 +25,8 @@ from gossipbook.signing.round_cap import has_had_close, may_have_been_capped
 Position = tuple[int, int]
 """The seq of an entry in the author's log, and the index of a command in that entry."""
 
-TYPES_BY_OUTCOME: Mapping[tuple[str, str | None], tuple[int, ...]] = {
-    ("rejected", "fok-unfillable"): (FOK,),
-    ("rejected", "post-only-would-trade"): (POST_ONLY,),
-    ("cancelled", "ioc-remainder"): (IOC,),
-    ("cancelled", "self-trade"): (GTC, IOC, POST_ONLY),
-    ("cancelled", "requested"): RESTING_TYPES,
-    ("cancelled", "reduced-to-zero"): RESTING_TYPES,
-    ("cancelled", "expired"): RESTING_TYPES,
-}
-"""The order types that can end with each outcome, given as (state, reason). An outcome that is not
-listed is possible for every order type.
-"""
+_TYPE_OUTCOMES = {outcome for order_type in ORDER_TYPES for outcome in order_type.outcomes}
+"""The outcomes that depend on an order's type. Any other outcome says nothing about the type."""
 
 
 class _Resting(NamedTuple):
@@ -141,10 +131,10 @@ class PrunedOrders:
         price = market.ticks_to_price(command.price) if command.price else None
         if (price is None) != (order.price is None):
             return False
-        types = TYPES_BY_OUTCOME.get((order.state, order.reason))
-        if types is not None and command.order_type not in types:
+        order_type, outcome = ORDER_TYPES[command.order_type], (order.state, order.reason)
+        if outcome in _TYPE_OUTCOMES and outcome not in order_type.outcomes:
             return False
-        may_have_rested = command.order_type in RESTING_TYPES and order.state != "rejected"
+        may_have_rested = order_type.rests and order.state != "rejected"
         # An outcome that is not final may stem from a replacement after the checkpoint.
         if may_have_rested and (may_be_replaced or not order.final):
             return True

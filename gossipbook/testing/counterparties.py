@@ -29,6 +29,7 @@ from gossipbook.book.commands import (
     OrderId,
     ReplaceOrder,
 )
+from gossipbook.book.order_types import NUMBERS, RESTING_TYPES
 from gossipbook.errors import GossipbookError, InvalidCommand, UnknownMarket
 from gossipbook.genesis import Side
 from gossipbook.identity import PeerId
@@ -288,7 +289,9 @@ def _target_of(command: object) -> Target | None:
     match command:
         case CancelOrder() | ReplaceOrder():
             return command.order_id
-        case MarketOrder() | LimitOrder(time_in_force="ioc" | "fok"):
+        case MarketOrder():
+            return command
+        case LimitOrder() if NUMBERS[command.time_in_force, command.post_only] not in RESTING_TYPES:
             return command
     return None
 

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+import pytest
+
 import gossipbook as gb
 from gossipbook import genesis, identity
+from gossipbook.book.order_types import ORDER_TYPES, RESTING_TYPES
+from gossipbook.book.payload import decode_payload
+from gossipbook.errors import EncodingError
 from gossipbook.framework.interface import LINK_VERSIONS
 from gossipbook.storage import tape
 from gossipbook.storage.sqlite import ledger_file, schema
@@ -68,6 +73,23 @@ def test_patch_versions_share_their_formats() -> None:
     by_minor_version = dict[tuple[int, ...], Formats]()
     for version, formats in FORMATS.items():
         assert by_minor_version.setdefault(parse_version(version)[:2], formats) == formats, version
+
+
+def test_released_order_types_keep_their_codes_in_payloads_and_checkpoints() -> None:
+    assert [order_type.name for order_type in ORDER_TYPES[:4]] == ["gtc", "ioc", "fok", "post"]
+    assert RESTING_TYPES[:2] == (0, 3)
+
+
+def test_payloads_have_only_the_order_types_of_the_released_levels() -> None:
+    """Released peers ignore an entry with a fifth type, so matching it would split the network.
+
+    If this fails, do not raise the code: make the new type wait for a new protocol level, and pass
+    a released level here (docs/design/architecture.md#where-to-add-things).
+    """
+    order = bytes.fromhex("81 86 00 00 00 01 01")  # [[limit order, market 0, buy, 1, 1, ...
+    assert decode_payload(order + b"\x03", 1)
+    with pytest.raises(EncodingError):
+        decode_payload(order + b"\x04", 1)
 
 
 def parse_version(version: str) -> tuple[int, ...]:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import click
 
+from gossipbook.book.order_types import BY_NAME
 from gossipbook.cli.common.output import printable
 from gossipbook.cli.replay.csv_records import record_at
 from gossipbook.errors import UsageError
@@ -68,7 +69,8 @@ class Request(NamedTuple):
 
     @property
     def never_rests(self) -> bool:
-        return self.traits.get("type") == "market" or self.traits.get("tif") in ("ioc", "fok")
+        order_type = BY_NAME[self.traits.get("tif", "gtc")]
+        return self.traits.get("type") == "market" or not order_type.rests
 
 
 class Warnings:

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
+from gossipbook.book.order_types import BY_NAME
 from gossipbook.cli.replay.table_rows import Column, Row, columns_named, spelling
 
 Traits: TypeAlias = Mapping[str, str]
@@ -91,7 +92,7 @@ _EXAMPLES = {
     "side": "buy, sell",
     "action": "new, cancel, amend",
     "type": "limit, market",
-    "tif": "gtc, ioc, fok, post",
+    "tif": ", ".join(BY_NAME),
 }
 
 

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.order_types import FOK, IOC, POST_ONLY
+from gossipbook.book.order_types import ORDER_TYPES
 from gossipbook.book.payload import Cancellation, Placement, Replacement, expiry, in_finer_units
 from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import MAX_INTEGER, Encodable, decode, encode
@@ -92,7 +92,7 @@ class _Order(NamedTuple):
     @property
     def is_immediate(self) -> bool:
         """Whether the order's type keeps it from resting."""
-        return self.order_type in (IOC, FOK)
+        return not ORDER_TYPES[self.order_type].rests
 
 
 class _Change(NamedTuple):
@@ -312,7 +312,8 @@ class MissedOrders:
         known cancel and replace commands.
         """
         may_be_rejected = order.is_placed_in_gap and not order.filled
-        if may_be_rejected and 0 < order.expires_ms <= self.gap.until_ms:
+        may_expire = 0 < order.expires_ms <= self.gap.until_ms
+        if may_be_rejected and may_expire:
             yield "rejected", "expired"
         if may_be_rejected and self.gap.has_funds:
             yield "rejected", "insufficient-funds"
@@ -320,20 +321,22 @@ class MissedOrders:
             yield "rejected", "too-many-orders"
         if may_be_rejected and self.gap.has_hours:
             yield "rejected", "market-closed"
-        if order.order_type == FOK:
-            yield "rejected", "fok-unfillable"
-            return
-        if order.order_type == IOC:
-            yield "cancelled", "ioc-remainder" if order.price else "market-remainder"
-        elif self.gap.has_unknown_cancels:
-            yield "cancelled", "requested"
-        if order.order_type == POST_ONLY and may_be_rejected:
-            yield "rejected", "post-only-would-trade"
-        may_expire = 0 < order.expires_ms <= self.gap.until_ms
-        if may_expire or (self.gap.has_hours and order.order_type != IOC):
+        conditions = {
+            ("rejected", "post-only-would-trade"): may_be_rejected,
+            ("cancelled", "ioc-remainder"): order.price != 0,
+            ("cancelled", "market-remainder"): order.price == 0,
+            ("cancelled", "requested"): self.gap.has_unknown_cancels,
+            ("cancelled", "reduced-to-zero"): False,  # only a known replacement does this
+            ("cancelled", "expired"): self.gap.has_hours,
+            ("cancelled", "self-trade"): may_self_trade,
+        }
+        outcomes = ORDER_TYPES[order.order_type].outcomes
+        # An outcome without a condition is never ruled out.
+        yield from (outcome for outcome in outcomes if conditions.get(outcome, True))
+        if all(state == "rejected" for state, _ in outcomes):
+            return  # an order of this type is filled or rejected on arrival
+        if may_expire:
             yield "cancelled", "expired"
-        if may_self_trade:
-            yield "cancelled", "self-trade"
         if may_be_rejected and max(order.price, order.quantity) > MAX_INTEGER:
             yield "rejected", "out-of-range"
 
@@ -366,6 +369,8 @@ class MissedOrders:
         )
         if has_negative or has_excessive:
             raise EncodingError("invalid missed order: side, time or amount out of range")
+        if any(order.order_type >= len(ORDER_TYPES) for order in missed.orders):
+            raise EncodingError("invalid missed order: unknown order type")
         return missed
 
 

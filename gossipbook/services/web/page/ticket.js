@@ -149,7 +149,7 @@ function read({ market, tick_size, lot_size }) {
   if (kind.value === "market") return { ...order, type: "market" };
   order.price = readNumber(form.price, "price", tick_size);
   if (kind.value === "post") order.post_only = true;
-  if (kind.value === "ioc" || kind.value === "fok") order.time_in_force = kind.value;
+  else if (kind.value !== "limit") order.time_in_force = kind.value;
   return order;
 }
 

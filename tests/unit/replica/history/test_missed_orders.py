@@ -9,8 +9,10 @@ from hypothesis import strategies as st
 from support.scenario import limit
 
 import gossipbook as gb
+from gossipbook.encoding import encode
+from gossipbook.errors import EncodingError
 from gossipbook.replica.history import pruned
-from gossipbook.replica.history.missed_orders import MissedOrders
+from gossipbook.replica.history.missed_orders import Gap, MissedOrders
 from gossipbook.sim import Cluster, peer_key
 
 WITNESS, MEMBER = 0, 1
@@ -182,6 +184,13 @@ def test_ledger_block_that_is_read_twice_counts_once(filled_while_offline, monke
     monkeypatch.setattr(MissedOrders, "note", note_twice)
     cluster, order_id = filled_while_offline
     assert restart_member(cluster).order(order_id).filled == 3
+
+
+def test_stored_order_of_an_unknown_type_is_refused():
+    gap = Gap(first=0, end=0, own_lots=0, until_ms=0, has_unknown_cancels=False)
+    data = encode([gb.Market("ONE").fields(), gap.encode(), [b"1 0 0 5 3 99 0 1 0 0"], []])
+    with pytest.raises(EncodingError, match="unknown order type"):
+        MissedOrders.decode(data, peer_key(MEMBER))
 
 
 def test_order_outcome_needs_no_ledger_if_the_peer_did_not_trade():
