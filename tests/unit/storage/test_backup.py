@@ -48,13 +48,15 @@ def in_empty_folder(monkeypatch):
 
 
 def steps(heading):
-    """Return the blocks of commands in a section of the manual."""
+    """Return alice's commands in a section of the manual, block by block, without their output."""
     page = (ROOT / "docs/operations/storage.md").read_text()
     section = page.partition(f"## {heading}\n")[2].partition("\n## ")[0]
-    return [block.splitlines() for block in re.findall(r"(?:^    .*\n)+", section, re.MULTILINE)]
+    blocks = re.findall(r"(?:^    .*\n)+", section, re.MULTILINE)
+    return [re.findall(r"alice\$ (.*)", block) for block in blocks if "alice$ " in block]
 
 
-(BACK_UP, READ_BACKUP), (RESTORE, CONTINUE) = steps("Making a backup"), steps("Restoring a backup")
+BACK_UP, READ_BACKUP = steps("Making a backup")
+RESTORE, CONTINUE, _START = steps("Restoring a backup")
 
 
 def follow(lines):
