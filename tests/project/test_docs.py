@@ -90,6 +90,14 @@ def test_pages_and_headings_that_the_source_cites_exist() -> None:
         assert not anchor or anchor in anchors_of(text_of(page)), f"{page}#{anchor}"
 
 
+def test_paths_that_the_architecture_names_exist() -> None:
+    text = text_of("design/architecture.md")
+    paths = set(re.findall(r"`([\w/]+(?:/|\.(?:pyi?|md|js|html|pml|toml)))`", text))
+    assert {"book/order_types.py", "market_data/", "docs/reference/wire.md"} <= paths
+    folders = ROOT / "gossipbook", ROOT
+    assert {path for path in paths if not any((at / path).exists() for at in folders)} == set()
+
+
 @pytest.mark.parametrize("page", sorted({*ALL_PAGES} - {*PAGES_ABOUT_OLD_RELEASES}))
 def test_page_mentions_no_old_release(page: str) -> None:
     text = (ROOT / page).read_text()
