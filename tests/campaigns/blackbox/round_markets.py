@@ -40,7 +40,7 @@ ENDINGS = gb.NotAMember, gb.IdentityForked
 def guide_loops():
     """Return the source of the guide's loops, so that the page itself is under test."""
     page = (ROOT / "docs/guides/markets.md").read_text("utf-8")
-    return re.search(r"^## Rounds\n.*?```py\n(.*?)```", page, re.DOTALL | re.MULTILINE)[1]
+    return re.search(r"^## Rounds\n.*?```python\n(.*?)```", page, re.DOTALL | re.MULTILINE)[1]
 
 
 def play_cases(seed, *, size=50, shrink=1):
