@@ -140,7 +140,8 @@ class MemberFolder:
             return f"the network file {self.network} is missing; copy it from any member's folder"
         return (
             f"{self.path} is left from an attempt to join a market; complete that with "
-            "`gossipbook join` (join_market), or use another name or directory"
+            "`gossipbook join` (join_market), or use another name or directory. If you have "
+            f"restored your key there, copy {self.network.name} from any member's folder too"
         )
 
     @contextmanager

@@ -164,6 +164,7 @@ async def test_invalid_call_creates_nothing(call, error):
     [
         (["me.key", "founding"], "attempt to start a market; complete that"),
         (["me.key"], "attempt to join a market; complete that"),
+        (["me.key"], "restored your key there, copy market.network from any member's"),
         (["me.key", "me.db"], "copy it from any member's folder"),
         (["market.network", "me.db"], "me.key is missing; restore it"),
     ],

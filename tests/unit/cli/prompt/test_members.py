@@ -122,6 +122,14 @@ async def test_ineffective_or_unsafe_membership_change_is_refused(line: str, wor
         assert alice.peer.entry_count == 0
 
 
+@pytest.mark.parametrize("change", [gb.Remove, gb.Demote])
+async def test_refusal_to_drop_the_only_witness_gives_the_remedy(change) -> None:
+    genesis = gb.Genesis("club", MARKETS, MEMBERS, witnesses=[ALICE.peer_id])
+    async with gb.open_peer(genesis, ALICE) as alice:
+        with pytest.raises(gb.UsageError, match="keeps its only witness; first make another"):
+            await alice.approve(change(ALICE.peer_id), force=True)
+
+
 async def test_only_witnesses_may_approve_membership_changes() -> None:
     members = {"alice": ALICE.peer_id, "bob": BOB.peer_id}
     genesis = gb.Genesis("one decides", MARKETS, members=members, witnesses=[ALICE.peer_id])
