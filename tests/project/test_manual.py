@@ -164,8 +164,6 @@ def commands_in(text: str) -> Iterator[tuple[str, bool]]:
             yield line.strip(), "..." not in line.split()
         for line in script.partition("END")[0].strip().splitlines():
             yield f"> {line}", True
-    # These tables list the words of CSV files.
-    prose = re.sub(r"(?s)## A table of orders.*?(?=## Matching cases)", "", prose)
     for code in re.findall(r"`([^`]+)`", prose):
         verb, _, rest = " ".join(code.split()).partition(" ")
         if verb in gossipbook.commands and "--" in rest:
