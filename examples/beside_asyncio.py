@@ -8,7 +8,6 @@ look up its receipts, and retry safely.
 """
 
 import asyncio
-import time
 
 import gossipbook as gb
 from gossipbook import aio
@@ -48,7 +47,8 @@ async def listen(alice: aio.Peer) -> None:
 
 async def buy(bob: aio.Peer) -> None:
     bid = gb.LimitOrder("TEA", "buy", price="9.55", quantity=4)
-    client_id = time.time_ns()  # for later calls: max(client_id + 1, time.time_ns())
+    now_ns = int((await bob.now()).timestamp() * 1e9)
+    client_id = now_ns  # for later calls: max(client_id + 1, now_ns)
     try:
         async with asyncio.timeout(0.001):  # far too short
             await bob.place(bid, client_id=client_id)
