@@ -332,3 +332,10 @@ async def test_founder_raises_the_level_sets_a_cap_and_hands_over() -> None:
         assert (
             await alice.peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
         ).state == "open"
+
+
+async def test_refusal_of_a_coarser_tick_blames_no_pending_listing() -> None:
+    genesis = gb.Genesis("club", [gb.Market("TEA", "0.1")], MEMBERS, witnesses=[ALICE.peer_id])
+    async with gb.open_peer(genesis, ALICE) as alice:
+        with pytest.raises(gb.UsageError, match=r"^invalid tick_size"):
+            await alice.approve(gb.ListMarket(gb.Market("TEA", "0.3")))
