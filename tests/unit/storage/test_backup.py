@@ -56,7 +56,7 @@ def steps(heading):
 
 
 BACK_UP, READ_BACKUP = steps("Making a backup")
-RESTORE, CONTINUE, _START = steps("Restoring a backup")
+RESTORE, (*CONTINUE, _START) = steps("Restoring a backup")
 
 
 def follow(lines):
