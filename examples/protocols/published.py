@@ -84,7 +84,7 @@ def spread_rumours(cluster, count, *, table, k):
         gossiper.k = k
         gossiper.feedback = gossiper.counter = table == 1
     round_s = gossipers[0].round_s
-    cluster.run_for(1.5 * round_s - cluster.now % round_s)  # to the middle of a round
+    cluster.run_for(1.5 * round_s - cluster.now % round_s)  # to the middle of a gossip round
     began_s, entries = cluster.now, []
     for number in range(count):
         author = number % len(gossipers)

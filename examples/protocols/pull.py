@@ -10,7 +10,7 @@ import gossipbook as gb
 
 @dataclass
 class Pull(gb.sim.Gossiper):
-    """In each round, tell one random link the first missing entry of each log."""
+    """In each gossip round, tell one random link the first missing entry of each log."""
 
     round_s: float = 0.1
 

@@ -1,6 +1,6 @@
 """Rumour mongering, from Demers et al., "Epidemic Algorithms for Replicated Database Maintenance".
 
-In each round, a peer pushes each *hot* entry to one random link, until it loses interest. Some
+In each gossip round, a peer pushes each *hot* entry to a random link, until it loses interest. Some
 peers are never reached: their share is the *residue*, which falls as ``k`` grows.
 """
 
@@ -16,15 +16,15 @@ class Rumour(gb.sim.Gossiper):
     k: int = 4
     feedback: bool = True  # only needless pushes cost interest; otherwise all do ("blind")
     counter: bool = True  # stop after k of them in a row; otherwise with probability 1/k ("coin")
-    round_s: float = 0.1  # at least a round trip, so that feedback arrives within its round
+    round_s: float = 0.1  # at least a round trip, so that feedback arrives in time
 
     def on_start(self):
         self.hot = {}  # each entry's count
-        self.fresh = set()  # the entries that have arrived in this round
-        self.after(self.round_s - self.now % self.round_s, self.round)  # all peers are in step
+        self.fresh = set()  # the entries that have arrived in this gossip round
+        self.after(self.round_s - self.now % self.round_s, self.tick)  # all peers are in step
 
-    def round(self):
-        self.after(self.round_s, self.round)
+    def tick(self):
+        self.after(self.round_s, self.tick)
         self.fresh.clear()
         for entry in list(self.hot):
             self.push(self.random.sample(self.links, 1), entry)
@@ -38,7 +38,7 @@ class Rumour(gb.sim.Gossiper):
             self.send(sender, "new", entry)
 
     def on_duplicate(self, entry, sender, hops):
-        if self.feedback:  # the pushes of one round count as simultaneous
+        if self.feedback:  # the pushes of one gossip round count as simultaneous
             self.send(sender, "new" if entry in self.fresh else "known", entry)
 
     def on_message(self, sender, kind, entry):
