@@ -38,6 +38,8 @@ if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_I
 
 # All peers of a test validate the same few keys, each time with a scalar multiplication.
 bindings.crypto_core_ed25519_is_valid_point = lru_cache(bindings.crypto_core_ed25519_is_valid_point)
+# They also verify the same signatures. A failed verification raises, and is never cached.
+bindings.crypto_sign_open = lru_cache(bindings.crypto_sign_open)
 
 # Most objects of a run are its collected tests, which the garbage collector would keep traversing.
 gc.set_threshold(50_000, 20, 100)

@@ -4,7 +4,6 @@ from math import inf
 
 import pytest
 
-from bench import protocols_figure
 from bench.worlds import protocols
 from gossipbook.experiments import scenario
 from gossipbook.experiments.worlds._settings import RunSettings
@@ -21,7 +20,7 @@ def test_informed_share_rises_when_the_flood_arrives() -> None:
 
 
 def test_figure_has_a_column_for_each_condition_and_names_what_never_arrives() -> None:
-    pytest.importorskip("matplotlib")
+    protocols_figure = pytest.importorskip("bench.protocols_figure")  # needs matplotlib
     usual = {"world": "protocols", "seed": 1, "case": "calm", "since_s": [1, 2], "informed": [0, 1]}
     rows = [
         usual | {"push": push, "peers": peers, "all_s": [all_s], "bytes_per_delivery": 500}
