@@ -8,9 +8,10 @@ DEMO   := $(VENV)/.demo-installed
 STAMP  := $(VENV)/.installed
 PIP    := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
-# Some tests wait, so three workers keep two cores busy. With 0, pytest runs in one process.
-WORKERS  ?= 3
-PARALLEL := -n $(WORKERS) --dist worksteal
+# Many long tests wait, so three workers keep two cores busy. Few quick tests do, and each worker
+# has to collect all tests. With 0, pytest runs in one process.
+WORKERS ?= $(if $(filter test,$@),2,3)
+PARALLEL = -n $(WORKERS) --dist worksteal
 
 # pip installs the versions that are known to work, and builds with them.
 CONSTRAINTS ?= constraints.txt
@@ -48,7 +49,7 @@ $(STAMP): $(DEMO)
 demo: $(DEMO)  ## watch peers trade through a partition, a crash and a Byzantine peer, and converge
 	@$(BIN)/gossipbook demo
 
-test: $(STAMP)  ## the quick tests (a few minutes on two cores)
+test: $(STAMP)  ## the quick tests (under two minutes on two cores)
 	$(BIN)/python -m pytest -q $(PARALLEL) -m "not long"
 
 test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processes, benchmarks, docs, the page in a browser
