@@ -16,11 +16,13 @@ from support.repetition import soak_except
 def test_protocol_target_detects_mutation(mutation: str, monkeypatch: pytest.MonkeyPatch) -> None:
     sabotage, pattern = PROTOCOL[mutation]
     sabotage(monkeypatch)
-    shortest_first = sorted(seeds("protocol"), key=len)
-    failures = (failure("protocol", script) for script in shortest_first)
-    detected = next((failed for failed in failures if failed is not None), None)
-    assert detected is not None, "the mutation was not detected"
-    assert re.search(pattern, str(detected)), detected
+    others = set()  # a mutation may break further rules, and an earlier seed may show only those
+    for script in sorted(seeds("protocol"), key=len):
+        if failed := failure("protocol", script):
+            if re.search(pattern, str(failed)):
+                return
+            others.add(str(failed))
+    pytest.fail(f"no seed fails with {pattern!r}; other failures: {others}")
 
 
 @pytest.mark.parametrize("mutation", DECODERS)
