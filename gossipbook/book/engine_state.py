@@ -192,11 +192,11 @@ class EngineState(Reports):
         """Return the statuses of the author's rejected or closed orders, oldest first.
 
         `last` limits the result to that many of the newest orders. The cost is proportional to the
-        result plus the author's resting orders.
+        result plus the author's resting orders, now and at the checkpoint.
         """
         keys = self._history.command_keys
         found = list[OrderStatus]()
-        for position in reversed(self.accounts.orders(author)):
+        for position in self._newest_first(author):
             key = keys[position]
             if len(found) == last:
                 break
@@ -206,6 +206,14 @@ class EngineState(Reports):
                 if status.state != "open":
                     found.append(status)
         return found[::-1]
+
+    def _newest_first(self, author: PeerId) -> Iterator[int]:
+        """Yield the positions of the author's orders, starting with the one placed last."""
+        history, positions = self._history, self.accounts.orders(author)
+        carried = bisect_left(positions, history.initial_count)
+        yield from (positions[index] for index in reversed(range(carried, len(positions))))
+        # A checkpoint lists its orders by price.
+        yield from sorted(positions[:carried], key=history.command_keys.__getitem__, reverse=True)
 
     def closed_keys(self, author: PeerId) -> Iterator[Key]:
         """Yield the keys of the author's rejected, filled and cancelled orders, newest first."""

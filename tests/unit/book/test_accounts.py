@@ -109,3 +109,16 @@ def test_rollback_removes_trades_from_author_totals(is_queried_before: bool) -> 
     engine.rewind(1)
     assert engine.totals_of(B, final=False) == (0, 0, 0, 0)
     assert engine.final_totals() == {}
+
+
+@pytest.mark.parametrize("last", [1, 2, 3, None])
+def test_newest_closed_orders_are_found_among_those_from_a_checkpoint(last: int | None) -> None:
+    engine = MatchingEngine(TEA)
+    for seq, price in enumerate([11, 12, 10]):  # a checkpoint lists them by price
+        engine.apply((A, seq, 0), Placement(0, SELL, price=price, quantity=1, order_type=GTC))
+    engine.final_position = 3
+    _, engine = engine.rotate()
+    engine.apply((A, 3, 0), Placement(0, SELL, price=13, quantity=1, order_type=GTC))
+    engine.apply((B, 0, 0), Placement(0, BUY, price=13, quantity=4, order_type=GTC))
+    newest = [0, 1, 2, 3][-(last or 4) :]
+    assert [order.order_id.seq for order in engine.closed_by(A, last)] == newest
