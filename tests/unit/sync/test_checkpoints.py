@@ -6,6 +6,7 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
+from gossipbook.gossip.access import REMOVAL_GRACE_US
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import GetChunk, Handovers
@@ -120,3 +121,19 @@ async def test_store_has_the_certificate_of_the_checkpoint_at_which_it_begins(ki
         begin = opened.stored.checkpoint.number
     assert 0 < begin < max(certificates)
     assert certificates[begin].is_certified(genesis, [key.peer_id])
+
+
+def test_link_to_a_removed_witness_is_kept_only_until_its_last_checkpoint_is_certified():
+    club = Club(2, witnesses=2)
+    club.run_for(1)
+    staying, removed = club.peers
+    withholds = True
+    club.lie(1, StateVotes, lambda message, _: None if withholds else message)
+    for witness in range(2):
+        club.approve(witness, gb.Remove(removed.peer_id))
+    club.run_for(REMOVAL_GRACE_US / 1e6 + 1)
+    checkpoints = staying.running.checkpoints
+    assert checkpoints.unsigned_count == len(staying.links()) == 1
+    withholds = False
+    assert club.seconds_until(lambda: checkpoints.unsigned_count == 0, at_most=30) is not None
+    assert not staying.links()
