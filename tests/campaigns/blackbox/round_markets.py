@@ -45,15 +45,18 @@ def guide_loops():
 
 def play_cases(seed, *, size=50, shrink=1):
     """Check ``size`` distinct schedules, of which about half have one witness and her guests."""
-    faults, counts, passed = testing.FAULT_KINDS, Counter(), set()
+    faults, counts, passed, failed = testing.FAULT_KINDS, Counter(), set(), []
     usual = cases(faults, networks=ROUND_NETWORKS)
 
     @with_seed(seed)
     @settings(SETTINGS, max_examples=4 * size, phases=[Phase.generate, Phase.shrink][: 1 + shrink])
     @given(case=usual | cases(faults, has_guests=True))
     def check(case):
-        if case.schedule not in passed and len(passed) < size:
+        # After a failure, Hypothesis must get true results, or it calls the failure flaky.
+        if failed or (case.schedule not in passed and len(passed) < size):
+            failed.append(case)  # until it has passed
             counts.update(check_case(case))
+            failed.pop()
             passed.add(case.schedule)
 
     check()
@@ -218,12 +221,16 @@ class _MishapPlayer(Player):
         await self._cluster.restart(HOST)
 
     async def _cut_off_biller(self):
-        """Cut a bot off shortly before a close, for up to several rounds."""
-        host = self._host
+        """Cut a bot off shortly before a close, for up to several rounds. On slow links, a round
+        is listed only after its closing time, and so closes as soon as it is listed.
+        """
+        host, count = self._host, len(self._host.genesis.markets)
 
         def is_closing():
             closes = [market.closes for market in host.genesis.markets if market.closes]
-            return host.now() < max(closes) < host.now() + timedelta(seconds=1)
+            left_s = (max(closes) - host.now()).total_seconds()
+            is_new = len(host.genesis.markets) > count
+            return left_s < 1 and (left_s > 0 or is_new)
 
         await self._until(is_closing, 0.1)
         biller = random.randrange(max(1, self._schedule.peers - 1))

@@ -3,9 +3,10 @@
 import pytest
 from campaigns.blackbox.history import Violation
 from campaigns.blackbox.round_markets import check_case, guide_loops
-from campaigns.blackbox.run import case_of
+from campaigns.blackbox.run import Case, case_of
 
 import gossipbook as gb
+from gossipbook import testing
 
 
 def test_each_loop_has_at_most_ten_lines():
@@ -28,3 +29,11 @@ def test_check_finds_a_host_that_lists_a_round_again(monkeypatch):
     with pytest.raises((Violation, ExceptionGroup)) as raised:
         check_case(case_of(peers=3, witnesses=1))
     assert "listed once" in repr(raised.value) or "rounds go on" in repr(raised.value)
+
+
+@pytest.mark.long
+def test_biller_is_cut_off_although_every_round_is_listed_after_its_close():
+    slow = gb.Link(latency=(0.4, 0.4))
+    counts = check_case(Case(testing.Schedule(peers=4, witnesses=4, link=slow, steps=())))
+    assert counts["cut off a biller"] == 1
+    assert counts["rounds"] > 1 and not counts["trades"]
