@@ -303,30 +303,36 @@ async def until_closed(driver: Driver, market: str) -> None:
             on=Change.FINALITY,
             recheck_in_s=seal_due_in_s,
         )
-        if not has_closed():
-            attempted_s = trio.current_time()
-            await _cause_seal(driver)
-            continue
-        await _until_orders_have_expired(driver, market)
-        if has_closed():  # a reopening meanwhile may let late orders trade with those
+        if has_closed():
             return
+        attempted_s = trio.current_time()
+        await _cause_seal(driver)
 
 
-async def _until_orders_have_expired(driver: Driver, market: str) -> None:
-    """Wait a few seconds for the seal that finalizes the expiry of a halted market's orders.
-
-    Until then a reopening could let them trade, so a guest could not bill them without the host.
-    She waits too, since she may stop as soon as this returns.
+async def until_halted_orders_have_expired(driver: Driver) -> None:
+    """Before a peer closes, wait for the seal that finalizes the expiry of the orders that a halt
+    has just ended. Until then a reopening could let them trade, so without that seal a guest could
+    not bill them once the host has left.
     """
+    protocol = driver.protocol
+    expiry_ms = _halted_orders_expire_ms(final_replica(driver))
+    if expiry_ms is None:
+        return
 
-    def have_expired() -> bool:
-        replica = final_replica(driver)
-        final_ms = replica.sealed.not_before_ms
-        if not 0 < replica.genesis.market(market).closes_ms <= final_ms:
-            return True  # it has been reopened
-        return replica.market(market).engine.next_expiry(final_ms) is None
+    def is_over() -> bool:
+        return not protocol.is_linked or _halted_orders_expire_ms(final_replica(driver)) is None
 
-    await driver.waits.at_most(CLOSING_SEAL_MS / 1_000 + SEALED_WITHIN_S, have_expired)
+    age_ms = max(driver.local_ms() - expiry_ms, 0)
+    limit_s = (CLOSING_SEAL_MS - age_ms) / 1_000 + SEALED_WITHIN_S
+    await driver.waits.at_most(max(limit_s, 0), is_over)
+
+
+def _halted_orders_expire_ms(replica: Replica) -> int | None:
+    """Return the latest time at which a closed market awaits an expiry that is not final yet."""
+    final_ms = replica.sealed.not_before_ms
+    closed = [market for market in replica.genesis.markets if 0 < market.closes_ms <= final_ms]
+    expiries = [replica.market(market.symbol).engine.next_expiry(final_ms) for market in closed]
+    return max(filter(None, expiries), default=None)
 
 
 async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:

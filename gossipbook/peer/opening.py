@@ -21,6 +21,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.gossip.scopes import Scopes
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
+from gossipbook.peer.conditions import until_halted_orders_have_expired
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.legacy_stores import ends_at_legacy_listing, follow_legacy_listing
 from gossipbook.peer.peer import Peer, parse_addresses
@@ -97,7 +98,8 @@ async def open_peer(
     warning names the commands that no peer has confirmed; a file store sends them at the next
     start. If the body raises or is cancelled, the peer sends no goodbye, and the exception
     propagates unwrapped. The peer runs until the body has finished, so a cancelled body can still
-    submit inside a shielded scope, for example to cancel its orders.
+    submit inside a shielded scope, for example to cancel its orders. Within about 2 s of a halt, a
+    linked peer first waits for the resting orders to expire, so that guests can bill them offline.
 
     In a network with witnesses (validators), membership can change: a key that the genesis does not
     list can open a peer, and can submit once it is admitted.
@@ -185,7 +187,11 @@ async def open_peer(
             except BaseException as error:  # raised below: a user's transport might wrap it
                 failure = error
             with trio.CancelScope(shield=True):
-                await driver.close(orderly=failure is None)
+                try:
+                    if not (driver.closing or isinstance(failure, KeyboardInterrupt)):
+                        await until_halted_orders_have_expired(driver)
+                finally:  # also after Ctrl-C
+                    await driver.close(orderly=failure is None)
             driver.log.closed(**_sizes(peer))
     if failure is not None:
         raise failure

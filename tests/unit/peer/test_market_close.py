@@ -298,13 +298,12 @@ async def test_replacement_waits_for_the_finer_tick_that_its_witness_has_approve
         assert host.genesis.market("ONE").tick_size == 0.5
 
 
-async def test_reopening_during_the_expiry_of_a_halt_prolongs_the_wait():
+@pytest.mark.parametrize("waiter", [0, 1], ids=["host", "guest"])
+async def test_wait_returns_in_the_halt_although_an_order_rests(waiter):
     genesis = gb.Genesis("close", [gb.Market("ONE")])
     async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
         host, guest = cluster.peers
         await guest.place(limit("buy", 5))
-        await trio.sleep(3)
-        began_s = trio.current_time()
 
         async def halt_and_reopen():
             await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)), wait=True)
@@ -313,26 +312,39 @@ async def test_reopening_during_the_expiry_of_a_halt_prolongs_the_wait():
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(halt_and_reopen)
-            await guest.wait_until_closed("ONE")
-        assert trio.current_time() - began_s > 2
+            await cluster.peers[waiter].wait_until_closed("ONE")
+            assert cluster.peers[waiter].genesis.market("ONE").closes == gb.HALTED
 
 
-async def test_reopening_prolongs_a_wait_that_began_in_the_halt():
-    genesis = gb.Genesis("close", [gb.Market("ONE")])
-    async with testing.open_cluster(genesis, 1, witnesses=1) as cluster:
-        (host,) = cluster.peers
-        await host.place(limit("buy", 5))
-        await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)), wait=True)
-        halted_s = trio.current_time()
+async def closing_time_s(*, rests, idle_s=0.0, stops_quorum=False):
+    """Return how long the second of two witnesses takes to close, after a halt."""
+    ids = [keypair(1).peer_id, keypair(2).peer_id]
+    genesis = gb.Genesis("close", [gb.Market("ONE")], ids, witnesses=ids)
+    network = gb.MemoryNetwork()
+    async with gb.open_peer(genesis, keypair(1), transport=network.transport(), alone=True) as ann:
+        options = {"transport": network.transport(), "bootstrap": [ann.address]}
+        async with gb.open_peer(genesis, keypair(2), **options) as bob:
+            if rests:
+                await bob.place(limit("buy", 5))
+            halt = gb.ListMarket(gb.Market("ONE", closes=gb.HALTED))
+            await ann.approve(halt)
+            await bob.approve(halt, wait=True)
+            if stops_quorum:
+                ann.running.own.guard.on_own_seal()  # she stays linked, and never votes again
+            await trio.sleep(idle_s)
+            began_s = trio.current_time()
+        return trio.current_time() - began_s
 
-        async def reopen():
-            await trio.sleep(0.5)
-            await host.approve(gb.ListMarket(gb.Market("ONE"), clear="closes"))
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(reopen)
-            await host.wait_until_closed("ONE")
-        assert 1.9 < trio.current_time() - halted_s < 4
+async def test_closing_peer_awaits_only_the_expiry_of_a_recent_halt():
+    assert 1.9 < await closing_time_s(rests=True) < 3
+    assert await closing_time_s(rests=False) < 0.5
+    assert await closing_time_s(rests=True, idle_s=3) < 0.5
+
+
+async def test_closing_peer_gives_up_on_an_expiry_that_is_overdue():
+    assert 5 < await closing_time_s(rests=True, stops_quorum=True) < 6
+    assert await closing_time_s(rests=True, stops_quorum=True, idle_s=6) < 0.5
 
 
 async def test_wait_does_not_await_an_own_listing_that_the_others_have_made():
