@@ -105,12 +105,22 @@ async def test_cut_off_witness_returns_only_for_permanent_changes_and_holds_its_
 
 
 @virtual_time
-async def test_key_that_was_never_a_member_is_not_reported_as_removed():
+async def test_removal_of_a_key_that_was_never_a_member_returns_with_a_warning(caplog):
     async with club(1, 2) as cluster:
         for peer in cluster.peers:
             for change in (gb.Remove(KEY), gb.Demote(KEY)):
-                with pytest.raises(gb.UsageError):
-                    await peer.approve(change, wait=True)
+                caplog.clear()
+                await peer.approve(change, wait=True)
+                assert "has never been a member" in caplog.text
+
+
+@virtual_time
+async def test_repeated_removal_of_a_member_is_no_surprise(caplog):
+    async with club(1, 2) as cluster:
+        host, guest = cluster.peers
+        for _ in range(2):
+            await host.approve(gb.Remove(guest.peer_id), wait=True)
+        assert "has never been a member" not in caplog.text
 
 
 @virtual_time
