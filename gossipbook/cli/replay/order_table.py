@@ -24,7 +24,7 @@ from gossipbook.cli.replay.cases import (
     Step,
 )
 from gossipbook.cli.replay.ignored_cells import IgnoredCells
-from gossipbook.cli.replay.ignored_columns import refuse_hidden_meanings
+from gossipbook.cli.replay.ignored_columns import warn_of_hidden_cancels
 from gossipbook.cli.replay.table_columns import Table, read_table
 from gossipbook.cli.replay.table_numbers import Numbers, decimals_of
 from gossipbook.cli.replay.table_rows import Column, Request, Row, Warnings, warn
@@ -43,8 +43,6 @@ def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
     by_symbol: dict[str, list[Request]] = {}
     for request in _requests(table, warnings):
         by_symbol.setdefault(request.symbol, []).append(request)
-    for requests in by_symbol.values():
-        refuse_hidden_meanings(table, requests)
     cells = (
         (request.row, column)
         for requests in by_symbol.values()
@@ -53,6 +51,7 @@ def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
     )
     numbers = Numbers(cells, table.separator)
     for requests in by_symbol.values():
+        warn_of_hidden_cancels(table, requests, warnings)
         _warn_of_cells(requests, IgnoredCells(table, numbers), warnings)
     warnings.print()
     return [

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 import click
 
-from gossipbook.book.order_types import BY_NAME
 from gossipbook.cli.common.output import printable
 from gossipbook.cli.replay.csv_records import record_at
 from gossipbook.errors import UsageError
@@ -63,14 +62,9 @@ class Request(NamedTuple):
     traits: Mapping[str, str]
 
     @property
-    def says_new(self) -> bool:
-        """Whether a cell calls the row a new order, which it otherwise is only by default."""
-        return self.traits.get("action") == "new"
-
-    @property
-    def never_rests(self) -> bool:
-        order_type = BY_NAME[self.traits.get("tif", "gtc")]
-        return self.traits.get("type") == "market" or not order_type.rests
+    def is_new_by_default(self) -> bool:
+        """Whether the row is replayed as a new order without having an action of its own."""
+        return self.action == "new" and "action" not in self.traits
 
 
 class Warnings:

@@ -186,28 +186,35 @@ def test_partly_understood_column_is_refused(
 
 
 @pytest.mark.parametrize(
-    ("heads", "rows", "error"),
+    ("heads", "rows", "line", "sign", "resting"),
     [
-        ("action", "EVENT_NEW EVENT_CANCEL", "3: column 'action': 'EVENT_CANCEL' may mark"),
-        ("what", "orderCxl orderCxl", "2: column 'what': 'orderCxl' may mark"),
-        ("is_canceled", "0 1", "3: column 'is_canceled': '1' may mark"),
-        ("action,status", "new,open new,Cancelled", "3: column 'status': 'Cancelled' may mark"),
-        ("action,tif,x", "new,ioc,Rejected", "2: column 'x': 'Rejected' may mark"),
-        ("id,action,x", "a,new, a,cancel, a,new,deleted", "4: column 'x': 'deleted' may mark"),
-        ("id,action,x", "a,new, a,update,cancelled", "3: column 'x': 'cancelled' may mark"),
-        ("id,art", "a,neu a,storno", "3: column 'art': 'storno' differs from 'neu' in line 2"),
-        ("id,code", "a,1 a,3", "3: column 'code': '3' differs"),
-        ("id,seq,code", "a,1,1 b,2,1 a,3,3", "4: column 'code': '3' differs"),
-        ("id,OrderHash,code", "1,a,1 2,a,3", "3: column 'code': '3' differs"),
-        ("id,ended", "a, a,09:30:00", "3: column 'ended': '09:30:00' differs"),
+        ("action", "EVENT_NEW EVENT_CANCEL", "line 3", "'action' may mark", 2),
+        ("what", "orderCxl orderCxl", "lines 2, 3", "'what' may mark", 2),
+        ("is_canceled", "0 TRUE", "line 3", "'is_canceled' may mark", 2),
+        ("action,x", "new,Removed ,Removed", "line 3", "'x' may mark", 2),
+        ("id,art", "a,neu a,storno", "line 3", "'id' repeats", 1),
+        ("id,seq,code", "a,1,1 b,2,1 a,3,3", "line 4", "'id' repeats", 2),
+        ("id,OrderHash,code", "1,a,1 2,a,3", "line 3", "'OrderHash' repeats", 2),
     ],
 )
-def test_ignored_column_that_may_say_what_a_row_means_is_refused(
-    replay: Replay, heads: str, rows: str, error: str
+def test_row_without_an_action_that_may_be_a_cancel_is_placed_with_a_warning(
+    replay: Replay, heads: str, rows: str, line: str, sign: str, resting: int
 ) -> None:
     outcome = replay(bids(heads, rows))
-    assert (outcome.status, outcome.reports) == (2, [])
-    assert f"Error: t.csv:{error}" in outcome.stderr
+    assert len(outcome.rows("bids")) == resting
+    assert f"t.csv: {line}: replayed as a new order, although column {sign}" in outcome.stderr
+
+
+@pytest.mark.parametrize("cell", ["Removed", "decrement_and_cancel", "Cancela", "Rejected", "1"])
+@pytest.mark.parametrize("head", ["liquidity", "status", "cancelled", "client order id"])
+def test_own_action_of_a_row_decides_whatever_an_ignored_cell_says(
+    replay: Replay, head: str, cell: str
+) -> None:
+    rows = ["a,new,sell,10,5", "b,new,sell,11,1", "a,amend,,,3", "b,cancel,,,", "c,new,buy,11,4"]
+    table = f"id,action,side,price,qty,{head}\n" + "".join(f"{row},{cell}\n" for row in rows)
+    outcome = replay(table)
+    assert (outcome.rows("trades"), outcome.rows("bids")) == (["c a 10 3"], ["c 11 1"])
+    assert "although" not in outcome.stderr
 
 
 @pytest.mark.parametrize(
@@ -219,16 +226,17 @@ def test_ignored_column_that_may_say_what_a_row_means_is_refused(
         ("action,tif,status", "new,ioc,expired", 0),
         ("id,type,trader", "a,limit,ann a,cancel,ann a,limit,bob", 1),
         ("id,action,trader", "a,new,ann a,new,bob", 1),
-        ("id,time,day", "a,9:30:00.5,2024-01-02 a,2024-01-02T09:30:01Z,3-Jan-2024", 1),
-        ("id,seq,ms", "a,1,1700000000000 b,2,1700000000000 a,3,1700000000001", 2),
+        ("id,status,x", "a,new, a,replaced,cancelled", 1),
         ("lasts,stp,hash", "GoodTillCancel,CANCEL_NEWEST,aGFzaDcXlaGFzaDE1aGFzaDE=", 1),
         ("cancelled,cancel_on_disconnect", "false,true", 1),
     ],
 )
-def test_ignored_column_that_hides_no_cancel_is_accepted(
+def test_ignored_column_that_hides_no_cancel_is_only_listed(
     replay: Replay, heads: str, rows: str, resting: int
 ) -> None:
-    assert len(replay(bids(heads, rows)).rows("bids")) == resting
+    outcome = replay(bids(heads, rows))
+    assert len(outcome.rows("bids")) == resting
+    assert "ignored columns" in outcome.stderr and "although" not in outcome.stderr
 
 
 def bids(heads: str, rows: str) -> str:
