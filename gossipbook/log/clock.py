@@ -39,7 +39,12 @@ author only briefly.
 """
 
 MIN_STEP_US = 5_000
-"""A smaller change of one clock against another is noise from reading them, and not a step."""
+"""A smaller change of a link's clock offset is noise from reading the clocks, and not a step."""
+
+MAX_TICK_US = 20_000
+"""A smaller change of our wall clock against the monotonic clock is *drift*, and not a step. It may
+be a mere tick: before Python 3.13, the wall clock of Windows advances only every 15.6 ms.
+"""
 
 
 class Instant(NamedTuple):
@@ -108,20 +113,31 @@ class NetworkClock:
         self.is_linked = False
         """Whether any linked peer's clock is measured."""
         self._ahead_us: int | None = None  # the wall clock's lead over the monotonic clock
+        self._drift_us = 0  # the changes of that lead that have not been reported
         self._middle_us = (0, 0)
 
     def detect_jump(self, now: Instant) -> int:
-        """Detect a step or a new jump of the wall clock. Return its size, or 0."""
+        """Detect a step or a new jump of the wall clock. Return its size, or 0.
+
+        Drift adds up until it amounts to a step, so that no change is lost. The ticks of a coarse
+        clock never do, since they only make up for the time in which it stood.
+        """
         ahead_us = now.wall_us - now.monotonic_us
         jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
         if -MAX_STEP_US <= jump_us <= MAX_STEP_US:
             self._ahead_us = ahead_us
             self.jump_us = 0
             self.is_jump_unconfirmed = False
-            return jump_us if abs(jump_us) >= MIN_STEP_US else 0
+            self._drift_us += jump_us
+            return self.take_drift_us() if abs(self._drift_us) >= MAX_TICK_US else 0
         change_us = jump_us - self.jump_us
         self.jump_us = jump_us
         return change_us if abs(change_us) > MAX_STEP_US else 0
+
+    def take_drift_us(self) -> int:
+        """Return and clear the change of the wall clock that has not been reported as a step."""
+        drift_us, self._drift_us = self._drift_us, 0
+        return drift_us
 
     def accept_jump(self, now: Instant) -> None:
         """Accept the jump: this reading of the wall clock becomes the new reference."""

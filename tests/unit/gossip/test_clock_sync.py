@@ -2,6 +2,8 @@
 
 import pytest
 import trio
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
 from support.lies import Club
 from support.protocol_driver import Peer, key
 from support.scenario import cluster_of, limit
@@ -432,3 +434,74 @@ def test_sleep_just_after_an_accepted_jump_is_noticed():
         assert clock.is_jump_unconfirmed
         while clock.jump_us:
             cluster.step()
+
+
+WINDOWS_TICK_US = 15_625
+
+
+def make_coarse(peer, tick_us):
+    """Have a peer's wall clock advance only in ticks."""
+    read = peer.now
+
+    def read_coarsely(now_us):
+        now = read(now_us)
+        return now._replace(wall_us=now.wall_us - now.wall_us % tick_us)
+
+    peer.now = read_coarsely
+
+
+def read_often(cluster, *, every_s, for_s):
+    """Read all clocks again and again, and return the largest error of any."""
+    worst_s = 0
+    for _ in range(round(for_s / every_s)):
+        cluster.run_for(every_s)
+        worst_s = max(worst_s, *map(abs, errors_s(cluster)))
+    return worst_s
+
+
+@pytest.mark.long
+@settings(max_examples=6, deadline=None)
+@given(
+    coarse=st.sets(st.integers(0, 2), min_size=1),
+    witnesses=st.sampled_from((0, 1, 3)),
+    tick_us=st.integers(5_000, 50_000),
+    every_s=st.sampled_from((0.002, 0.003, 0.007)),
+)
+@example(coarse={1}, witnesses=1, tick_us=WINDOWS_TICK_US, every_s=0.003)
+@example(coarse={0}, witnesses=1, tick_us=WINDOWS_TICK_US, every_s=0.003)
+def test_coarse_wall_clocks_move_no_time_by_more_than_a_few_ticks(
+    coarse, witnesses, tick_us, every_s
+):
+    cluster = synchronized([0, 0, 0], wait_s=0, witnesses=witnesses)
+    for index in coarse:
+        make_coarse(cluster.peers[index], tick_us)
+    cluster.run_for(19)
+    # A time errs by a tick of its own clock, one of its source, and one of that source's source.
+    assert read_often(cluster, every_s=every_s, for_s=3) <= 3 * tick_us / 1e6 + 0.005
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("index", [0, 1], ids=["sole witness", "guest"])
+def test_ticks_of_a_coarse_wall_clock_cause_no_clock_changes_and_no_frames(index):
+    def count_frames(tick_us):
+        cluster = synchronized([0, 0], wait_s=0, witnesses=1)
+        make_coarse(cluster.peers[index], tick_us)
+        cluster.run_for(15)
+        cluster.peers[index].running._outbox.on_clock_change = changes_us.append
+        read_often(cluster, every_s=0.004, for_s=11)
+        return [peer.running._outbox.statistics.sent_count for peer in cluster.peers]
+
+    changes_us = []
+    assert count_frames(WINDOWS_TICK_US) == count_frames(1)
+    assert not changes_us
+
+
+def test_drift_that_pongs_have_measured_is_not_corrected_again_as_a_step():
+    cluster = synchronized([0, 0], witnesses=1)
+    cluster.peers[1].clock_offset_us = 19_000
+    cluster.run_for(100)
+    cluster.peers[1].clock_offset_us = 21_000
+    for index in (0, 1):
+        cluster.settle(index)
+    witness_ms, guest_ms = (peer.running.local_ms for peer in cluster.peers)
+    assert guest_ms - witness_ms == pytest.approx(2, abs=2)

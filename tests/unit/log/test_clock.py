@@ -1,5 +1,7 @@
 """Clocks: monotonic HLC timestamps, bounded median correction, and wall clock jumps."""
 
+from itertools import accumulate
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -100,6 +102,27 @@ def test_each_step_and_each_new_jump_is_reported_once() -> None:
     readings = [(0, 0), (1, 2), (2, 3_603), (3, 3_604), (4, 7_205), (5, 6)]
     changes_us = [clock.detect_jump(Instant(ran * 10**6, wall * 10**6)) for ran, wall in readings]
     assert [us // 10**6 for us in changes_us] == [0, 1, 3_600, 0, 3_600, 0]
+
+
+@given(st.lists(st.integers(-6_000, 6_000) | st.integers(-2_000_000, 2_000_000)))
+def test_reported_steps_and_drift_add_up_to_the_change_of_the_wall_clock(changes_us) -> None:
+    clock, reported_us, lead_us = NetworkClock(), 0, 0
+    for now_us, change_us in enumerate([0, *changes_us]):
+        lead_us += change_us
+        reported_us += clock.detect_jump(Instant(now_us, now_us + lead_us))
+        assert abs(lead_us - reported_us) < 20_000
+    assert reported_us + clock.take_drift_us() == lead_us
+    assert clock.take_drift_us() == 0
+
+
+@given(
+    tick_us=st.just(15_625) | st.integers(1, 20_000),
+    gaps_us=st.lists(st.integers(0, 5_000) | st.integers(0, 10**7)),
+)
+def test_ticks_of_a_coarse_wall_clock_are_no_steps(tick_us, gaps_us) -> None:
+    clock = NetworkClock()
+    for now_us in accumulate(gaps_us):
+        assert clock.detect_jump(Instant(now_us, now_us - now_us % tick_us)) == 0
 
 
 def test_present_follows_a_jump_forward_only_while_it_is_being_checked() -> None:
