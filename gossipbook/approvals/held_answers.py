@@ -2,11 +2,12 @@
 
 On the wire, an answer is an approval like any other. If it is sealed after its request has ended,
 the other witnesses see a new proposal, and are asked to agree. A witness that is cut off cannot
-know of that end, so it signs only once it has caught up.
+know of that end, so it signs only once it is current as of the answer.
 
 Held answers are not stored. After a restart, the pending requests are announced again.
 """
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from gossipbook.approvals.approval_requests import ApprovalRequests
@@ -26,6 +27,7 @@ class _Held(NamedTuple):
     payload: Payload
     own_length: int
     """The length of the own log when the answer was given."""
+    given_us: int
 
 
 class HeldAnswers(Component):
@@ -51,19 +53,21 @@ class HeldAnswers(Component):
             raise refusal
         payload = decode_approval(approval)
         assert payload is not None, "the caller has encoded the approval"
-        self._held[approval] = _Held(answer, payload, self._replica.head(self._own_id).length)
+        own_length = self._replica.head(self._own_id).length
+        self._held[approval] = _Held(answer, payload, own_length, self._outbox.now_us)
 
-    def after_step(self, *, is_caught_up: bool) -> None:
+    def after_step(self, is_current_as_of: Callable[[int], bool]) -> None:
         """Drop the answers that are no longer needed, and submit those whose request is pending."""
         if not self._held:
             return
         self._held = {data: held for data, held in self._held.items() if not self._is_done(held)}
         now_us = self._outbox.now_us
         is_busy = self._replica.sealed.checkpoint_is_due or self._own.waiting_approvals
-        if not is_caught_up or is_busy or now_us < self._retry_us:
+        if is_busy or now_us < self._retry_us:
             return
-        self._retry_us = now_us + RETRY_US
-        for data, held in list(self._held.items()):
+        due = {data: held for data, held in self._held.items() if is_current_as_of(held.given_us)}
+        for data, held in due.items():
+            self._retry_us = now_us + RETRY_US
             if self._requests.has_ended(held.answer) or not self._approvals.is_witness:
                 del self._held[data]
             elif self._requests.is_pending(held.answer):

@@ -107,6 +107,15 @@ TABLE = (
 )
 """If no row applies, the key votes."""
 
+SIGNS_OF_LATER_SEALS = (
+    Fact.UNCONFIRMED_LOG,
+    Fact.LATER_CHECKPOINT,
+    Fact.LOST_VOTES,
+    Fact.RECORDED_SEAL,
+    Fact.CLAIMED,
+)
+"""The doubts that end once a sole witness has fetched what her key has signed."""
+
 
 class Eligibility(Component):
     """Keeps the record of this key's votes, and decides its standing."""
@@ -166,6 +175,16 @@ class Eligibility(Component):
         """Whether a doubt about the key's log keeps it from voting."""
         doubts = Fact.SHARED_KEY, Fact.UNCONFIRMED_LOG, Fact.REPORTED
         return any(row.fact in doubts for row in self.obstacles())
+
+    @property
+    def has_all_seals(self) -> bool:
+        """Whether the key is the sole witness, and awaits no seal that its store may lack. A
+        process whose votes have ended awaits none: it follows the other copy, as its links do.
+        """
+        if not self._sole_witness.makes_all_seals:
+            return False
+        facts = [row.fact for row in self.obstacles()]
+        return Fact.SHARED_KEY in facts or not any(fact in SIGNS_OF_LATER_SEALS for fact in facts)
 
     @property
     def has_lost_votes(self) -> bool:

@@ -27,10 +27,10 @@ async def catch_up(peer: Peer, member: Member, *, limit_s: float) -> bool:
     """
     if peer.running.sole_witness.makes_all_seals and peer.running.first_state.signs_at_once:
         return True
-    waits = peer._driver.waits
+    waits, called_us = peer._driver.waits, peer._driver.begin_call()
 
     def is_ready() -> bool:
-        return peer.caught_up and peer.can_submit
+        return peer.running.freshness.has_entries(called_us) and peer.can_submit
 
     if not await waits.at_most(min(limit_s, LINK_S), is_ready):
         await waits.at_most(limit_s - LINK_S, lambda: is_ready() or not peer.peers())

@@ -91,9 +91,10 @@ class Outbox:
         self._outputs: list[Output] = []
         self.on_clock_change: Callable[[int], None] = lambda change_us: None
         self.standstill_callbacks: list[Callable[[int], None]] = []
-        """Called before the first input after a standstill, with the monotonic time since the input
-        before it.
+        """Called before the first input or read after a standstill, with the monotonic time that
+        has passed in it.
         """
+        self._ran_us = 0  # the latest input, or the latest standstill that a read has noticed
         self.can_be_paused = True
         """False if a late timer only means that a test has moved the time of all peers."""
         self._actions: dict[str, Callable[[], None]] = {}
@@ -107,19 +108,25 @@ class Outbox:
 
     @property
     def now(self) -> Instant:
-        """The time of the latest input."""
+        """The time of the latest input or read. Assign it for an input."""
         return self._now
 
     @now.setter
     def now(self, now: Instant) -> None:
-        has_stood_still, before_us = self.has_stood_still(now), self.now_us
+        self.advance(now)
+        self._ran_us = now.monotonic_us
+
+    def advance(self, now: Instant) -> None:
+        """Set the time for a read. That runs no timer and receives nothing, so it ends no pause."""
+        has_stood_still = self.has_stood_still(now)
         self._now = now
         self.now_us = now.monotonic_us
         if change_us := self.clock.detect_jump(now):
             self.on_clock_change(change_us)
         if has_stood_still:
+            gap_us, self._ran_us = self.now_us - self._ran_us, self.now_us
             for callback in self.standstill_callbacks:
-                callback(self.now_us - before_us)
+                callback(gap_us)
 
     def has_stood_still(self, now: Instant) -> bool:
         """Return whether this peer has stood still since its latest input, whichever clock ran on.
@@ -131,7 +138,7 @@ class Outbox:
         monotonic_us, wall_us = now
         lost_us = (wall_us - before.wall_us) - (monotonic_us - before.monotonic_us)
         if monotonic_us > self._expected_us and self.can_be_paused:
-            paused_us = monotonic_us - max(self._expected_us, before.monotonic_us)
+            paused_us = monotonic_us - max(self._expected_us, self._ran_us)
             lost_us = max(0, lost_us) + paused_us
         return lost_us > STANDSTILL_US and before is not _BEFORE_START
 

@@ -25,6 +25,7 @@ from gossipbook.peer.driver import Driver
 from gossipbook.peer.event_log import REPEATED_WARNING_S
 from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer_view import PeerView
+from gossipbook.protocol.approvals import NOT_CAUGHT_UP
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.own_orders import exposure_of
 from gossipbook.util.limits import drop_oldest
@@ -49,6 +50,7 @@ class Billing:
         self._driver = driver
         self._protocol = driver.protocol
         self._replica = driver.protocol.replica
+        self._freshness = driver.protocol.freshness
         self._stored_seal = self._replica.sealed.number
         self._unbacked: dict[PeerId, int] = {}  # seal numbers that were announced, and never sent
         self._warned_of_keys: set[str] = set()
@@ -67,14 +69,29 @@ class Billing:
             raise UsageError(f"invalid member={member!r:.80}: give a member's peer_id or name")
         peer._require_witnesses()
         await trio.lowlevel.checkpoint()
-        self._driver.apply_pending(with_tail=False)  # which notices a sleep
+        as_of_us = self._driver.begin_call()
 
         def is_settled() -> bool:
             is_own = peer.peer_id in self._keys_if_known(member)
-            return is_own and self._is_own_bill_settled(symbol)
+            return is_own and self._is_own_bill_settled(symbol, as_of_us)
 
         def lacks_seals() -> str | None:
-            return None if self.has_caught_up or is_settled() else "this peer has not caught up"
+            return None if self._has_seals(as_of_us) or is_settled() else NOT_CAUGHT_UP
+
+        async def wait_for(obstacle: Callable[[], str | None]) -> None:
+            """Wait for the end of an obstacle, and then for the seals of that time. What ends it
+            may be the first of many seals, as after an outage.
+            """
+            nonlocal as_of_us
+            while True:
+                if obstacle():
+                    await self._wait(symbol, obstacle)
+                    as_of_us = self._protocol.now_us
+                await self._wait(symbol, lacks_seals)
+                claims = self._later_seals()
+                has_all = not claims or is_settled() or await self._await_seals(claims)
+                if has_all and obstacle() is None:
+                    return
 
         await self._wait(symbol, lacks_seals)
         was_settled = is_settled()
@@ -83,32 +100,16 @@ class Billing:
         def lacks_history() -> str | None:
             if was_settled and end is None and is_settled():
                 return None  # no trade of this member can follow, wherever the range begins
-            return lacks_seals() or self._lacks_own(length) or self._lacks_range(symbol, start, end)
+            return self._lacks_own(length) or self._lacks_range(symbol, start, end)
 
-        await self._wait_until_current(symbol, lacks_history, unless=is_settled)
+        await wait_for(lacks_history)
         await self._driver.waits.at_most(NEW_MEMBER_S, lambda: self._keys_if_known(member))
         key = self._key_of(member)
-        await self._wait_until_current(
-            symbol, lambda: lacks_history() or self._lacks_totals(symbol, key), unless=is_settled
-        )
+        await wait_for(lambda: lacks_history() or self._lacks_totals(symbol, key))
         if start or end is not None:
             return await self._sum_of_ledger(symbol, start, end, key)
         self._require_all_totals(symbol)
         return peer._position_over(symbol, peer.keys_of(key), final=True)
-
-    async def _wait_until_current(
-        self, symbol: str, obstacle: Callable[[], str | None], *, unless: Callable[[], bool]
-    ) -> None:
-        """Wait until there is no obstacle, and the seals that links had announced by then have
-        arrived. After a brief outage a peer still counts as caught up, while it fetches them.
-        """
-        while True:
-            await self._wait(symbol, obstacle)
-            claims = self._later_seals()
-            if not claims or unless():
-                return
-            if await self._await_seals(claims) and obstacle() is None:
-                return
 
     async def _await_seals(self, claims: dict[PeerId, int]) -> bool:
         """Wait for the seals that these peers have announced, and return whether they came. A peer
@@ -124,7 +125,9 @@ class Billing:
         return False
 
     def _later_seals(self) -> dict[PeerId, int]:
-        """Return the latest seal of each linked peer that has announced more than we hold."""
+        """Return the latest seal of each linked peer that has announced more than we hold. After a
+        brief outage a peer still counts as caught up, while it fetches them.
+        """
         protocol, ours = self._protocol, self._replica.sealed.number
         if protocol.sole_witness.makes_all_seals and not protocol.own.guard.has_copy_sealed:
             return {}
@@ -161,17 +164,14 @@ class Billing:
 
     # ---------------------------------------------------------------- the latest seals
 
-    @property
-    def has_caught_up(self) -> bool:
-        """Whether this peer has caught up with at least one other, or makes all seals itself."""
-        if self._protocol.sole_witness.makes_all_seals and self._driver.had_all_seals:
-            return True
-        return self._protocol.caught_up and self._protocol.is_linked
+    def _has_seals(self, as_of_us: int) -> bool:
+        """Return whether this peer has the seals of that time, by more than a presumption."""
+        return self._freshness.has_seals(as_of_us) and not self._freshness.is_presumed
 
-    def _is_own_bill_settled(self, symbol: str) -> bool:
+    def _is_own_bill_settled(self, symbol: str, as_of_us: int) -> bool:
         """Return whether this peer has seen a close, and has no order that could still trade."""
         replica, own_id = self._replica, self._peer.peer_id
-        if not (self._knows_own_log and replica.may_write(own_id)):
+        if not (self._knows_own_log(as_of_us) and replica.may_write(own_id)):
             return False
         closes_ms = (
             market.closes_ms
@@ -186,15 +186,14 @@ class Billing:
         signed = [(key, command) for key, command in unsealed if key is not None]
         return not any(exposure_of(market, own_id, signed).values())
 
-    @property
-    def _knows_own_log(self) -> bool:
-        """Whether this peer has all orders of its key. Without a link, it trusts an intact store,
-        but not the history that it has fetched since: that may end at an earlier round's close.
+    def _knows_own_log(self, as_of_us: int) -> bool:
+        """Return whether this peer has all orders of its key. Without a link, it trusts an intact
+        store, but not the history that it has fetched since: that may end at an earlier close.
         """
         if self._protocol.is_linked:
-            return self._protocol.caught_up
+            return self._freshness.has_entries(as_of_us)
         guard = self._protocol.own.guard
-        if self._driver.had_all_seals and guard.is_confirmed:
+        if self._freshness.has_been_current and guard.is_confirmed:
             return self._replica.sealed.number > 0
         is_at_stored_seal = self._replica.sealed.number == self._stored_seal
         return is_at_stored_seal and self._stored_seal > 0 and not guard.is_log_corrupt
@@ -290,16 +289,13 @@ class Billing:
 
     # ---------------------------------------------------------------- warnings
 
-    @property
-    def is_up_to_date(self) -> bool:
-        """Whether nothing suggests that other peers have later seals."""
+    def is_up_to_date(self, as_of_us: int) -> bool:
+        """Return whether nothing suggests that other peers had later seals at that time."""
         lacks_witness = self._protocol.sole_witness.needs_our_link and not self._reaches_witness
-        return self.has_caught_up and not lacks_witness
+        return self._has_seals(as_of_us) and not lacks_witness
 
-    def check_ledger(self, symbol: str, reading: Reading) -> None:
-        """Warn, at most once a minute, if a finished read may lack final trades."""
-        if not reading.is_open_ended or self.is_up_to_date:
-            return
+    def warn_of_old_ledger(self, symbol: str) -> None:
+        """Warn, at most once a minute, that a read may lack final trades."""
         now_s = trio.current_time()
         if now_s < self._warned_of_ledger_s.get(symbol, -inf) + REPEATED_WARNING_S:
             return

@@ -53,16 +53,20 @@ SEALED_WITHIN_S = 3.0  # usually a fraction of a second
 MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping reports it
 
 
-def may_lack_seals(driver: Driver) -> bool:
-    """Return whether the peer has yet to catch up with the seals, or awaits that of its listing."""
-    has_own_listing = bool(driver.protocol.own_approvals.unsealed_listings())
-    return driver.protocol.replica.has_witnesses and (has_own_listing or _is_behind(driver))
-
-
-def _is_behind(driver: Driver) -> bool:
+def _expects_seals(driver: Driver, as_of_us: int) -> bool:
+    """Return whether the peer is fetching the seals of that time, or awaits that of its listing."""
     protocol = driver.protocol
-    is_current = protocol.caught_up or (driver.had_all_seals and not protocol.is_linked)
-    return protocol.replica.sealed.checkpoint_is_due or not is_current
+    has_own_listing = bool(protocol.own_approvals.unsealed_listings())
+    return protocol.replica.has_witnesses and (has_own_listing or _is_fetching(driver, as_of_us))
+
+
+def _is_fetching(driver: Driver, as_of_us: int) -> bool:
+    """Return whether seals of that time may still arrive or take effect. A peer that is cut off has
+    all that it will get.
+    """
+    freshness = driver.protocol.freshness
+    has_seals = freshness.has_seals(as_of_us) or freshness.is_cut_off
+    return driver.protocol.replica.sealed.checkpoint_is_due or not has_seals
 
 
 def _catch_up_s(driver: Driver) -> float:
@@ -96,12 +100,13 @@ async def instructions_for(
     protocol = driver.protocol
     with suppress(UnknownMarket, InvalidCommand):
         return to_instructions(command, protocol.replica.genesis, protocol.own_id)
+    called_us = driver.begin_call()
 
     def is_decided() -> bool:
         try:
             to_instructions(command, final_replica(driver).genesis, protocol.own_id)
         except (UnknownMarket, InvalidCommand) as error:
-            if retry and isinstance(error, UnknownMarket) and may_lack_seals(driver):
+            if retry and isinstance(error, UnknownMarket) and _expects_seals(driver, called_us):
                 return False
             _require_announced(driver, command, error)
             return False
@@ -178,8 +183,8 @@ async def until_own_listings_are_known(driver: Driver) -> None:
 
 
 async def until_caught_up(driver: Driver) -> None:
-    driver.apply_pending(with_tail=False)
-    await driver.waits.until(lambda: driver.protocol.caught_up, on=Change.FINALITY)
+    called_us, freshness = driver.begin_call(), driver.protocol.freshness
+    await driver.waits.until(lambda: freshness.has_entries(called_us), on=Change.FINALITY)
 
 
 async def until_position(
@@ -284,7 +289,8 @@ async def until_meshed(driver: Driver) -> None:
 async def until_closed(driver: Driver, market: str) -> None:
     """Wait for the market's present close, or for its next one. Raises UnknownMarket."""
     protocol = driver.protocol
-    watch = await _watch_once_current(driver, market)
+    asked_us = driver.begin_call()
+    watch = await _watch_once_current(driver, market, asked_us)
     attempted_s = -inf
 
     def has_closed() -> bool:
@@ -305,8 +311,11 @@ async def until_closed(driver: Driver, market: str) -> None:
         )
         if has_closed():
             return
+        if attempted_s == -inf:
+            asked_us = protocol.now_us  # the others may have the seal that is overdue here
         attempted_s = trio.current_time()
-        await _cause_seal(driver)
+        if not _expects_seals(driver, asked_us):
+            await _cause_seal(driver)
 
 
 async def until_halted_orders_have_expired(driver: Driver) -> None:
@@ -335,12 +344,11 @@ def _halted_orders_expire_ms(replica: Replica) -> int | None:
     return max(filter(None, expiries), default=None)
 
 
-async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
-    """Wait until the peer has the latest seal, and return a watch that began with this call. If
+async def _watch_once_current(driver: Driver, market: str, called_us: int) -> CloseWatch:
+    """Wait until the peer has the seals as of this call, and return a watch that began with it. If
     this witness has just approved a listing of the market, it begins after that listing.
     """
     protocol = driver.protocol
-    driver.apply_pending(with_tail=False)  # which notices a sleep
     watch = CloseWatch(protocol.replica, market)
     called_ms = driver.local_ms()
 
@@ -356,7 +364,8 @@ async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
 
     def is_current() -> bool:
         final_replica(driver)
-        return not _is_behind(driver) and not (own_listings and own_listings & unsealed())
+        is_listing = own_listings and own_listings & unsealed()
+        return not (_is_fetching(driver, called_us) or is_listing)
 
     await driver.waits.until(is_current)
     protocol.genesis.market(market)  # raises UnknownMarket
@@ -367,8 +376,8 @@ async def _watch_once_current(driver: Driver, market: str) -> CloseWatch:
 
 
 async def _cause_seal(driver: Driver) -> None:
-    """Sign an entry without any effect, unless a seal is to be expected anyway."""
-    if may_lack_seals(driver) or _unsealed(driver) or driver.submissions or driver.closing:
+    """Sign an entry without any effect, unless another of ours will cause a seal anyway."""
+    if _unsealed(driver) or driver.submissions or driver.closing:
         return
     with suppress(*RETRYABLE_ERRORS, WriteUndecided):
         await driver.submit((), NO_OP_APPROVAL)

@@ -30,7 +30,7 @@ from gossipbook.ledger.tree import Reference
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.log.frontier import Head
 from gossipbook.market_data.positions import Position
-from gossipbook.peer import approving, conditions
+from gossipbook.peer import conditions
 from gossipbook.peer.invitation import Invitation
 from gossipbook.peer.invitation_table import Issued
 from gossipbook.peer.peer import Peer
@@ -100,7 +100,7 @@ def second_history(peer: PeerView) -> str | None:
 
 def is_up_to_date(peer: Peer) -> bool:
     """Return whether nothing suggests that other peers have later seals."""
-    return peer._billing.is_up_to_date
+    return peer._billing.is_up_to_date(peer._driver.begin_call())
 
 
 def lacks_quorum(peer: PeerView) -> bool:
@@ -186,7 +186,7 @@ def has_request_ended(peer: PeerView, requested_change: Hashable) -> bool:
 
 
 def is_cut_off(peer: Peer) -> bool:
-    return approving.is_cut_off(peer._driver)
+    return peer.running.freshness.is_cut_off
 
 
 def expected_market(peer: PeerView, symbol: str) -> Market | None:

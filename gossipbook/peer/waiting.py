@@ -25,7 +25,7 @@ class Change(Enum):
     STEP = auto()
     """Any input to the protocol."""
     FINALITY = auto()
-    """A seal, the application of its entries, a change of ``caught_up``, the first link or the loss
+    """A seal, the application of its entries, a change of ``Freshness``, the first link or the loss
     of the last, or a change of the clock.
     """
 
@@ -136,6 +136,7 @@ class Waits:
             replica.sealed.number,
             replica.has_work_before_tail,
             protocol.caught_up,
+            protocol.freshness.as_of_us,
             protocol.is_linked,
             round(clock_lead_us / CLOCK_CHANGE_US),
         )

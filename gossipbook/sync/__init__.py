@@ -5,6 +5,6 @@ Modules, in reading order::
     certification and pruning  checkpoints.py, checkpoint_recheck.py
     installing a checkpoint    state_sync.py, chunk_download.py, retention.py
     its missing trade totals   totals_download.py
-    catching up                progress.py
+    catching up                progress.py, freshness.py
     replicating the ledger     local_blocks.py, block_exchange.py, backfill.py, computed_trades.py
 """

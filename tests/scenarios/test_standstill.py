@@ -57,7 +57,7 @@ def test_frames_that_waited_in_the_socket_are_no_answer(stops_clock):
 
 
 @either_clock
-def test_peer_catches_up_in_two_round_trips_with_the_seals_that_it_missed(stops_clock):
+def test_peer_catches_up_in_one_round_trip_with_the_seals_that_it_missed(stops_clock):
     club = club_of(2)
     host, sleeper = club.peers
     host.place(ORDER)
@@ -72,7 +72,7 @@ def test_peer_catches_up_in_two_round_trips_with_the_seals_that_it_missed(stops_
     woken_s = club.now
     run_until_caught_up(club, sleeper)
     assert sleeper.finality.seal == host.finality.seal
-    assert club.now - woken_s == pytest.approx(0.08, abs=0.01)
+    assert club.now - woken_s == pytest.approx(0.04, abs=0.01)
 
 
 def test_lost_ping_is_repeated_and_signing_does_not_wait():
@@ -128,10 +128,41 @@ def test_pong_that_waited_through_a_pause_is_no_sample():
     (link,) = club.peers[SLEEPER].running.links
     club.peers[SLEEPER].running._peering.pings.send(link)
     club.settle(SLEEPER)
-    answered_us = link.trips.answered_sent_us
+    sent_us, samples = link.trips.sent_us, [*link.trips._samples]
     pause(club, 3.3, SLEEPER)
     club.run_for(0)
-    assert link.trips.answered_sent_us == answered_us
+    assert link.trips.answered_sent_us == sent_us, "it still shows what the host has read"
+    assert link.trips._samples == samples
+
+
+@either_clock
+def test_catching_up_outlasts_standstills_and_holds_as_of_its_ping(stops_clock):
+    club = club_of(2)
+    host, sleeper = club.peers
+    freshness = sleeper.running.freshness
+
+    def stand_still():
+        club.sleep(SLEEPER, stops_clock=stops_clock)
+        club.run_for(3.3)
+        club.wake(SLEEPER)
+        club.run_for(0.005)  # far less than a round trip
+
+    stand_still()
+    called_us = sleeper.now(club.now_us).monotonic_us - 5_000
+    assert not freshness.has_entries(called_us)
+    stand_still()
+    assert freshness.has_entries(called_us)
+    assert not freshness.has_entries(sleeper.running.now_us) and not sleeper.caught_up
+    assert host.peers() == [sleeper.peer_id]
+
+
+def test_sole_witness_has_the_seals_after_a_pause_but_not_the_entries():
+    club = club_of(2)
+    host = club.peers[HOST]
+    pause(club, 3.3, HOST)
+    host.book("TEA")
+    freshness, now_us = host.running.freshness, host.running.now_us
+    assert freshness.has_seals(now_us) and not freshness.has_entries(now_us)
 
 
 # ---------------------------------------------------------------- real peers
@@ -174,3 +205,45 @@ async def test_jump_of_a_mock_clock_is_no_pause():
     async with testing.open_cluster(GENESIS, 2, witnesses=1) as cluster:
         trio.lowlevel.current_clock().jump(3_600)
         assert all(peer.caught_up for peer in cluster.peers)
+
+
+@virtual_time
+async def test_reads_do_not_hide_a_pause():
+    clock = trio.lowlevel.current_clock()
+    async with testing.open_cluster(GENESIS, 2, witnesses=1) as cluster:
+        guest = cluster.peers[1]
+        guest.running.expect_pauses(True)
+        for _ in range(4):
+            guest.book("TEA")
+            clock.jump(1)  # a step of a computation
+        assert not guest.caught_up
+
+
+@pytest.mark.parametrize("index", [0, 1], ids=["host", "guest"])
+@pytest.mark.parametrize("runs_s", [0.005, 0.1], ids=["at once", "after a round trip"])
+@virtual_time
+async def test_program_that_keeps_pausing_gets_its_answers(index, runs_s):
+    async with testing.open_cluster(GENESIS, 2, witnesses=1, link=LINK) as cluster:
+        peer, other = cluster.peers[index], cluster.peers[1 - index]
+        await peer.place(trade_at(7)[1])
+        machine, answers = cluster._host(index), []
+
+        async def ask():
+            await peer.wait_until_caught_up()
+            await peer.wait_until_closed("TEA")
+            answers.append(await peer.bill("TEA"))
+
+        await other.place(trade_at(7)[0])
+        await cluster.peers[0].approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)), wait=True)
+        async with trio.open_nursery() as nursery:
+            for count in range(12):
+                machine.sleep(stops_clock=False)  # its sockets go on receiving
+                await trio.sleep(3.3)
+                machine.wake()
+                if count == 0:
+                    nursery.start_soon(ask)
+                await trio.sleep(runs_s)
+                if answers:
+                    break
+            nursery.cancel_scope.cancel()
+        assert [bill.quantity for bill in answers] == [1]

@@ -300,7 +300,7 @@ async def test_command_in_a_notice_answers_only_its_request(
         await trio.sleep(1)
         (answer,) = [notice.fields["answer"] for notice in bob.notices if notice.kind == "members"]
         with monkeypatch.context() as patch, pytest.raises(gb.UsageError, match="has no link"):
-            patch.setattr("gossipbook.peer.approving.is_cut_off", lambda _: True)
+            patch.setattr("gossipbook.peer.inspection.is_cut_off", lambda _: True)
             await bob.do(answer)
         assert "1 more needed" in (await bob.output(answer))[0]
         for witness in (alice, bob):

@@ -1,0 +1,87 @@
+"""Freshness: as of when this peer is current.
+
+A call that needs the latest state notes the time at which it was made, and waits until the peer is
+current as of that time. It does not wait until the peer is current *now*, which a program that
+keeps blocking its event loop may never be::
+
+    the program   ---- blocks ----| call |---- blocks ----|      |---- blocks ----
+    its links                       asked                  answered
+    current as of                   ^ this time, from here: ^
+
+There are two questions, because a sole witness has the latest seals without asking anybody::
+
+    this peer                       has the entries as of         has the seals as of
+    is caught up                    now                           now
+    is not                          its latest finished catch-up  the same
+    is not, but makes all seals     the same                      now
+
+``progress.py`` does the catching up, and records its results here. All times are monotonic.
+"""
+
+from collections.abc import Callable
+
+from gossipbook.framework.component import Component, Context
+from gossipbook.gossip.peering import Peering
+
+BEFORE_START_US = -1
+
+
+class Freshness(Component):
+    """Answers whether this peer holds what its links held at a given time."""
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        peering: Peering,
+        is_caught_up: bool,
+        has_all_seals: Callable[[], bool],
+    ) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._has_all_seals = has_all_seals
+        self.is_caught_up = is_caught_up
+        """Whether this peer is current, and stays so until it learns otherwise."""
+        self.as_of_us: int | None = BEFORE_START_US if is_caught_up else None
+        """The time for which the latest finished catch-up holds; None before the first."""
+
+    # ---------------------------------------------------------------- questions
+
+    def has_entries(self, as_of_us: int) -> bool:
+        """Return whether this peer has applied the entries and seals that its links held then."""
+        return self.is_caught_up or (self.as_of_us is not None and self.as_of_us >= as_of_us)
+
+    def has_seals(self, as_of_us: int) -> bool:
+        """Return whether this peer has the seals that existed then, as far as it can know."""
+        return self.has_entries(as_of_us) or self._has_all_seals()
+
+    @property
+    def has_been_current(self) -> bool:
+        """Whether this peer has had the latest seal at any time since it started."""
+        return self.as_of_us is not None or self._has_all_seals()
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether this peer has been current, and has since lost its last link."""
+        return self.has_been_current and not (self.is_caught_up or self._peering.links)
+
+    @property
+    def is_presumed(self) -> bool:
+        """Whether this peer counts as current only because it knows of nobody to ask."""
+        return self.is_caught_up and not (self._peering.links or self._has_all_seals())
+
+    # ---------------------------------------------------------------- results of catching up
+
+    def on_caught_up(self) -> None:
+        self.is_caught_up = True
+        self.as_of_us = self._outbox.now_us
+
+    def on_answered(self, as_of_us: int) -> None:
+        """Record a catch-up that has finished, but whose answers are older than a standstill."""
+        self.as_of_us = max(as_of_us, self.as_of_us or BEFORE_START_US)
+
+    def on_fell_behind(self) -> None:
+        """Make later calls wait. The clock may not have advanced, because it stands in a sleep."""
+        self.is_caught_up = False
+        if self.as_of_us is not None:
+            self.as_of_us = min(self.as_of_us, self._outbox.now_us - 1)
