@@ -59,3 +59,9 @@ def fixed_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
     trio._core._run._r.seed(0)
     seeded_secrets = SimpleNamespace(token_bytes=Random(0).randbytes)
     monkeypatch.setattr(gossipbook.peer.opening, "secrets", seeded_secrets)
+
+
+@pytest.fixture
+def short_recovery_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Spare a test in real time the 20 s for which a recovering sole witness waits."""
+    monkeypatch.setattr("gossipbook.signing.recovery_wait.RECOVERY_WAIT_US", 1_000_000)

@@ -198,6 +198,21 @@ class Eligibility(Component):
         return self.votes_from == NEVER and self._own_id in witnesses
 
     @property
+    def is_recovering_alone(self) -> bool:
+        """Whether the key is a sole witness in recovery that is known to have run before. Without
+        such evidence, an empty store is that of a first start.
+        """
+        if self.votes_from != NEVER or not self._sole_witness.makes_all_seals:
+            return False
+        has_run = self._first_state.has_network_run or self._guard.is_log_corrupt
+        return (has_run or self._has_store_failed) and not self._is_key_shared
+
+    @property
+    def _is_key_shared(self) -> bool:
+        """Whether another process has provably signed with the key, even if that has forked."""
+        return self._guard.key_state is KeyState.SHARED or self._guard.has_copy_sealed
+
+    @property
     def is_store_refuted(self) -> bool:
         """Whether the key is in recovery because its store has provably lacked what it signed."""
         return self._has_store_failed and self.is_recovering
@@ -207,7 +222,7 @@ class Eligibility(Component):
         if self._own_id not in membership.witnesses:
             return [Fact.NO_WITNESS]
         facts = []
-        if key_state is KeyState.SHARED or self._guard.has_copy_sealed:  # even if it has forked
+        if self._is_key_shared:
             facts.append(Fact.SHARED_KEY)
         elif key_state is KeyState.UNCONFIRMED:
             facts.append(Fact.UNCONFIRMED_LOG)
@@ -315,7 +330,9 @@ class Eligibility(Component):
         """End a witness's vote recovery if the links permit it, and return its first safe seal."""
         if any(row.fact is Fact.RECORDED_SEAL for row in self.obstacles()):
             return None
-        number = self._recovery.first_safe_seal(is_log_in_doubt=self.is_log_in_doubt)
+        # The time for claims runs during a recovery wait, so that the two do not add up.
+        is_log_in_doubt = self.is_log_in_doubt and not self._head_check.awaits_only_recovery
+        number = self._recovery.first_safe_seal(is_log_in_doubt=is_log_in_doubt)
         if number is not None:
             self._vote_from(number)
         return number

@@ -8,6 +8,7 @@ from gossipbook.errors import IdentityForked, Unreachable, UsageError
 from gossipbook.folder.resuming import Member
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
+from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.transport.handshake import OTHER_NETWORK
 
 LINK_S = 5.0
@@ -58,7 +59,7 @@ async def wait_until_ready(peer: Peer, member: Member) -> None:
             raise UsageError(reason)
         elif trio.current_time() - linked_s >= UNLINKED_S:
             raise Unreachable(reason)
-        if reason != logged:
+        if reason not in (logged, AWAITS_MEMBERS):  # the peer has logged that itself
             log.warning("waiting: %s", reason)
             logged = reason
 
@@ -67,6 +68,8 @@ def reason_to_wait(peer: Peer, member: Member) -> str:
     """Return why a peer cannot trade, with the remedy."""
     if split := inspection.second_history(peer):
         return split
+    if wait := inspection.recovery_wait(peer):
+        return wait
     if peer.peers():
         return str(peer.submit_obstacle) if peer.caught_up else "this peer is still catching up"
     market, remedy = peer.genesis.name, _remedy_without_links(peer, member)

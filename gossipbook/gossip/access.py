@@ -57,7 +57,7 @@ class Access(Component):
         return self.may_link(peer_id, dialled=dialled) or peer_id in self._just_removed
 
     def accept_unknown_keys(self) -> None:
-        """Also accept inbound links from non-members, until this peer has caught up once. After a
+        """Also accept inbound links from non-members, until this peer next catches up. After a
         lost store, the only peers that can reach us may be members of whom we have no record.
         """
         self._accepts_unknown_keys = True
@@ -71,7 +71,8 @@ class Access(Component):
         is_catching_up = not has_caught_up
         if is_catching_up != self.is_catching_up:
             self.is_catching_up = is_catching_up
-            self._accepts_unknown_keys = False
+            if has_caught_up:
+                self._accepts_unknown_keys = False
             self._notify()
 
     def on_members_changed(self, linked_before: Iterable[PeerId]) -> None:

@@ -190,7 +190,7 @@ class Billing:
         """Return whether this peer has all orders of its key. Without a link, it trusts an intact
         store, but not the history that it has fetched since: that may end at an earlier close.
         """
-        if self._protocol.is_linked:
+        if self._protocol.is_linked or self._freshness.is_recovering:
             return self._freshness.has_entries(as_of_us)
         guard = self._protocol.own.guard
         if self._freshness.has_been_current and guard.is_confirmed:

@@ -42,6 +42,7 @@ from gossipbook.replica.names.roster import RosterProposal
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.signing.first_state import FirstState
 from gossipbook.signing.guard import OTHER_COPY
+from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
 
 MAX_ADDRESS_PROBLEMS = 8
 
@@ -96,6 +97,11 @@ def second_history(peer: PeerView) -> str | None:
     if peer.running.own.guard.has_copy_sealed:
         return OTHER_COPY
     return peer.running.consensus.splits.advice
+
+
+def recovery_wait(peer: PeerView) -> str | None:
+    """Return what a recovering sole witness awaits, while her time is running."""
+    return AWAITS_MEMBERS if peer.running.recovery_wait.remaining_us else None
 
 
 def is_up_to_date(peer: Peer) -> bool:

@@ -5,5 +5,6 @@ Modules, in reading order::
     batch, sign, persist, send  own_log.py, signer.py, round_cap.py
     whether signing is safe     first_state.py, guard.py
     the double-sign check       head_check.py, length_claims.py, duplicate_reports.py
+    a recovering sole witness   recovery_wait.py
     retries and overload        idempotency.py, pruned_orders.py, backpressure.py
 """

@@ -14,6 +14,7 @@ There are two questions, because a sole witness has the latest seals without ask
     is caught up                    now                           now
     is not                          its latest finished catch-up  the same
     is not, but makes all seals     the same                      now
+    recovers as the sole witness    no time                       no time
 
 ``progress.py`` does the catching up, and records its results here. All times are monotonic.
 """
@@ -35,10 +36,12 @@ class Freshness(Component):
         *,
         peering: Peering,
         is_caught_up: bool,
+        is_recovering: Callable[[], bool],
         has_all_seals: Callable[[], bool],
     ) -> None:
         super().__init__(context)
         self._peering = peering
+        self._is_recovering = is_recovering
         self._has_all_seals = has_all_seals
         self.is_caught_up = is_caught_up
         """Whether this peer is current, and stays so until it learns otherwise."""
@@ -49,6 +52,8 @@ class Freshness(Component):
 
     def has_entries(self, as_of_us: int) -> bool:
         """Return whether this peer has applied the entries and seals that its links held then."""
+        if self.is_recovering:
+            return False
         return self.is_caught_up or (self.as_of_us is not None and self.as_of_us >= as_of_us)
 
     def has_seals(self, as_of_us: int) -> bool:
@@ -58,7 +63,12 @@ class Freshness(Component):
     @property
     def has_been_current(self) -> bool:
         """Whether this peer has had the latest seal at any time since it started."""
-        return self.as_of_us is not None or self._has_all_seals()
+        return self.has_seals(BEFORE_START_US)
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether this peer is a sole witness whose store may lack seals of her own."""
+        return self._is_recovering()
 
     @property
     def is_cut_off(self) -> bool:

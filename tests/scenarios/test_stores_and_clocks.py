@@ -305,7 +305,7 @@ def test_lone_witness_that_lost_its_store_does_not_contradict_its_seals(seed: in
     cluster.crash(0)
     trade(cluster, 2, at=[1, 2])
     cluster.restart(0, "lost")
-    cluster.run_for(2)
+    cluster.run_for(23)  # her recovery wait begins with her first own seal or entry
     assert cluster.peers[1].replica.sealed.number > number, "it seals again"
     assert len({peer.replica.sealed.id for peer in cluster.peers}) == 1
     assert final and cluster.peers[0].commands("ONE", final=True)[: len(final)] == final

@@ -12,7 +12,7 @@ from gossipbook.signing.first_state import FirstState
 
 RELEASE = RELEASE_0_7
 
-pytestmark = [pytest.mark.long, pytest.mark.trio]
+pytestmark = [pytest.mark.long, pytest.mark.trio, pytest.mark.usefixtures("short_recovery_wait")]
 
 
 @pytest.fixture(autouse=True)

@@ -74,7 +74,7 @@ def test_old_store_awaits_a_claimed_seal_and_then_recovers(club):
     assert club.peers[HOST].finality.seal < club.peers[BOB].finality.seal
     for guest in BOB, CAT:
         club.lie(guest, Seals, lambda seals, _: seals)
-    club.peers[CAT].place(trade_at(12), deadline=5)
+    club.peers[CAT].place(trade_at(12), deadline=25)  # after her recovery wait
     club.run_for(1)
     assert len({peer.replica.sealed.id for peer in club.peers}) == 1
     assert prices(club, HOST) == [10, 11, 12] and club.can_sign(HOST)

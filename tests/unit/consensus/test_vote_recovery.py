@@ -224,8 +224,8 @@ class TestSoleFounder:
             club.peers[A].place(trade_at(10))
         club.run_for(1)
         club.lose_store(A)
-        assert club.seconds_until(lambda: club.can_sign(A), at_most=20)
-        club.peers[A].place(trade_at(11), deadline=25)
+        assert club.seconds_until(lambda: club.can_sign(A), at_most=25)
+        club.peers[A].place(trade_at(11), deadline=1)
         club.run_for(2)
         for index in (A, B):
             prices = [trade.price for trade in club.peers[index].ledger("TEA")]

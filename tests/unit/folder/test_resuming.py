@@ -24,6 +24,7 @@ from unit.folder.markets import (
 import gossipbook as gb
 from gossipbook.folder import joining, readiness, watermark
 from gossipbook.peer.inviter import RETIRED
+from gossipbook.signing import recovery_wait
 from gossipbook.signing.first_state import FirstState
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import Refusal
@@ -118,11 +119,12 @@ async def test_copy_of_the_successors_folder_signs_only_if_told_to(impatient, ca
     await trade(gb.join_market(invitation, "copy"))
 
 
-async def test_restart_does_not_end_the_wait_of_a_copy_for_absent_members():
+async def test_restart_does_not_end_the_wait_of_a_copy_for_absent_members(monkeypatch):
+    monkeypatch.setattr(recovery_wait, "RECOVERY_WAIT_US", 600_000_000)
     await handed_over("cat")
     await copy("bob", "copy")
     async with gb.open_folder("copy") as bob, start("ann"):
-        await until(lambda: bob.can_submit and bob.caught_up, "ann has confirmed his log")
+        await until(lambda: bob.running.awaits_only_recovery, "ann has confirmed his log")
     async with gb.open_folder("copy") as bob:
         assert bob.running.first_state is FirstState.RECOVER  # cat may hold later seals
 

@@ -1,0 +1,83 @@
+"""The recovery wait: the time in which a recovering sole witness neither signs nor votes.
+
+Only members hold what her store has lost. She cannot know who they are, because the member list is
+part of that history, and the first member to answer may be out of date too. So she asks neither
+whom to wait for. She waits one full time, and accepts links from unknown keys::
+
+    recovery begins --> a member links --> RECOVERY_WAIT_US --> she signs, votes and is caught up
+
+The double-sign check (``head_check.py``) and the vote recovery run meanwhile, and end no sooner.
+"""
+
+from collections.abc import Callable
+
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.events import FellBehind
+from gossipbook.gossip.access import Access
+from gossipbook.gossip.peering import Peering
+
+RECOVERY_WAIT_US = 20_000_000
+"""Long enough for every running member to dial her again, and for people to start a laptop."""
+
+AWAITS_MEMBERS = (
+    f"this sole witness is recovering, and waits {RECOVERY_WAIT_US // 1_000_000} s for members "
+    "that hold later orders or seals of hers; have all members run their peers now"
+)
+
+
+class RecoveryWait(Component):
+    """Times each recovery of a sole witness. ``is_recovering`` says whether one is in progress."""
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        peering: Peering,
+        access: Access,
+        is_recovering: Callable[[], bool],
+    ) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._access = access
+        self._is_recovering = is_recovering
+        self._until_us: int | None = None  # set once a member has linked
+        self.change_callbacks: list[Callable[[], None]] = []
+        """Called when the time begins to run, and when it has ended."""
+        self._outbox.add_timer("recovery wait", self._notify)
+        self._outbox.standstill_callbacks.append(self._on_standstill)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this peer is a recovering sole witness whose time has not ended."""
+        return self._is_recovering() and (self._until_us is None or self.remaining_us > 0)
+
+    @property
+    def remaining_us(self) -> int:
+        """The time that is left; 0 unless it is running."""
+        return 0 if self._until_us is None else max(self._until_us - self._outbox.now_us, 0)
+
+    def after_step(self) -> None:
+        """Start the time once a member has linked, and forget it once the recovery has ended."""
+        if not self._is_recovering():
+            if self._until_us is not None:
+                self._set_end(None)
+                self._notify()
+            return
+        self._access.accept_unknown_keys()
+        if self._until_us is None and self._peering.member_links():
+            self._set_end(self._outbox.now_us + RECOVERY_WAIT_US)
+            self._outbox.emit(FellBehind(AWAITS_MEMBERS))
+            self._notify()
+
+    def _on_standstill(self, gap_us: int) -> None:
+        """Add the time in which no member could link."""
+        if self._until_us is not None and self._until_us + gap_us > self._outbox.now_us:
+            self._set_end(self._until_us + gap_us)
+
+    def _set_end(self, until_us: int | None) -> None:
+        self._until_us = until_us
+        self._outbox.reset("recovery wait", until_us)
+
+    def _notify(self) -> None:
+        for callback in self.change_callbacks:
+            callback()

@@ -1,0 +1,156 @@
+"""A recovering sole witness waits one full time, and claims nothing meanwhile."""
+
+import logging
+
+import pytest
+import trio
+from support.classroom import classroom
+from support.lies import ORDER, Club, trade_at
+from support.scenario import limit
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.replica.stored import NEVER
+from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
+
+HOST, EARLY, LATE = range(3)
+
+pytestmark = pytest.mark.long
+
+
+def votes(club):
+    return club.peers[HOST].running.consensus.eligibility.votes_from != NEVER
+
+
+def recovering_club(**options):
+    club = Club(2, witnesses=1)
+    club.run_for(2)
+    club.peers[EARLY].place(trade_at(1))
+    club.lose_store(HOST, **options)
+    assert club.seconds_until(lambda: club.links_of(HOST), at_most=5) is not None
+    return club
+
+
+@pytest.mark.parametrize("rejoin", [True, False], ids=["told to rejoin", "sent her own seals"])
+def test_entries_votes_and_catching_up_wait_one_time_although_all_members_are_linked(rejoin):
+    club = recovering_club(rejoin=rejoin)
+    host = club.peers[HOST]
+    club.run_for(19.5)
+    assert not (club.can_sign(HOST) or votes(club) or host.caught_up)
+    assert host.submit_obstacle == AWAITS_MEMBERS
+    club.run_for(1)
+    assert club.can_sign(HOST) and votes(club) and host.caught_up
+    assert host.events.count(gb.FellBehind(AWAITS_MEMBERS)) == 1
+
+
+def test_member_that_she_does_not_know_returns_its_final_trades():
+    club = Club(3, witnesses=1, members=2, dialable=[HOST])
+    club.run_for(2)
+    club.peers[EARLY].place(trade_at(1))
+    club.leave(EARLY)
+    club.approve(HOST, gb.Admit(club.peers[LATE].peer_id, witness=False))
+    assert club.seconds_until(lambda: club.can_sign(LATE), at_most=40) is not None
+    club.peers[LATE].place(trade_at(2))
+    club.leave(LATE)
+    club.lose_store(HOST)
+    club.restart(EARLY)
+    club.run_for(15)
+    club.restart(LATE)
+    club.peers[EARLY].place(trade_at(3))
+    assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
+
+
+def test_first_start_with_an_empty_store_does_not_wait():
+    club = Club(2, witnesses=1)
+    club.lose_store(HOST, rejoin=False)
+    club.run_for(3)
+    assert club.can_sign(HOST) and votes(club)
+
+
+def test_pause_does_not_count():
+    club = recovering_club()
+    club.run_for(1)
+    club.sleep(HOST, stops_clock=False)
+    club.run_for(30)
+    club.wake(HOST)
+    club.run_for(15)
+    assert not (club.can_sign(HOST) or votes(club))
+    club.run_for(6)
+    assert club.can_sign(HOST) and votes(club)
+
+
+def test_simulated_submit_runs_through_the_wait():
+    club = recovering_club()
+    club.run_for(2)
+    began_s = club.now
+    club.submit(HOST, ORDER)
+    assert club.now - began_s == pytest.approx(18, abs=0.5)
+
+
+# ---------------------------------------------------------------- real peers
+
+
+async def recover(room):
+    await room.close("ann")
+    room.stores["ann"] = gb.MemoryStore()
+    return await room.start("ann", dials="bob", alone=False, rejoin=True)
+
+
+@pytest.mark.parametrize("guest_leaves", [False, True])
+@virtual_time
+async def test_call_without_retry_waits_through_the_time(guest_leaves):
+    async with classroom("ann", "bob", "cat") as (room, *_), trio.open_nursery() as nursery:
+        await room.trade("bob", 3, 10)
+        ann = await recover(room)
+        began_s = trio.current_time()
+
+        async def leave():
+            await trio.sleep(8)
+            await room.close("bob")
+            await room.close("cat")
+
+        if guest_leaves:
+            nursery.start_soon(leave)
+        await ann.place(limit("sell", 50))
+        assert 20 <= trio.current_time() - began_s < 21
+
+
+@virtual_time
+async def test_call_raises_as_usual_while_no_member_has_linked():
+    async with classroom("ann", "bob") as (room, *_):
+        await room.trade("bob", 3, 10)
+        await room.close("bob")
+        ann = await recover(room)
+        with trio.fail_after(6), pytest.raises(gb.OwnHeadUnconfirmed):
+            await ann.submit(limit())
+
+
+@virtual_time
+async def test_no_wait_bill_or_read_claims_to_be_complete(caplog):
+    async with classroom("ann", "bob") as (room, *_):
+        await room.trade("bob", 3, 10)
+        await room.set_close()
+        ann = await recover(room)
+        halt = gb.ListMarket(gb.Market("ONE", closes=gb.HALTED))
+        calls = (
+            ann.wait_until_caught_up,
+            lambda: ann.wait_until_closed("ONE"),
+            lambda: ann.bill("ONE"),
+            lambda: ann.bill("ONE", member="bob"),
+            lambda: ann.approve(halt, wait=True),
+        )
+        began_s, waited_s = trio.current_time(), []
+
+        async def time(call):
+            await call()
+            waited_s.append(trio.current_time() - began_s)
+
+        async with trio.open_nursery() as nursery:
+            for call in calls:
+                nursery.start_soon(time, call)
+            await trio.sleep(10)
+            await ann.ledger("ONE")
+        assert all(20 <= seconds < 21 for seconds in waited_s), waited_s
+    assert "may lack the newest final trades" in caplog.text
+    notices = [record for record in caplog.records if AWAITS_MEMBERS in record.message]
+    assert [record.levelno for record in notices] == [logging.WARNING]
