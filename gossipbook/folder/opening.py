@@ -141,11 +141,12 @@ async def open_folder(
     - ``peer_options`` are those of ``open_peer``, except ``store`` and ``transport``.
 
     The peer dials the members that it knows. The sole witness can submit at once. Any other member
-    can once a peer has confirmed its log; see ``Peer.wait_until_caught_up``.
+    can once a peer has confirmed its log; see ``Peer.wait_until_caught_up``. If nobody answers a
+    former sole witness within 3 s, she can submit all the same, and gets a warning.
 
-    The latter also holds if her folder was copied or its store is lost. A warning is then logged,
-    and ``alone=True`` vouches for a copy. Once a copy has run, do not open the original, whose
-    trades are out of date (docs/operations/recovery.md).
+    If the sole witness's folder was copied or its store is lost, she logs a warning. Her calls then
+    wait until 20 s after a member has linked; ``alone=True`` vouches for a copy. Once a copy has
+    run, do not open the original, whose trades are out of date (docs/operations/recovery.md).
 
     Raises UsageError if the folder is missing or incomplete, and StoreError if another peer has it
     open. Other errors and closing are as for ``open_peer``.

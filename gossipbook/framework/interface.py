@@ -368,6 +368,12 @@ class Emit(NamedTuple):
     event: Event
 
 
+class Warn(NamedTuple):
+    """Log a warning that a key may fork its log, for which there is no event."""
+
+    text: str
+
+
 Output = (
     Persist
     | Verify
@@ -381,5 +387,6 @@ Output = (
     | ReadBlock
     | WriteBlocks
     | BlockLoaded
+    | Warn
     | Emit
 )

@@ -39,8 +39,11 @@ class FirstState(Enum):
     REJOIN = auto()
     """The network has run before, so an empty store is a lost one."""
 
+    RETURN = auto()
+    """The same, but if nobody answers, it signs on its folder's word, as a sole witness would."""
+
     RECOVER = auto()
-    """The same, and the stored votes and log length may be out of date."""
+    """The network has run before, and the stored votes and log length may be out of date."""
 
     @property
     def signs_at_once(self) -> bool:
@@ -81,7 +84,9 @@ class FolderState(Enum):
     UNMARKED = auto()
     """It has no watermark."""
     UNTOUCHED = auto()
-    """By its watermark, it is as its own last run left it."""
+    """By its watermark, it is as its own last run left it. Only a member that is or was the sole
+    witness has one.
+    """
     COPIED = auto()
     """By its watermark, it was copied, restored or changed."""
 
@@ -127,6 +132,9 @@ TABLE = (
     Row({FolderState.UNMARKED, Fact.SOLE_WITNESS}, FirstState.RECOVER),
     Row({Fact.REJOIN}, FirstState.REJOIN),
     Row({FolderState.NEW}, FirstState.JOIN),
+    Row({Fact.OTHER_ROLE, Fact.NOT_ALONE}, FirstState.REJOIN),
+    Row({Fact.OTHER_ROLE, Fact.INCOMPLETE_STORE}, FirstState.REJOIN),
+    Row({Fact.OTHER_ROLE, FolderState.UNTOUCHED}, FirstState.RETURN),
     Row({Fact.OTHER_ROLE}, FirstState.REJOIN),
     Row({Fact.NOT_ALONE}, FirstState.CHECK),
     Row({Fact.INCOMPLETE_STORE}, FirstState.CHECK),

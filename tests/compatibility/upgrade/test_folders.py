@@ -31,7 +31,7 @@ async def test_guest_who_became_a_witness_under_0_6_upgrades(package_of, hands_o
             await bob.place(old.LimitOrder("DEMO", "buy", price=1, quantity=1))
             address = bob.address
     async with gb.open_folder("bob") as bob, gb.open_folder("ann") as ann:
-        assert ann.running.first_state is FirstState.REJOIN and bob.address == address
+        assert ann.running.first_state is FirstState.RETURN and bob.address == address
         assert bob.running.first_state is (FirstState.RECOVER if hands_over else FirstState.REJOIN)
         await place(bob)
     assert os.path.exists("bob/watermark") == hands_over

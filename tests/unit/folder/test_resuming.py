@@ -164,7 +164,7 @@ async def test_former_founder_is_told_of_a_lost_store_only_until_she_has_recover
         assert "is lost" in caplog.text
         caplog.clear()
         ann = await trade(start("ann"))
-    assert ann.running.first_state is FirstState.REJOIN and "recover" not in caplog.text
+    assert ann.running.first_state is FirstState.RETURN and "recover" not in caplog.text
 
 
 async def test_founder_with_a_replaced_key_takes_her_market_back():

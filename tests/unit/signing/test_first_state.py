@@ -1,11 +1,13 @@
 """Every row of the table of first states, at a real peer, and the design page's copy of it."""
 
 import re
+import shutil
 from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
 
 import pytest
+import trio
 from support.scenario import GENESIS, limit
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
@@ -21,6 +23,7 @@ from gossipbook.signing.first_state import (
     FolderEvidence,
     FolderState,
 )
+from gossipbook.signing.signer import UNCHECKED
 
 PAGE = Path(__file__).parents[3] / "docs/design/replication.md"
 KEY = keypair(1)
@@ -50,6 +53,7 @@ EXPECTED = {
     FirstState.CHECK: (False, True),
     FirstState.JOIN: (False, True),
     FirstState.REJOIN: (False, True),
+    FirstState.RETURN: (True, True),
     FirstState.RECOVER: (False, False),
 }
 
@@ -64,7 +68,8 @@ async def opening(facts, path):
     store.on_start(True)
     states = facts & {*FolderState}
     if states or facts & {Fact.OTHER_ROLE, Fact.LOST_STORE}:
-        state = states.pop() if states else FolderState.UNTOUCHED
+        unstated = FolderState.UNTOUCHED if Fact.LOST_STORE in facts else FolderState.UNMARKED
+        state = states.pop() if states else unstated
         store.folder_evidence = FolderEvidence(state, seal_number=9 * (Fact.LOST_STORE in facts))
     options = {"rejoin": Fact.REJOIN in facts, "transport": gb.MemoryNetwork().transport()}
     if facts & {Fact.ALONE, Fact.NOT_ALONE}:
@@ -140,3 +145,48 @@ def test_design_page_states_the_same_table():
         for facts, outcome in outcomes
     ]
     assert stated == expected
+
+
+# ---------------------------------------------------------------- a former sole witness
+
+FORMER = {Fact.OTHER_ROLE, FolderState.UNTOUCHED}
+
+
+@virtual_time
+async def test_former_sole_witness_warns_once_when_a_call_skips_the_check(tmp_path, caplog):
+    async with await opening(FORMER, tmp_path / "me.db") as peer:
+        assert not peer.can_submit
+        await trio.sleep(60)
+        assert peer.can_submit and UNCHECKED not in caplog.text
+        await peer.submit(limit())
+        await peer.submit(limit())
+    assert caplog.text.count(UNCHECKED) == 1
+
+
+@virtual_time
+async def test_call_of_a_former_sole_witness_survives_a_pause_beyond_its_timeout(tmp_path):
+    async with await opening(FORMER, tmp_path / "me.db") as peer, trio.open_nursery() as nursery:
+        nursery.start_soon(peer.submit, limit())
+        await trio.sleep(1)
+        trio.lowlevel.current_clock().jump(10)
+    assert peer.replica.head(KEY.peer_id).length == 2
+
+
+@virtual_time
+async def test_former_sole_witness_is_checked_by_a_member_that_answers(tmp_path, caplog):
+    genesis, network = CLUB.changed(witnesses=CLUB.members), gb.MemoryNetwork()
+    async with gb.open_peer(genesis, KEY, store=tmp_path / "me.db", alone=True) as original:
+        await original.submit(limit())
+    shutil.copy(tmp_path / "me.db", tmp_path / "copy.db")
+    async with gb.open_peer(genesis, keypair(2), transport=network.transport(), alone=True) as bob:
+        options = {"transport": network.transport(), "bootstrap": [bob.address]}
+        async with gb.open_peer(genesis, KEY, store=tmp_path / "copy.db", **options) as copy:
+            await copy.submit(limit())
+        store = HeldStore(str(tmp_path / "me.db"), keep="recent", checkpoint=None)
+        store.on_start(True)
+        store.folder_evidence = FolderEvidence(FolderState.UNTOUCHED)
+        options["transport"] = network.transport()
+        async with gb.open_peer(genesis, KEY, store=store, **options) as original:
+            assert original.running.first_state is FirstState.RETURN
+            assert (await original.submit(limit())).order_id.seq == 2
+    assert UNCHECKED not in caplog.text
