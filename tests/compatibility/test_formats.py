@@ -36,11 +36,12 @@ RELEASED = {
     "0.5.0": Formats(3, 4, 7, "3", "3", "1", ledger_file=1),
     "0.6.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
     "0.7.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
+    "0.8.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
 }
 """The formats of each released version. These entries never change."""
 
 UNRELEASED = {
-    "0.8.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
+    "0.9.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
 }
 """The formats of the version under development. Keep the entry in step with the code, and move it
 to ``RELEASED`` at the release.

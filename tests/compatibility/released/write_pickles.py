@@ -158,6 +158,7 @@ def schedule() -> testing.Schedule:
         testing.ClockOffset(3, 1),
         testing.DiskFull(3),
         testing.Sleep(3),
+        testing.Pause(3),
         testing.MarketListing(PENDING_MARKET),
         testing.Absence(3),
         testing.Join(),

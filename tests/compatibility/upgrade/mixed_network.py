@@ -32,6 +32,7 @@ RELEASE_0_4 = "9066402d"
 RELEASE_0_5 = "fc74fae8"
 RELEASE_0_6 = "17bd2131"
 RELEASE_0_7 = "9311680d"
+RELEASE_0_8 = "b5d61b52"
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}
 CHECKPOINT_EVERY = 32

@@ -1,7 +1,7 @@
 """Release 0.6 has this version's wire format, so its peers are not refused."""
 
 import pytest
-from compatibility.upgrade.mixed_network import RELEASE_0_6, RELEASE_0_7, mixed_network
+from compatibility.upgrade.mixed_network import RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, mixed_network
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -11,11 +11,14 @@ pytestmark = [pytest.mark.long, virtual_time]
 RELEASE = RELEASE_0_6
 
 
-async def test_quorum_of_three_releases_finalizes_and_then_upgrades(old, package_of, tmp_path):
+@pytest.mark.parametrize("between", [RELEASE_0_7, RELEASE_0_8], ids=["0.7", "0.8"])
+async def test_quorum_of_three_releases_finalizes_and_then_upgrades(
+    old, between, package_of, tmp_path
+):
     """The fourth witness never runs, so every seal needs the vote of each release."""
     async with mixed_network(old, tmp_path, loss=0.05) as network:
         await network.start(old, "alice")
-        await network.start(package_of(RELEASE_0_7), "bob")
+        await network.start(package_of(between), "bob")
         await network.start(gb, "carol")
         await network.trade("alice", "carol")
         await network.pass_checkpoints("bob", 2)

@@ -1,21 +1,25 @@
-"""Peers of 0.7 and of this version close no live link of each other, and ping idle ones rarely."""
+"""Peers of a release and of this version close no live link, and ping idle ones rarely."""
 
 from pathlib import Path
 from types import ModuleType
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import RELEASE_0_7, mixed_network
+from compatibility.upgrade.mixed_network import RELEASE_0_7, RELEASE_0_8, mixed_network
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_7
+
+@pytest.fixture(params=[RELEASE_0_7, RELEASE_0_8], ids=["0.7", "0.8"])
+def old(request: pytest.FixtureRequest, package_of) -> ModuleType:
+    """Release 0.7 is the last in which only a ping proves that a link is alive."""
+    return package_of(request.param)
 
 
-async def test_0_7_keeps_its_links_to_idle_peers(old: ModuleType, tmp_path: Path) -> None:
+async def test_release_keeps_its_links_to_idle_peers(old: ModuleType, tmp_path: Path) -> None:
     async with mixed_network(old, tmp_path, witnesses=3) as network:
         await network.start(old, "alice")
         await network.start(gb, "bob", "carol")

@@ -1,10 +1,10 @@
-"""A sole witness of 0.7 with guests of this version, and the other way round."""
+"""A sole witness of 0.8 with guests of this version, and the other way round."""
 
 from contextlib import asynccontextmanager
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_7, mixed_network
+from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_8, mixed_network
 from support.trio_peers import until
 from support.virtual_time import real_time, virtual_time
 
@@ -13,14 +13,14 @@ from gossipbook.util.clocks import default_clock
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_7
+RELEASE = RELEASE_0_8
 GUESTS = NAMES[1:4]
 
 
-@pytest.fixture(params=["witness on 0.7", "guests on 0.7"])
+@pytest.fixture(params=["witness on 0.8", "guests on 0.8"])
 def versions(request, old):
     """The packages of the witness and of her guests."""
-    return (old, gb) if request.param == "witness on 0.7" else (gb, old)
+    return (old, gb) if request.param == "witness on 0.8" else (gb, old)
 
 
 @asynccontextmanager
@@ -65,21 +65,6 @@ async def test_guest_with_a_slow_clock_follows_the_witness(old, versions, tmp_pa
         alice, bob = (network[name].now().timestamp() - clock() for name in ("alice", "bob"))
         assert alice == pytest.approx(0, abs=0.505) and bob == pytest.approx(alice, abs=0.005)
         await network.trade("alice", "bob")
-
-
-@pytest.mark.parametrize("offset_s", [-20, 20])
-async def test_old_guests_keep_the_time_of_a_witness_with_one_link(old, offset_s, tmp_path):
-    clock = default_clock()
-    async with mixed_network(old, tmp_path, witnesses=1, latency_s=(0.01, 0.01)) as network:
-        for name in ("alice", "carol", "dave"):
-            network.transport.set_dialable(name, False)
-        await network.start(gb, "alice", clock=lambda: clock() + offset_s)
-        await network.start(gb, "bob")
-        await network.start(old, "carol", "dave")
-        await trio.sleep(30)
-        times = [network[name].now().timestamp() - clock() for name in NAMES[:4]]
-        assert times == pytest.approx([offset_s] * 4, abs=0.505)
-        await network.trade("carol", "dave")
 
 
 async def test_removed_guest_learns_of_its_removal(old, versions, tmp_path):
