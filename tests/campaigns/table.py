@@ -38,7 +38,7 @@ IN_PROCESS = SIMULATOR | {
     "black-box-levels": Campaign("blackbox.run:play_governed_cases", "50 with governance per seed"),
     "folders": Campaign("folders.campaign:play_random_story", "folders are copied, lost, restored"),
     "folders-short": Campaign(
-        "folders.campaign:play_short_story", "2,520 seeds: up to three steps"
+        "folders.campaign:play_short_story", "6,005 seeds: up to three steps"
     ),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
 }

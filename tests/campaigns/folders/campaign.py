@@ -55,7 +55,7 @@ def play(story):
         assert run_deterministically(main, seed=story.seed, limit_s=LIMIT_S), f"{story} never ends"
     if failures:
         raise failures[0]
-    return judge.excused + Counter(steps=len(story.steps))
+    return judge.counts + Counter(steps=len(story.steps))
 
 
 async def _live(market):

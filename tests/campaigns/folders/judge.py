@@ -1,126 +1,39 @@
-"""The judge of a story: no final trade changes, and no honest log forks.
+"""The judge of a story: no final trade changes, no honest log forks, and no bill is short.
 
-It watches every entry and seal that is signed. Two different ones with one number are a violation,
-unless a row of ``EXCEPTIONS`` explains why their signers could not know of each other. The rows use
-what the judge has observed, and never the product's own verdicts.
+It watches every entry and seal that is signed, and the sole witness's bills. One that ignores an
+earlier signature is a violation, unless a row of ``EXCEPTIONS`` explains why its process could not
+know better. Each split is judged by itself, so one that is excused hides no later one.
 """
 
 from collections import Counter, defaultdict
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
-from math import inf
 from typing import NamedTuple
 from unittest.mock import patch
 
 import trio
+from campaigns.folders.conflicts import ALL_LOST, Conflict, Run
 from campaigns.folders.machines import Process, current_process
+from campaigns.folders.signatures import SEALS, Act, Signature, Signatures
 
 from gossipbook.consensus.seal_push import SealPush
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 
 MARKET = "TEA"
-SEALS = "seals"
 
-TELLING_S = 0.5
-"""Ample for a linked member to report a longer history, or a second process."""
 RECORDING_S = 1.1
 """The watermark is written once a second."""
-RECOVERY_S = 20.0
 
 
 class Violation(AssertionError):
     pass
 
 
-@dataclass
-class Run:
-    """What the judge knows about one process."""
+class Shown(NamedTuple):
+    """The trades that a process has shown as final, and its latest seal at that time."""
 
-    is_untouched: bool
-    """Whether its folder was left by the sole witness's own run, and shows no change since."""
-    is_vouched_for: bool
-    """Whether its user has passed ``alone=True``."""
-    answers_s: dict[bytes, float] = field(default_factory=dict)
-    """When each member first told it the length of its log."""
-    reports_s: dict[bytes, float] = field(default_factory=dict)
-    """When each member first told it of another process with its key."""
-    has_sealed: bool = False
-    refuted_s: float = inf
-    """When it received another copy's seal, after it had relied on its own store."""
-
-    def may_sign(self, now_s):
-        """Return whether all that the process has been told permits it to sign."""
-        if self.refuted_s + TELLING_S <= now_s:
-            return False
-        report_count = sum(at_s + TELLING_S <= now_s for at_s in self.reports_s.values())
-        is_trusted = self.is_vouched_for or (self.is_untouched and report_count < 2)
-        return is_trusted or bool(self.answers_s)
-
-
-class Signature(NamedTuple):
-    process: Process
-    subject: tuple[object, int]
-    """An author and a sequence number, or ``SEALS`` and a seal number."""
-    value: bytes
-    at_s: float
-    was_permitted: bool
-    had_twin: bool
-    """Whether another process with the key was running."""
-
-
-class Conflict(NamedTuple):
-    """The circumstances in which a signature contradicts an earlier one."""
-
-    earlier: Signature
-    later: Signature
-    run: Run
-    """That of the later signer."""
-    is_held: bool
-    """Whether another member holds the earlier one, in a peer or in the folder that ran last."""
-    is_holder_linked: bool
-    """Whether such a member is linked to the later signer, and has had time to tell it."""
-    is_recorded: bool
-    """Whether the later signer's folder has had time to record the earlier one."""
-
-    def exception(self):
-        """Return the row that explains the conflict, or None."""
-        if self.is_recorded or not (self.earlier.was_permitted and self.later.was_permitted):
-            return None
-        return next((row for row, applies in EXCEPTIONS.items() if applies(self)), None)
-
-
-def _nobody_holds_it(conflict):
-    return not conflict.is_held
-
-
-def _only_absent_members_hold_it(conflict):
-    if conflict.is_holder_linked or not conflict.run.answers_s:
-        return False
-    waited_s = conflict.later.at_s - min(conflict.run.answers_s.values())
-    return conflict.later.subject[0] != SEALS or waited_s >= RECOVERY_S - 1
-
-
-def _folder_looks_untouched(conflict):
-    return conflict.run.is_untouched and not conflict.is_holder_linked
-
-
-def _two_copies_run_at_once(conflict):
-    earlier, later = conflict.earlier, conflict.later
-    is_elsewhere = earlier.process.machine is not later.process.machine
-    return is_elsewhere and later.had_twin and earlier.process.is_running
-
-
-EXCEPTIONS = {
-    "No other member holds it": _nobody_holds_it,
-    "Only absent members hold it": _only_absent_members_hold_it,
-    "A folder looks untouched": _folder_looks_untouched,
-    "Two copies run at once": _two_copies_run_at_once,
-}
-"""The ways to lose a final trade or to fork a log."""
-
-ALL_LOST = "Every store is lost"
-"""The one way to lose the market. The recovery page states it, and each row above."""
+    seal_id: bytes
+    trades: tuple
 
 
 class Judge:
@@ -128,13 +41,12 @@ class Judge:
         self.runs: dict[Process, Run] = {}
         self.recorded = defaultdict(set)
         """The subjects that each machine's watermark has had time to record."""
-        self.excused = Counter()
-        self.split = set()
-        """The authors, or ``SEALS``, that have two histories for a reason in ``EXCEPTIONS``."""
+        self.counts = Counter()
+        """How often each exception has applied, and the number of bills."""
         self.membership = None
         """That of the seal that was made last."""
-        self._signatures: dict[tuple[object, int], Signature] = {}
-        self._final_runs = set()
+        self.signatures = Signatures()
+        self.shown: list[Shown] = []
         self._violation = None
 
     # ---------------------------------------------------------------- observing
@@ -146,15 +58,19 @@ class Judge:
 
         def signed(own):
             entry = own.in_flight.entry
-            self._on_signature((entry.author, entry.seq), entry.id)
+            act = self._act(own._replica.sealed.membership.witnesses == (entry.author,))
+            if entry.id not in self.signatures.by_id:
+                self._on_signature(Signature(entry.author, entry.seq, entry.id, entry.prev, act))
             return on_persisted(own)
 
         def committed(pusher, seal):
-            if (SEALS, seal.number) not in self._signatures:
+            is_own = pusher._replica.sealed.deciders == (pusher._own_id,)
+            if seal.id not in self.signatures.by_id:
                 self.membership = pusher._replica.sealed.membership
-            self._on_signature((SEALS, seal.number), seal.id)
-            if pusher._replica.sealed.deciders == (pusher._own_id,):
-                self._on_own_seal(self._signatures[SEALS, seal.number])
+                act = self._act(is_own)
+                self._on_signature(Signature(SEALS, seal.number, seal.id, seal.parent, act))
+            if is_own:
+                self._on_own_seal(self.signatures.by_id[seal.id])
             push(pusher, seal)
 
         def answered(check, link, message):
@@ -175,111 +91,126 @@ class Judge:
     def _run(self):
         return self.runs[current_process.get()]
 
-    def look_at(self, process, *, is_stopping=False):
-        """Note a running process's final trades, and what its watermark must have recorded."""
-        peer = process.peer
-        self._final_runs.add(tuple(trade.id for trade in peer.trades(MARKET, final=True)))
-        if peer.peers() and peer.membership.witnesses == (peer.peer_id,):
-            until_s = trio.current_time() - (0 if is_stopping else RECORDING_S)
-            has_been_linked = min(link.opened_us for link in peer.running.links) / 1e6 <= until_s
-            for subject, signature in self._signatures.items():
-                is_own = signature.process is process and signature.at_s <= until_s
-                if is_own and has_been_linked:
-                    self.recorded[process.machine].add(subject)
-
-    def has_all_recorded(self, machine):
-        """Return whether a machine's store has all that its watermark has had time to record."""
-        replica = machine.history()
-        return all(_holds(replica, subject) for subject in self.recorded[machine])
-
-    def _on_signature(self, subject, value):
-        process, run, now_s = current_process.get(), self._run(), trio.current_time()
+    def _act(self, is_sole_witness):
+        process, now_s = current_process.get(), trio.current_time()
         had_twin = any(
             other is not process
             and other.machine.member == process.machine.member
             and other.is_running
             for other in self.runs
         )
-        later = Signature(process, subject, value, now_s, run.may_sign(now_s), had_twin)
-        earlier = self._signatures.setdefault(subject, later)
-        if earlier.value != value and subject[0] not in self.split:
-            self._on_conflict(earlier, later)
+        return Act(process, now_s, self._run().may_sign(now_s), is_sole_witness, had_twin)
+
+    def look_at(self, process, *, is_stopping=False):
+        """Note a running process's final trades, and what its watermark must have recorded."""
+        peer = process.peer
+        shown = Shown(peer.running.replica.sealed.id, tuple(peer.trades(MARKET, final=True)))
+        if shown not in self.shown:
+            self.shown.append(shown)
+        if peer.peers() and process.is_sole_witness:
+            until_s = trio.current_time() - (0 if is_stopping else RECORDING_S)
+            has_been_linked = min(link.opened_us for link in peer.running.links) / 1e6 <= until_s
+            for signature in self.signatures.by_id.values():
+                is_own = signature.act.process is process and signature.act.at_s <= until_s
+                if is_own and has_been_linked:
+                    self.recorded[process.machine].add(signature.subject)
+
+    def has_all_recorded(self, machine):
+        """Return whether a machine's store has all that its watermark has had time to record."""
+        replica = machine.history()
+        return all(_reaches(replica, subject) for subject in self.recorded[machine])
+
+    def may_have_recovered(self, process):
+        """Return whether a process has run long enough to vouch for its folder at the next start.
+        A restart must not cut a recovery short.
+        """
+        run, signatures = self.runs[process], self.signatures.by_id.values()
+        has_signed = any(signature.act.process is process for signature in signatures)
+        if has_signed or run.is_vouched_for:
+            return True
+        if process.is_sole_witness:
+            return run.has_waited(trio.current_time())
+        return bool(run.answers_s)
 
     def _on_own_seal(self, first):
         run = self._run()
-        if first.process is current_process.get() or SEALS in self.split:
+        if first.act.process is current_process.get():
             run.has_sealed = True
         elif run.is_untouched or run.has_sealed:
             run.refuted_s = min(run.refuted_s, trio.current_time())
 
-    def _on_conflict(self, earlier, later):
-        process, run = later.process, self._run()
-        others = {other.machine.member: other.machine for other in self.runs if other.peer}
-        others |= {other.machine: other.machine for other in self.runs if other.is_running}
+    # ---------------------------------------------------------------- conflicts
+
+    def _on_signature(self, signature):
+        kind = "second seal" if signature.author == SEALS else "second entry"
+        for earlier in self.signatures.add(signature):
+            self._on_conflict(kind, earlier, signature.act)
+
+    def on_bill(self, key, bought, shown):
+        """Judge the sole witness's bill for a key, by the trades ``shown`` before her call."""
+        self.counts["bills"] += 1
+        replica = current_process.get().peer.running.replica
+        for seal_id, trades in shown:
+            owed = sum(trade.taker.author == key for trade in trades)
+            if bought >= owed or self.signatures.have_split(seal_id, replica.sealed.id):
+                continue
+            history = self.signatures.history(seal_id)
+            lacking = [seal for seal in history if seal.number > replica.sealed.number]
+            if lacking:
+                self._on_conflict("short bill", lacking[-1], self._act(is_sole_witness=True))
+            else:
+                self._fail(f"short bill: {current_process.get()} counts {bought} of {owed} trades")
+
+    def _on_conflict(self, kind, earlier, later):
+        machine = later.process.machine
+        started = [process for process in self.runs if process.peer]
+        last = {process.machine.member: process.machine for process in started}
+        running = [process.machine for process in started if process.is_running]
         holders = [
-            machine
-            for machine in others.values()
-            if machine.member != process.machine.member
-            and _holds(machine.history(), earlier.subject)
+            other
+            for other in dict.fromkeys([*last.values(), *running])
+            if other.member != machine.member and self.signatures.is_held(earlier, other.history())
         ]
-        conflict = Conflict(
-            earlier,
-            later,
-            run,
-            is_held=bool(holders),
-            is_holder_linked=any(_has_told(holder, later) for holder in holders),
-            is_recorded=later.subject in self.recorded[process.machine],
-        )
-        self.split.add(later.subject[0])
+        is_recorded = earlier.subject in self.recorded[machine]
+        conflict = Conflict(earlier, later, self._run(), holders, is_recorded)
         if row := conflict.exception():
-            self.excused[row] += 1
-        elif self._violation is None:
-            kind = "seal" if later.subject[0] == SEALS else "entry"
-            self._violation = Violation(
-                f"second {kind}: at {later.at_s:.2f} s, {process} has signed {kind} "
-                f"{later.subject[1]}, as {earlier.process} had at {earlier.at_s:.2f} s; "
-                f"(held, holder linked, recorded) = {conflict[3:]}"
-            )
+            self.counts[f"{row} ({kind})"] += 1
+        else:
+            self._fail(f"{kind}: {conflict}")
+
+    def _fail(self, text):
+        """Keep the first violation. Raising it here would only end a peer's task."""
+        self._violation = self._violation or Violation(text)
 
     # ---------------------------------------------------------------- verdicts
 
-    def check_signatures(self):
+    def check_conflicts(self):
         if self._violation is not None:
             raise self._violation
 
     async def check_end(self, peers):
         """Check the members' ledgers against every final trade that any process has shown."""
-        self.check_signatures()
+        self.check_conflicts()
         if not peers:
-            self.excused[ALL_LOST] += 1
+            self.counts[ALL_LOST] += 1
             return
         ledgers = [[trade.id for trade in await peer.ledger(MARKET)] for peer in peers]
         if any(ledger != ledgers[0] for ledger in ledgers):
             raise Violation(f"final trade: the ledgers differ, with {[*map(len, ledgers)]} trades")
-        for run in self._final_runs:
-            if SEALS not in self.split and " ".join(run) not in " ".join(ledgers[0]):
-                raise Violation(f"final trade: {run} are not in the ledger")
+        for seal_id, trades in self.shown:
+            ids = [trade.id for trade in trades]
+            is_abandoned = self.signatures.have_split(seal_id, peers[0].running.replica.sealed.id)
+            if not is_abandoned and " ".join(ids) not in " ".join(ledgers[0]):
+                raise Violation(f"final trade: {ids} are not in the ledger")
         for peer in peers:
-            if any(proof.author not in self.split for proof in peer.proofs()):
+            if any(proof.author not in self.signatures.split_authors for proof in peer.proofs()):
                 raise Violation("fork: a proof has appeared without two signatures")
 
 
-def _holds(replica, subject):
+def _reaches(replica, subject):
     author, number = subject
     if replica is None:
         return False
     if author == SEALS:
         return replica.sealed.number >= number
     return replica.head(author).length > number
-
-
-def _has_told(holder, signature):
-    """Return whether a machine is linked to a signer, and has been for long enough."""
-    if not holder.is_running or signature.process.peer is None:
-        return False
-    protocol = signature.process.peer.running
-    return any(
-        link.process == holder.process.peer._driver.endpoint._process
-        and link.opened_us / 1e6 + TELLING_S <= signature.at_s
-        for link in protocol._peering.links.values()
-    )

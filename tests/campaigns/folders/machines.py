@@ -14,8 +14,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 import trio
+from click.testing import CliRunner
 
 import gossipbook as gb
+from gossipbook.cli.commands.store import backup
 from gossipbook.folder import joining
 from gossipbook.folder.resuming import Member
 from gossipbook.folder.watermark import Watermark
@@ -67,6 +69,20 @@ class Machine:
         for file in self.store_files():
             shutil.copy2(file, target)
 
+    def back_up(self, target):
+        """Run `gossipbook backup`."""
+        result = CliRunner().invoke(backup, [str(self.folder / "me.db"), str(target)])
+        assert result.exit_code == 0, result.output
+
+    def lose_folder(self):
+        """Leave only the two files that the manual says to keep in a safe place."""
+        saved = {name: (self.folder / name).read_bytes() for name in ("me.key", "market.network")}
+        shutil.rmtree(self.folder)
+        self.folder.mkdir(mode=0o700)
+        for name, content in saved.items():
+            (self.folder / name).touch(mode=0o600)
+            (self.folder / name).write_bytes(content)
+
     def restore_store(self, source):
         self.delete_store()
         shutil.copytree(source, self.folder, dirs_exist_ok=True)
@@ -94,6 +110,11 @@ class Process:
     @property
     def is_running(self):
         return not self.ended.is_set()
+
+    @property
+    def is_sole_witness(self):
+        """Whether its own history gives it that role."""
+        return self.peer.membership.witnesses == (self.peer.peer_id,)
 
     async def run(self, context, *, task_status):
         """Run the peer of ``context`` until ``stop`` or ``crash``."""

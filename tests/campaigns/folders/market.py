@@ -3,11 +3,14 @@
 import itertools
 import shutil
 import time
+from collections import defaultdict
 from contextlib import suppress
 
 import trio
-from campaigns.folders.judge import MARKET, Run, Violation
+from campaigns.folders.conflicts import RECOVERY_S, Run
+from campaigns.folders.judge import MARKET, Violation
 from campaigns.folders.machines import Machine, Process
+from campaigns.folders.steps import Step
 
 import gossipbook as gb
 from gossipbook.folder.member_folder import MemberFolder
@@ -16,6 +19,7 @@ from gossipbook.folder.watermark import Watermark
 LINK = gb.Link(latency=(0.005, 0.02))
 CLOCK_ERRORS_S = (-30, -3, 3, 30)
 HAND_OVER_S = 40.0
+JOIN_S = 40.0
 FILE_TICK_S = 0.011
 """File times advance in ticks of up to 10 ms, and are the only thing here that is not virtual."""
 
@@ -33,13 +37,22 @@ class Market:
         self._prices = itertools.count(1)
         self._witness_trades = draw.random() < 0.5
         self._untouched, self._changed, self._provably_old = set(), set(), set()
+        self._untouched_former = set()
+        self._in_doubt = set()  # changed, and no run has recovered since
         self._crashed_as_host = set()  # after which a watermark cannot know the store's times
-        self._old_stores = {name: [] for name in story.names}
+        self._old_stores, self._backups = defaultdict(list), defaultdict(list)
+        self._behind_nat = set()
+        self._admissions = {}  # a late guest's first seal
 
     def note(self, text):
         self.log.append(f"{trio.current_time():7.2f} {text}")
 
     # ---------------------------------------------------------------- who is where
+
+    @property
+    def names(self):
+        """The members who have joined, and have not left."""
+        return [*self.originals]
 
     @property
     def running(self):
@@ -59,17 +72,27 @@ class Market:
 
     @property
     def witness_names(self):
-        return [
-            name
-            for name in self.story.names
-            if self.key_of(name) in self.judge.membership.witnesses
-        ]
+        return [name for name in self.names if self.key_of(name) in self.judge.membership.witnesses]
+
+    def is_admission_lost(self, member):
+        """Return whether a late guest joined on a chain of seals that another member has left."""
+        return member in self._admissions and any(
+            self.judge.signatures.have_split(self._admissions[member], machine.history().sealed.id)
+            for machine in (process.machine for process in self.running)
+        )
+
+    def introduce(self, process, other):
+        """Give one process the address of another, unless it is linked to that member."""
+        if other.peer.peer_id not in process.peer.peers():
+            process.peer.join(other.machine.address, peer_id=other.peer.peer_id)
+            if other.machine not in self._behind_nat:
+                self.judge.runs[other].callers_s.setdefault(process, trio.current_time())
 
     # ---------------------------------------------------------------- the beginning
 
     async def begin(self):
         """Found the market and trade. With several guests, the last goes home early."""
-        founder, *guests = self.story.names
+        founder, *guests = self.story.first_names
         machine = self.originals[founder] = self._new_machine(founder)
         self._untouched.add(machine)
         market = gb.Market(MARKET)
@@ -93,24 +116,36 @@ class Market:
         name = member if member not in self.originals else f"{member}-copy-{number}"
         machine = Machine(member, self._folder / name, f"127.0.0.{number}:7000")
         if member not in ("ann", "bob") and self.draw.random() < 0.5:
-            self._network.set_dialable(machine.address, False)
+            self._set_dialable(machine, False)
         return machine
 
+    def _set_dialable(self, machine, is_dialable):
+        self._network.set_dialable(machine.address, is_dialable)
+        _include(self._behind_nat, machine, not is_dialable)
+
     def save_stores(self):
-        """Keep the stores that a later step will put back."""
-        for member in sorted(
-            {member for action, member in self.story.steps if action == "old_store"}
-        ):
+        """Make the copies and backups that a later step will put back."""
+        for member in self.names:
             machine = self.machine_in_use(member)
-            if machine.store_files():
+            if not machine.store_files():
+                continue
+            if Step("old_store", member) in self.story.steps:
                 self._old_stores[member].append(self._folder / f"store-{next(self._numbers)}")
                 machine.save_store(self._old_stores[member][-1])
+            if Step("restore_backup", member) in self.story.steps:
+                self._backups[member].append(self._folder / f"backup-{next(self._numbers)}")
+                machine.back_up(self._backups[member][-1])
 
     # ---------------------------------------------------------------- processes
 
     async def _run(self, machine, function, *arguments, **options):
         process = Process(machine, self._network)
-        self.judge.runs[process] = Run(machine in self._untouched, "alone" in options)
+        self.judge.runs[process] = Run(
+            is_untouched=machine in self._untouched,
+            is_untouched_former=machine in self._untouched_former,
+            is_vouched_for="alone" in options,
+            began_s=process.began_s,
+        )
         opening = function(
             *arguments, clock=machine.now_s, seed=self.draw.getrandbits(32), **options
         )
@@ -123,24 +158,37 @@ class Market:
         if machine in self._provably_old and "alone=True" in " ".join(process.warnings):
             raise Violation(f"alone: {process} is advised to start alone from an old store")
         self._provably_old.discard(machine)
+        self.read_bills(process)
 
     async def _stop(self, process, *, crashes=False):
         self.note(f"{process} {'crashes' if crashes else 'stops'}")
         self.judge.look_at(process, is_stopping=not crashes)
         await (process.crash() if crashes else process.stop())
-        peer = process.peer
-        is_sole_witness = peer.membership.witnesses == (peer.peer_id,)
-        _include(self._untouched, process.machine, is_sole_witness)
-        _include(self._crashed_as_host, process.machine, is_sole_witness and crashes)
+        machine, is_sole_witness = process.machine, process.is_sole_witness
+        if self.judge.may_have_recovered(process):
+            self._in_doubt.discard(machine)
+        is_trusted = machine not in self._in_doubt
+        is_former = not is_sole_witness and MemberFolder(machine.folder).watermark.exists()
+        _include(self._untouched, machine, is_trusted and is_sole_witness)
+        _include(self._untouched_former, machine, is_trusted and is_former)
+        _include(self._crashed_as_host, machine, is_trusted and is_sole_witness and crashes)
 
     async def close(self, machine):
         if machine.is_running:
             await self._stop(machine.process)
 
+    async def leave(self, member):
+        self.note(f"{member} leaves the market")
+        for process in self.running_of(member):
+            await self._stop(process)
+        del self.originals[member]
+
     def change(self, machine):
         """Prepare a change to the files of a folder that does not run."""
         time.sleep(FILE_TICK_S)
         self._untouched.discard(machine)
+        self._untouched_former.discard(machine)
+        self._in_doubt.add(machine)
         self._changed.add(machine)
         self._provably_old.discard(machine)
 
@@ -160,18 +208,52 @@ class Market:
         await trio.sleep(duration_s)
         for process in self.running:
             self.judge.look_at(process)
-        self.judge.check_signatures()
+        self.judge.check_conflicts()
 
     async def _submit(self, process, delay_s):
         await trio.sleep(delay_s)
         with suppress(gb.GossipbookError):
             await process.peer.submit(self.next_trade())
 
+    def read_bills(self, process):
+        """Let a process that takes itself for the sole witness ask for every member's bill."""
+        if process.is_sole_witness:
+            for name in self.names:
+                process.start_soon(self._read_bill, process, self.key_of(name))
+
+    async def _read_bill(self, process, key):
+        shown = [*self.judge.shown]
+        try:
+            bought = (await process.peer.bill(MARKET, member=key)).bought
+        except gb.GossipbookError as error:
+            if "unknown member" not in str(error):
+                return
+            bought = 0
+        if process.is_sole_witness:
+            self.judge.on_bill(key, bought, shown)
+
     # ---------------------------------------------------------------- the steps
 
     async def play(self, step):
         self.note(f"STEP {step}")
-        await getattr(self, step.action)(*filter(None, [step.member]))
+        if step.action == "join" or step.member in ("", *self.names):
+            await getattr(self, step.action)(*filter(None, [step.member]))
+        for process in self.running:
+            self.read_bills(process)
+
+    async def join(self, member):
+        """Admit a late guest. It may fail, if the market is in trouble."""
+        hosts = [process for process in self.running if process.is_sole_witness]
+        machine = self._new_machine(member)
+        with trio.move_on_after(JOIN_S), suppress(gb.GossipbookError):
+            if hosts:
+                await self._run(machine, gb.join_market, hosts[-1].peer.invite(), machine.folder)
+                self.originals[member] = machine
+                self._admissions[member] = machine.history().sealed.id
+        self.note(f"the members are {self.names}")
+
+    async def wait(self):
+        await self.trade(RECOVERY_S + 2, is_quiet=True)
 
     async def stop(self, member):
         await self.close(self.machine_in_use(member))
@@ -200,6 +282,18 @@ class Market:
         machine = await self._halt(member)
         machine.delete_store()
 
+    async def lose_folder(self, member):
+        machine = await self._halt(member)
+        machine.lose_folder()
+        self.judge.recorded[machine].clear()
+        self._crashed_as_host.discard(machine)
+
+    async def restore_backup(self, member):
+        """Restore any backup, but mostly the first: few people make a second."""
+        machine = await self._halt(member)
+        backups = self._backups[member]
+        machine.restore_store(self.draw.choice([backups[0], self.draw.choice(backups)]))
+
     async def old_store(self, member):
         machine = await self._halt(member)
         machine.restore_store(self.draw.choice(self._old_stores[member]))
@@ -207,6 +301,7 @@ class Market:
             await self._check_alone_is_refused(machine)
         elif machine in self._crashed_as_host and self._looks_current(machine):
             self._untouched.add(machine)
+            self._in_doubt.discard(machine)
 
     def _looks_current(self, machine):
         """Return whether a store shows the sole witness, and has all that its watermark names.
@@ -275,7 +370,7 @@ class Market:
             self.note("nobody can hand over")
             return
         giver, taker = givers[-1].peer, takers[0].peer
-        self._network.set_dialable(takers[0].machine.address, True)
+        self._set_dialable(takers[0].machine, True)
         with trio.move_on_after(HAND_OVER_S):
             try:
                 await _until(lambda: giver.can_submit and taker.can_submit)

@@ -5,10 +5,13 @@ from campaigns.fuzz.sabotage import replaced, wrapped
 from gossipbook.consensus import eligibility
 from gossipbook.consensus.chain_splits import ChainSplits
 from gossipbook.consensus.eligibility import Eligibility
+from gossipbook.gossip.access import Access
 from gossipbook.protocol import wiring
 from gossipbook.signing import first_state
-from gossipbook.signing.first_state import Fact, FirstState, FolderState, Row
+from gossipbook.signing.first_state import FirstState, Row
 from gossipbook.signing.head_check import HeadCheck
+from gossipbook.signing.recovery_wait import RecoveryWait
+from gossipbook.sync.freshness import Freshness
 
 
 def nothing(*_, **__):
@@ -42,9 +45,10 @@ def ignore_recorded_seal_at_start(monkeypatch):
 
 
 def trust_former_witness(monkeypatch):
-    rows = [*first_state.TABLE]
-    place = rows.index(Row({Fact.OTHER_ROLE}, FirstState.REJOIN))
-    rows.insert(place, Row({FolderState.UNTOUCHED}, FirstState.RESUME))
+    rows = [
+        Row(facts, FirstState.RESUME if state is FirstState.RETURN else state)
+        for facts, state in first_state.TABLE
+    ]
     monkeypatch.setattr(first_state, "TABLE", rows)
 
 
@@ -57,6 +61,10 @@ def judge_promotion_by_clock(monkeypatch):
     wrapped(Eligibility, "restore", restore)(monkeypatch)
 
 
+def sign_during_recovery_wait(await_objections, check):
+    return await_objections(check) or check.awaits_only_recovery
+
+
 SABOTAGES = {
     "an untouched folder ignores reports": wrapped(HeadCheck, "on_key_in_use", ignore_reports),
     "another copy's seal changes nothing": replaced(Eligibility, "on_own_seal", nothing),
@@ -66,4 +74,10 @@ SABOTAGES = {
     "a former witness skips the check": trust_former_witness,
     "the clock decides whether a new key votes": judge_promotion_by_clock,
     "a confirmation outlasts the admission": replaced(HeadCheck, "_follow_admission", nothing),
+    "entries skip the recovery wait": wrapped(
+        HeadCheck, "await_objections", sign_during_recovery_wait
+    ),
+    "votes skip the recovery wait too": replaced(RecoveryWait, "is_waiting", False),
+    "a recovery refuses unknown keys": replaced(Access, "accept_unknown_keys", nothing),
+    "a recovering witness is current": replaced(Freshness, "is_recovering", False),
 }

@@ -5,16 +5,22 @@ from itertools import takewhile
 
 import pytest
 from campaigns.folders.campaign import play
-from campaigns.folders.judge import ALL_LOST, EXCEPTIONS, Violation
+from campaigns.folders.conflicts import ALL_LOST, EXCEPTIONS
+from campaigns.folders.judge import Violation
 from campaigns.folders.sabotage import SABOTAGES
 from campaigns.folders.steps import HAND_OVERS, OF_ANY_MEMBER, Story, draw_story, short_stories
 from support.programs import ROOT
 
 SHORT = short_stories()
 
+BACKUP_LACKS_LATE_GUEST = (
+    "1 guests, seed 10: stop bob, join eve, lose_folder ann, restore_backup ann, start bob, "
+    "start ann"
+)
+
 GUARDS = {
     "an untouched folder ignores reports": (
-        "2 guests, seed 18: start cat, copy ann, stop ann, start_copy ann, start ann",
+        "2 guests, seed 3: start cat, copy ann, stop ann, start_copy ann, start ann",
         "second seal",
     ),
     "another copy's seal changes nothing": (
@@ -45,6 +51,16 @@ GUARDS = {
         "2 guests, seed 148: lose_store bob, crash ann, lose_store ann, away cat",
         "second entry",
     ),
+    "entries skip the recovery wait": (
+        "2 guests, seed 1: stop bob, lose_folder ann, start cat, start ann, start bob",
+        "second entry",
+    ),
+    "votes skip the recovery wait too": (BACKUP_LACKS_LATE_GUEST, "second seal"),
+    "a recovery refuses unknown keys": (BACKUP_LACKS_LATE_GUEST, "second"),
+    "a recovering witness is current": (
+        "2 guests, seed 10: away bob, lose_store ann, start cat, start ann, wait",
+        "short bill",
+    ),
 }
 """For each sabotage, a story that finds it, and the violation."""
 
@@ -59,7 +75,7 @@ REGRESSIONS = [
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("story", [*SHORT[::97], *map(draw_story, range(12))], ids=str)
+@pytest.mark.parametrize("story", [*SHORT[::241], *map(draw_story, range(12))], ids=str)
 def test_story_loses_no_final_trade_and_the_market_resumes(story):
     assert play(story)["steps"] == len(story.steps)
 
@@ -82,8 +98,8 @@ def test_story_passes_and_finds_a_removed_rule(name, monkeypatch):
 
 def test_short_stories_have_every_step_and_can_be_replayed():
     actions = {step.action for story in SHORT for step in story.steps}
-    assert actions == {*OF_ANY_MEMBER, *HAND_OVERS, "away"}
-    assert len({story.steps for story in SHORT}) == len(SHORT) == 2_520
+    assert actions == {*OF_ANY_MEMBER, *HAND_OVERS, "away", "join"}
+    assert len({story.steps for story in SHORT}) == len(SHORT) == 6_005
     assert all(Story.parse(str(story)) == story for story in SHORT)
 
 

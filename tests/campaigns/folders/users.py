@@ -1,6 +1,7 @@
 """The members' users, who do what their peers' messages say until the market has resumed."""
 
 import itertools
+import re
 
 import trio
 from campaigns.folders.judge import Violation
@@ -12,6 +13,7 @@ TURN_S = 3.0
 PATIENCE_S = 30.0
 """How long a user waits before taking a drastic remedy. That outlasts a recovery."""
 RESUME_S = 300.0
+NOT_A_MEMBER = re.compile("is not a member|as a non-member")
 
 
 def give_addresses(market):
@@ -19,9 +21,8 @@ def give_addresses(market):
     for name in market.witness_names:
         for witness in market.running_of(name)[-1:]:
             for process in market.running:
-                is_other = process.machine.member != name
-                if is_other and witness.peer.peer_id not in process.peer.peers():
-                    process.peer.join(witness.machine.address, peer_id=witness.peer.peer_id)
+                if process.machine.member != name:
+                    market.introduce(process, witness)
 
 
 class Users:
@@ -35,7 +36,7 @@ class Users:
         none if every store is lost.
         """
         market = self._market
-        for name in market.story.names:
+        for name in market.names:
             await self._keep_one_copy(name)
         if market.absent:
             await self._work(limit_s=PATIENCE_S)
@@ -76,7 +77,7 @@ class Users:
         self._served.clear()
         ordering = set()
         while trio.current_time() < deadline_s:
-            for name in market.story.names:
+            for name in market.names:
                 if name not in market.absent and not market.running_of(name):
                     await market.open(market.machine_in_use(name))
             self._introduce_all()
@@ -85,7 +86,7 @@ class Users:
                     ordering.add(process)
                     process.start_soon(self._order, process)
             await self._wait_a_turn()
-            market.judge.check_signatures()
+            market.judge.check_conflicts()
             if not self._stuck:
                 return True
             for process in self._members:
@@ -95,8 +96,7 @@ class Users:
     def _introduce_all(self):
         """Join the other members' peers, as the messages about missing links advise."""
         for process, other in itertools.permutations(self._market.running, 2):
-            if other.peer.peer_id not in process.peer.peers():
-                process.peer.join(other.machine.address, peer_id=other.peer.peer_id)
+            self._market.introduce(process, other)
 
     async def _wait_a_turn(self):
         for _ in range(6):
@@ -147,6 +147,8 @@ class Users:
         if "(NTP)" in said and is_stuck and machine.clock_offset_s:
             market.note(f"{machine.folder.name}'s clock is set")
             machine.clock_offset_s = 0
+        elif NOT_A_MEMBER.search(said) and is_stuck and market.is_admission_lost(machine.member):
+            await market.leave(machine.member)
         elif "If you keep this" in now:
             await self._restart(machine, "it is told to")
         elif "stop this copy for good" in now and has_waited and self._have_linked(process, others):
