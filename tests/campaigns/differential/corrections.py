@@ -7,7 +7,17 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from campaigns.differential.player import Place
-from campaigns.differential.programs import AwaitClose, Listing, Order, Program, Step
+from campaigns.differential.programs import (
+    AwaitClose,
+    Ban,
+    BillRound,
+    Cut,
+    Heal,
+    Listing,
+    Order,
+    Program,
+    Step,
+)
 
 
 class Difference(NamedTuple):
@@ -21,10 +31,20 @@ class Difference(NamedTuple):
         turn, index, _ = self.place
         return None if index is None else self.program.turns[turn][index]
 
-    def listings_in(self, turn: int | None) -> list[Listing]:
+    def listings_in(self, turn: int) -> list[Listing]:
         """Return a turn's listings of the step's market."""
-        steps = [] if turn is None else self.program.turns[turn]
+        steps = self.program.turns[turn]
         return [s for s in steps if isinstance(s, Listing) and s.symbol == self.step.symbol]
+
+    def listings_heard_in(self, turn: int) -> list[Listing]:
+        """Return those that reach the step's peer in a turn: after an outage, all made in it."""
+        first = turn
+        if self.step.who == "guest" and self._has(Heal, in_turn=turn - 1):
+            first = max(each for each in range(turn) if self._has(Cut, in_turn=each))
+        return [listing for each in range(first, turn + 1) for listing in self.listings_in(each)]
+
+    def _has(self, kind: type, *, in_turn: int) -> bool:
+        return any(isinstance(step, kind) for step in self.program.turns[in_turn])
 
 
 class Correction(NamedTuple):
@@ -54,20 +74,35 @@ def overtime_ended_the_wait(difference: Difference) -> bool:
     step, (_, _, old, new) = difference.step, difference
     if not isinstance(step, AwaitClose) or old is None or (new is not None and new < old):
         return False
-    listings = difference.listings_in(old)
+    listings = difference.listings_heard_in(old)
     is_new_round = any(listing.closes == "halt" or listing.opens for listing in listings)
     return not is_new_round and any(each.closes or "closes" in each.clear for each in listings)
 
 
-def wait_missed_the_end_of_a_round(difference: Difference) -> bool:
-    step, (_, _, old, new) = difference.step, difference
-    if not isinstance(step, AwaitClose) or new is None or (old is not None and old < new):
+def bill_included_the_next_round(difference: Difference) -> bool:
+    """The bill of a halted round had trades of the next one, which the next bill then lacked."""
+    step, (program, place, old, new) = difference.step, difference
+    if place.name != "bill" or old is None or new is None:
         return False
-    return any(each.closes == "halt" or each.opens for each in difference.listings_in(new))
+    billed_turns = [
+        turn
+        for turn, steps in enumerate(program.turns[: place.turn + 1])
+        if any(isinstance(each, BillRound) and each.symbol == step.symbol for each in steps)
+    ]
+    return any(_reopens_after_halt(difference.listings_in(turn)) for turn in billed_turns[-2:])
+
+
+def ban_of_a_stranger_raised(difference: Difference) -> bool:
+    step, (_, _, old, new) = difference.step, difference
+    return isinstance(step, Ban) and (old, new) == ("UsageError", None)
+
+
+def _reopens_after_halt(listings: list[Listing]) -> bool:
+    return any(listing.closes == "halt" for listing in listings[:-1])
 
 
 CORRECTIONS = (
-    Correction(("0.6", "0.7"), "A closed order keeps its `expires`", closed_order_lost_its_expiry),
+    Correction(("0.7",), "A closed order keeps its `expires`", closed_order_lost_its_expiry),
     Correction(
         ("0.7",),
         "An order that follows an extension of the hours rests until the new close",
@@ -75,5 +110,14 @@ CORRECTIONS = (
         changes_state=True,
     ),
     Correction(("0.7",), "`wait_until_closed` took overtime for a close", overtime_ended_the_wait),
-    Correction(("0.6",), "`wait_until_closed` could miss a close", wait_missed_the_end_of_a_round),
+    Correction(
+        ("0.8",),
+        "After a halt and a quick reopening, a bill could include the next round",
+        bill_included_the_next_round,
+    ),
+    Correction(
+        ("0.8",),
+        "returns for `Remove` or `Demote` of a key that never joined",
+        ban_of_a_stranger_raised,
+    ),
 )

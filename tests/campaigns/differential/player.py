@@ -4,22 +4,27 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from math import inf
 from types import ModuleType
 from typing import Any, NamedTuple
 
 import trio
 from campaigns.differential.programs import (
-    AMPLE_LOTS,
     DEADLINE_LEAD_S,
     NAMES,
     READ_AT_S,
     TURN_S,
     Amend,
     AwaitClose,
+    Ban,
+    BillRound,
+    Cut,
+    Heal,
     Listing,
     Order,
     Program,
     Retry,
+    Sleep,
     Step,
     Stop,
     Who,
@@ -27,7 +32,7 @@ from campaigns.differential.programs import (
 from support.trio_peers import PeerTasks
 from support.virtual_time import run_in_virtual_time
 
-from gossipbook.errors import GossipbookError, UsageError
+from gossipbook.errors import GossipbookError
 
 EPOCH = datetime(2026, 1, 1, tzinfo=UTC)
 """The time at which a ``MockClock`` starts."""
@@ -46,7 +51,7 @@ class Place(NamedTuple):
 
 
 Results = dict[Place, Any]
-"""In the order of time, except that the waits for closes come last."""
+"""In the order of time, except that those of background tasks come last."""
 
 
 def play(program: Program, release: ModuleType) -> Results:
@@ -76,7 +81,10 @@ class _Player:
         self._tasks: dict[Who, trio.Nursery] = {}
         self._orders: dict[Who, list[Any]] = {who: [] for who in NAMES}  # by client id, from 1
         self._latest_ids: dict[Who, Any] = {}
-        self._closes: Results = {}
+        self._task_results: Results = {}
+        self._bill_starts: dict[str, int] = {}
+        self._linked_from_turn: float = 0
+        """The first turn whose reads find the guest linked again; infinite during a cut."""
 
     async def play(self) -> Results:
         results: Results = {}
@@ -96,10 +104,10 @@ class _Player:
                 await trio.sleep(step.next_step_s if is_hurried else PAUSE_S)
             results[Place(turn, None, "is on time")] = trio.current_time() < start_s + READ_AT_S
             await trio.sleep_until(start_s + READ_AT_S)
-            for who in sorted(self._peers.running):
+            for who in self._readers(turn):
                 for name, value in (await self._read(self._peers.running[who])).items():
                     results[Place(turn, None, f"{who}: {name}")] = value
-        return results | self._closes
+        return results | self._task_results
 
     # ---------------------------------------------------------------- steps
 
@@ -116,12 +124,28 @@ class _Player:
                 return await self._amend(step, turn)
             case Listing():
                 await self._list(step)
-            case AwaitClose(who, symbol):
-                peer, place = await self._peer(who), Place(turn, index, "closed in turn")
-                self._closes[place] = None
-                self._tasks[who].start_soon(self._await_close, peer, symbol, place)
+            case AwaitClose(who):
+                await self._peer(who)
+                place = Place(turn, index, "closed in turn")
+                self._task_results[place] = None
+                self._tasks[who].start_soon(self._await_close, step, place)
             case Stop(who) if who in self._peers.running:
                 await self._stop(who)
+            case BillRound(symbol):
+                guest, place = await self._peer("guest"), Place(turn, index, "bill")
+                self._task_results[place] = None
+                self._tasks["guest"].start_soon(self._bill_round, guest, symbol, place)
+            case Sleep(duration_s):
+                await trio.sleep(duration_s)
+            case Cut():
+                await self._peer("guest")
+                self._network.partition(["guest"])
+                self._linked_from_turn = inf
+            case Heal():
+                self._network.heal()
+                self._linked_from_turn = turn + 1
+            case Ban(how):
+                await self._ban(how)
         return {}
 
     def _order(self, step: Order) -> Any:
@@ -134,6 +158,9 @@ class _Player:
 
     async def _place(self, who: Who, order: Any) -> dict[str, Any]:
         peer = await self._peer(who)
+        if who == "guest" and self._linked_from_turn == inf:
+            await peer.submit(order, client_id=len(self._orders[who]))
+            return {}
         result = await peer.place(order, client_id=len(self._orders[who]), retry=True)
         is_repeated = self._latest_ids.get(who) == result.order.order_id
         self._latest_ids[who] = result.order.order_id
@@ -158,21 +185,25 @@ class _Player:
         if step.tick_size:
             terms["tick_size"] = step.tick_size
         change = gb.ListMarket(gb.Market(step.symbol, **terms), clear=step.clear)
-        # ``wait=True`` outlasts an overdraft by orders that have just expired, which 0.6 refuses.
-        may_overdraw = step.lots is not None and step.lots < AMPLE_LOTS
-        waits = step.next_step_s is None and not may_overdraw
-        if waits and _has_rounds(host):
-            await host.approve(change, wait=True)
-            return
-        try:
-            await host.approve(change)
-        except UsageError as error:
-            if not (waits and "is listed like this already" in str(error)):
-                raise
+        await host.approve(change, wait=step.next_step_s is None)
 
-    async def _await_close(self, peer: Any, symbol: str, place: Place) -> None:
-        await peer.wait_until_closed(symbol)
-        self._closes[place] = int((trio.current_time() - FIRST_TURN_S) // TURN_S)
+    async def _ban(self, how: str) -> None:
+        host, stranger = await self._peer("host"), self._gb.Keypair.from_seed(bytes(32)).peer_id
+        change = self._gb.Remove(stranger) if how == "remove" else self._gb.Demote(stranger)
+        await host.approve(change, wait=True)
+
+    async def _await_close(self, step: AwaitClose, place: Place) -> None:
+        await self._peers.running[step.who].wait_until_closed(step.symbol)
+        turn = int((trio.current_time() - FIRST_TURN_S) // TURN_S)
+        is_redialling = step.who == "guest" and turn + 1 == self._linked_from_turn
+        self._task_results[place] = turn + 1 if is_redialling else turn
+
+    async def _bill_round(self, guest: Any, symbol: str, place: Place) -> None:
+        await guest.wait_until_closed(symbol)
+        start = self._bill_starts.get(symbol, 0)
+        bill = await guest.bill(symbol, start)
+        self._bill_starts[symbol] = (await guest.ledger(symbol, start)).next
+        self._task_results[place] = bill.quantity, bill.cash
 
     # ---------------------------------------------------------------- peers
 
@@ -207,12 +238,18 @@ class _Player:
             yield peer
             self._tasks[who].cancel_scope.cancel()
 
+    def _readers(self, turn: int) -> list[str]:
+        """Return the peers whose reads in this turn do not depend on the time of a redial."""
+        if self._linked_from_turn == inf:
+            return ["host"]
+        return sorted(self._peers.running) if turn >= self._linked_from_turn else []
+
     async def _read(self, peer: Any) -> dict[str, Any]:
         read = {}
         for market in peer.genesis.markets:
             symbol = market.symbol
             position = peer.position(symbol, final=True)
-            bill = await peer.bill(symbol) if _has_rounds(peer) else position
+            bill = await peer.bill(symbol)
             trades = await peer.ledger(symbol)
             values = {
                 "terms": (market.tick_size, _turn_of(market.opens), _turn_of(market.closes)),
@@ -227,11 +264,6 @@ class _Player:
                 values |= {f"order {number} {name}": value for name, value in _fields_of(order)}
             read |= {f"{symbol} {name}": value for name, value in values.items()}
         return read
-
-
-def _has_rounds(peer: Any) -> bool:
-    """Return whether a release has ``bill`` and ``approve(wait=)``, which came together."""
-    return hasattr(peer, "bill")
 
 
 def _fields_of(order: Any) -> Iterator[tuple[str, Any]]:

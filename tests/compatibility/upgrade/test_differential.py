@@ -8,30 +8,30 @@ from campaigns.differential.programs import draw_program
 from campaigns.e2e.machines import TODAY
 
 EXTENSION_SEED = 0
-WAITS_SEED = 57
-"""Its waits for the close meet both overtime and the end of a round."""
+OVERTIME_SEED = 44
+"""The guest hears of overtime only after an outage."""
+BAN_SEED = 13
+BILLS_SEED = 9
+"""The guest bills rounds that the host halts and quickly reopens."""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [1, 2, 3])
-def test_program_has_the_results_of_both_releases(package_of, seed):
-    assert check_program(draw_program(seed), package_of)["equal results"] > 100
-
-
-@pytest.mark.long
-def test_each_correction_is_needed(package_of):
-    programs = map(draw_program, (EXTENSION_SEED, WAITS_SEED))
-    counted = {name for program in programs for name in check_program(program, package_of)}
+def test_programs_differ_from_both_releases_by_exactly_the_corrections(package_of):
+    counted = set()
+    for seed in EXTENSION_SEED, OVERTIME_SEED, BAN_SEED:
+        counts = check_program(draw_program(seed), package_of)
+        assert counts["equal results"] > 100
+        counted |= counts.keys()
     for releases, _, explains, _ in CORRECTIONS:
         assert {f"{explains.__name__} in {release}" for release in releases} <= counted
 
 
 @pytest.mark.long
-def test_comparison_with_0_6_finds_the_extension_fault_of_0_7(package_of):
-    program = draw_program(EXTENSION_SEED)
+def test_comparison_with_0_7_finds_the_shifted_bills_of_0_8(package_of):
+    program = draw_program(BILLS_SEED)
     old, new = (play(program, package_of(commit)) for commit in RELEASES.values())
-    with pytest.raises(ChangedResult, match="name='expires'"):
-        compare(program, "0.6", old=old, new=new)
+    with pytest.raises(ChangedResult, match="name='bill'"):
+        compare(program, "0.7", old=old, new=new)
 
 
 @pytest.mark.parametrize("correction", CORRECTIONS, ids=lambda row: row.explains.__name__)
