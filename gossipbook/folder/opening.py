@@ -50,7 +50,8 @@ async def start_market(
             print(peer.invite(uses=10))
             await trio.sleep_forever()
 
-    The founder is the only witness, so trades become final only while this peer runs.
+    The founder is the only witness, so trades become final only while this peer runs. A final trade
+    is on her disk alone until a guest has it.
 
     - ``folder`` holds the key, the network file and the store. The first call creates it, and later
       calls resume it as ``open_folder`` does, also after a cancellation or a crash at any point.
