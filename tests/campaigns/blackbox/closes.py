@@ -66,19 +66,11 @@ def _check_none_missed(wait: CloseWait, seals: list[AfterSeal]) -> None:
     was reopened counts once no late order can be dated before it.
     """
     rule, last = "wait_until_closed misses no close", seals[: wait.waiting_at[-1] + 1][-1]
-    if _is_freshly_halted(seals[: wait.waiting_at[-1] + 1], wait.symbol):
-        return  # the call also awaits the final expiry of the resting orders
     require(not _is_closed(last, wait.symbol), rule, str(wait))
     for seal in wait.waiting_at:
         states = seals[wait.first_seal : seal + 1]
         if any(state.market(wait.symbol).closes == gb.HALTED for state in states):
             require(states[-1].time_ms > last.time_ms - BACKDATING_MS, rule, str(wait))
-
-
-def _is_freshly_halted(seals: list[AfterSeal], symbol: str) -> bool:
-    """Return whether a market is halted, and a late order could still be dated before the halt."""
-    halted = [*takewhile(lambda state: state.market(symbol).closes == gb.HALTED, reversed(seals))]
-    return bool(halted) and halted[-1].time_ms >= seals[-1].time_ms - BACKDATING_MS
 
 
 def _check_return(wait: CloseWait, reference: Reference, counts: Counter[str]) -> None:
