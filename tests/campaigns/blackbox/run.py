@@ -26,6 +26,7 @@ from campaigns.blackbox.endings import Endings
 from campaigns.blackbox.governance import Governance, GoverningPlayer, check_clocks, governances
 from campaigns.blackbox.guests import GuestCluster
 from campaigns.blackbox.history import History
+from campaigns.blackbox.pauses import play_pauses
 from campaigns.blackbox.readers import Recorder, ledger_reader, subscribers
 from campaigns.blackbox.reference import Reference
 from campaigns.blackbox.rounds import SYMBOL, Rounds, RoundsPlayer, draw_rounds
@@ -262,15 +263,16 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 
 
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
-    """Check ``size`` cases, of which a third have one witness and her guests, and half play rounds.
-    ``check_case(Case(...))`` reproduces one that fails.
+    """Check ``size`` cases, of which half play rounds, and an eighth have a bot that keeps pausing.
+    A third of the others have one witness and her guests. ``check_case(Case(...))`` reproduces one
+    that fails.
     """
-    faults, round_count = testing.FAULT_KINDS, size // 2
+    faults, round_count, pause_count = testing.FAULT_KINDS, size // 2, size // 8
     usual = st.one_of(cases(faults), cases(faults), idle_cases(faults))
     guests = cases(faults, has_guests=True)
-    return _check_shares(usual, guests, size - round_count, seed, shrink) + play_rounds(
-        seed, size=round_count, shrink=shrink
-    )
+    counts = _check_shares(usual, guests, size - round_count - pause_count, seed, shrink)
+    counts += play_rounds(seed, size=round_count, shrink=shrink)
+    return counts + play_pauses(seed, size=pause_count)
 
 
 def play_rounds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:

@@ -1,0 +1,64 @@
+"""A bot that keeps blocking its loop gets current answers, and the checks notice if it does not."""
+
+from collections import Counter
+
+import pytest
+import trio
+from campaigns.blackbox.history import Violation
+from campaigns.blackbox.pauses import (
+    IS_CURRENT,
+    NETWORKS,
+    RETURNS,
+    Case,
+    check_case,
+    play_pauses,
+)
+
+import gossipbook as gb
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("role", NETWORKS)
+def test_pausing_bot_gets_current_answers(role):
+    counts = check_case(Case(NETWORKS[role][0]))
+    assert counts["bills of a pausing bot with trades"], counts
+    assert counts["pauses of the bot"] > 8, counts
+
+
+def test_bot_that_reads_its_book_during_pauses_gets_current_answers():
+    case = Case(NETWORKS["guest"][0], latency_s=(0.03, 0.03), pauses_s=(3, 9), reads=True)
+    assert check_case(case)["pauses of the bot"] > 4
+
+
+@pytest.mark.soak
+def test_each_call_outlasts_a_pause_in_drawn_cases():
+    calls = "wait_until_caught_up", "wait_until_closed", "bill", "approve"
+    counts = Counter()
+    for seed in range(5):  # a seed may miss a call
+        if not all(counts[f"{call} across pauses"] for call in calls):
+            counts += play_pauses(seed)
+    assert all(counts[f"{call} across pauses"] for call in calls), counts
+
+
+async def never_return(*_, **__):
+    await trio.sleep_forever()
+
+
+async def return_at_once(*_, **__):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("call", "sabotaged", "rule"),
+    [
+        ("wait_until_caught_up", never_return, RETURNS),
+        ("wait_until_caught_up", return_at_once, IS_CURRENT),
+        ("wait_until_closed", return_at_once, IS_CURRENT),
+    ],
+)
+def test_checks_detect_a_call_that_hangs_or_is_stale(monkeypatch, call, sabotaged, rule):
+    monkeypatch.setattr(gb.Peer, call, sabotaged)
+    with pytest.raises(Violation, match=rule):
+        for seed in range(5):  # a stale answer needs a call that runs before the frames are read
+            check_case(Case(NETWORKS["guest"][0], seed=seed))
