@@ -165,7 +165,8 @@ class Market:
         self.judge.look_at(process, is_stopping=not crashes)
         await (process.crash() if crashes else process.stop())
         machine, is_sole_witness = process.machine, process.is_sole_witness
-        if self.judge.may_have_recovered(process):
+        may_have_recovered = machine in self._in_doubt and self.judge.may_have_recovered(process)
+        if may_have_recovered and self._reaches_watermark(machine):
             self._in_doubt.discard(machine)
         is_trusted = machine not in self._in_doubt
         is_former = not is_sole_witness and MemberFolder(machine.folder).watermark.exists()
@@ -304,14 +305,16 @@ class Market:
             self._in_doubt.discard(machine)
 
     def _looks_current(self, machine):
-        """Return whether a store shows the sole witness, and has all that its watermark names.
-        That may be more than the watermark must have recorded.
-        """
+        """Return whether a store shows the sole witness, and has all that its watermark names."""
+        witnesses = machine.history().sealed.membership.witnesses
+        return witnesses == (self.key_of(machine.member),) and self._reaches_watermark(machine)
+
+    def _reaches_watermark(self, machine):
+        """A watermark may name more than it must have recorded."""
         key, replica = self.key_of(machine.member), machine.history()
         named = Watermark.read(MemberFolder(machine.folder))
         return (
-            replica.sealed.membership.witnesses == (key,)
-            and replica.sealed.number >= named.seal_number
+            replica.sealed.number >= named.seal_number
             and replica.head(key).length >= named.log_length
         )
 

@@ -71,6 +71,10 @@ REGRESSIONS = [
     ),
     "2 guests, seed 87422317188: replace, old_store bob, copy bob, clock bob, start bob",
     "2 guests, seed 7: start cat, copy ann, stop ann, start_copy ann, start ann",
+    (
+        "1 guests, seed 137: stop bob, join eve, stop eve, old_store ann, start bob, start ann, "
+        "stop ann, start eve, wait"
+    ),
 ]
 
 
