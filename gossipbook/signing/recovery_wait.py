@@ -19,6 +19,9 @@ from gossipbook.gossip.peering import Peering
 RECOVERY_WAIT_US = 20_000_000
 """Long enough for every running member to dial her again, and for people to start a laptop."""
 
+MAX_EXTENSIONS = 3
+"""The number of standstills that do not count. A program may keep blocking its event loop."""
+
 AWAITS_MEMBERS = (
     f"this sole witness is recovering, and waits {RECOVERY_WAIT_US // 1_000_000} s for members "
     "that hold later orders or seals of hers; have all members run their peers now"
@@ -41,6 +44,7 @@ class RecoveryWait(Component):
         self._access = access
         self._is_recovering = is_recovering
         self._until_us: int | None = None  # set once a member has linked
+        self._extension_count = 0
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when the time begins to run, and when it has ended."""
         self._outbox.add_timer("recovery wait", self._notify)
@@ -71,7 +75,10 @@ class RecoveryWait(Component):
 
     def _on_standstill(self, gap_us: int) -> None:
         """Add the time in which no member could link."""
-        if self._until_us is not None and self._until_us + gap_us > self._outbox.now_us:
+        if self._until_us is None or self._extension_count == MAX_EXTENSIONS:
+            return
+        if self._until_us + gap_us > self._outbox.now_us:
+            self._extension_count += 1
             self._set_end(self._until_us + gap_us)
 
     def _set_end(self, until_us: int | None) -> None:

@@ -79,6 +79,16 @@ def test_pause_does_not_count():
     assert club.can_sign(HOST) and votes(club)
 
 
+def test_program_that_keeps_pausing_does_not_prolong_the_wait_without_limit():
+    club = recovering_club()
+    for _ in range(10):
+        club.sleep(HOST, stops_clock=False)
+        club.run_for(3.3)
+        club.wake(HOST)
+        club.run_for(0.1)
+    assert club.can_sign(HOST) and votes(club)
+
+
 def test_simulated_submit_runs_through_the_wait():
     club = recovering_club()
     club.run_for(2)
