@@ -1,6 +1,7 @@
 """A recovering sole witness waits one full time, and claims nothing meanwhile."""
 
 import logging
+from functools import partial
 
 import pytest
 import trio
@@ -95,6 +96,16 @@ def test_simulated_submit_runs_through_the_wait():
     began_s = club.now
     club.submit(HOST, ORDER)
     assert club.now - began_s == pytest.approx(18, abs=0.5)
+
+
+def test_simulated_submits_of_several_callbacks_all_wait_and_keep_their_order():
+    club = recovering_club()
+    for second in 1, 2, 3:
+        order = gb.LimitOrder("TEA", "buy", price=second, quantity=1)
+        club.call_at(second, partial(club.submit, HOST, order))
+    club.run_for(4)
+    orders = sorted(club.peers[HOST].orders("TEA"), key=lambda order: order.order_id.seq)
+    assert [order.price for order in orders] == [1, 2, 3]
 
 
 # ---------------------------------------------------------------- real peers
