@@ -183,8 +183,10 @@ class Eligibility(Component):
         """
         if not self._sole_witness.makes_all_seals:
             return False
-        facts = [row.fact for row in self.obstacles()]
-        return Fact.SHARED_KEY in facts or not any(fact in SIGNS_OF_LATER_SEALS for fact in facts)
+        facts = {row.fact for row in self.obstacles()}
+        if self._guard.was_confirmed:  # a repeated check, as for a new address, shows no seal
+            facts.discard(Fact.UNCONFIRMED_LOG)
+        return Fact.SHARED_KEY in facts or facts.isdisjoint(SIGNS_OF_LATER_SEALS)
 
     @property
     def has_lost_votes(self) -> bool:

@@ -26,7 +26,7 @@ async def catch_up(peer: Peer, member: Member, *, limit_s: float) -> bool:
     """Wait until the peer can trade, and return whether it can. Give up after ``limit_s``, or after
     ``LINK_S`` if no other peer is linked.
     """
-    if peer.running.sole_witness.makes_all_seals and peer.running.first_state.signs_at_once:
+    if peer.running.freshness.has_all_seals and peer.running.first_state.signs_at_once:
         return True
     waits, called_us = peer._driver.waits, peer._driver.begin_call()
 

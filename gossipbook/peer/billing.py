@@ -41,6 +41,11 @@ after a state sync the one that repeats its name.
 
 MAX_CLAIMANTS = 1_024
 
+UNCONFIRMED_COPY = (
+    "this bill of {} may be short: it is that of a copied or changed folder, and no member has "
+    "confirmed that it is the latest copy. Read it again once the peer has caught up"
+)
+
 
 class Billing:
     """The bills of one running peer, and its warnings about incomplete reads."""
@@ -106,6 +111,8 @@ class Billing:
         await self._driver.waits.at_most(NEW_MEMBER_S, lambda: self._keys_if_known(member))
         key = self._key_of(member)
         await wait_for(lambda: lacks_history() or self._lacks_totals(symbol, key))
+        if self._freshness.is_recovering:  # so it is her own bill, after a close
+            self._driver.log.incomplete(UNCONFIRMED_COPY.format(symbol), symbol)
         if start or end is not None:
             return await self._sum_of_ledger(symbol, start, end, key)
         self._require_all_totals(symbol)
@@ -190,7 +197,8 @@ class Billing:
         """Return whether this peer has all orders of its key. Without a link, it trusts an intact
         store, but not the history that it has fetched since: that may end at an earlier close.
         """
-        if self._protocol.is_linked or self._freshness.is_recovering:
+        is_refuted = self._protocol.consensus.eligibility.is_store_refuted
+        if self._protocol.is_linked or (is_refuted and self._freshness.is_recovering):
             return self._freshness.has_entries(as_of_us)
         guard = self._protocol.own.guard
         if self._freshness.has_been_current and guard.is_confirmed:

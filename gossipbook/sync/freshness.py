@@ -58,7 +58,12 @@ class Freshness(Component):
 
     def has_seals(self, as_of_us: int) -> bool:
         """Return whether this peer has the seals that existed then, as far as it can know."""
-        return self.has_entries(as_of_us) or self._has_all_seals()
+        return self.has_entries(as_of_us) or self.has_all_seals
+
+    @property
+    def has_all_seals(self) -> bool:
+        """Whether this peer is a sole witness that needs no link to have the latest seal."""
+        return self._has_all_seals()
 
     @property
     def has_been_current(self) -> bool:
@@ -78,7 +83,7 @@ class Freshness(Component):
     @property
     def is_presumed(self) -> bool:
         """Whether this peer counts as current only because it knows of nobody to ask."""
-        return self.is_caught_up and not (self._peering.links or self._has_all_seals())
+        return self.is_caught_up and not (self._peering.links or self.has_all_seals)
 
     # ---------------------------------------------------------------- results of catching up
 

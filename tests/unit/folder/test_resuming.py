@@ -247,3 +247,16 @@ async def test_no_disk_sync_runs_in_trios_thread(monkeypatch):
     await copy("bob", "copy")
     await trade(gb.join_market(invitation, "copy", alone=True))
     assert len(threads) > 20 and threading.current_thread() not in threads
+
+
+async def test_copy_gives_its_own_bill_after_a_close_with_a_warning(caplog):
+    async with start() as ann:
+        async with gb.join_market(ann.invite(), "bob") as bob:
+            await bob.place(gb.LimitOrder("DEMO", "sell", price=1, quantity=1))
+            await ann.place(ORDER)
+        await ann.approve(gb.ListMarket(gb.Market("DEMO", closes=gb.HALTED)), wait=True)
+    await copy("ann", "copy")
+    async with gb.open_folder("copy") as ann:
+        with trio.fail_after(30):
+            assert (await ann.bill("DEMO")).quantity == 1
+    assert "may be short" in caplog.text

@@ -175,3 +175,15 @@ async def test_no_wait_bill_or_read_claims_to_be_complete(caplog):
     assert "may lack the newest final trades" in caplog.text
     notices = [record for record in caplog.records if AWAITS_MEMBERS in record.message]
     assert [record.levelno for record in notices] == [logging.WARNING]
+
+
+@virtual_time
+async def test_new_address_does_not_take_the_seals_of_a_recovered_witness_away():
+    async with classroom("ann", "bob") as (room, *_):
+        await room.trade("bob", 3, 10)
+        ann = await recover(room)
+        await ann.wait_until_caught_up()
+        await room.close("bob")
+        ann.join("cat")
+        with trio.fail_after(1):
+            assert (await ann.bill("ONE", member="bob")).quantity == 3
