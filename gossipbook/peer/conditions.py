@@ -50,6 +50,7 @@ CLOSING_RETRY_S = 1.0
 """The pause between two attempts to cause the seal that finalizes a close."""
 
 SEALED_WITHIN_S = 3.0  # usually a fraction of a second
+EXPIRY_S = CLOSING_SEAL_MS / 1_000 + SEALED_WITHIN_S  # from a halt to the expiry of its orders
 MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping reports it
 
 
@@ -331,9 +332,8 @@ async def until_halted_orders_have_expired(driver: Driver) -> None:
     def is_over() -> bool:
         return not protocol.is_linked or _halted_orders_expire_ms(final_replica(driver)) is None
 
-    age_ms = max(driver.local_ms() - expiry_ms, 0)
-    limit_s = (CLOSING_SEAL_MS - age_ms) / 1_000 + SEALED_WITHIN_S
-    await driver.waits.at_most(max(limit_s, 0), is_over)
+    age_s = max(driver.local_ms() - expiry_ms, 0) / 1_000
+    await driver.waits.at_most(max(EXPIRY_S - age_s, 0), is_over)
 
 
 def _halted_orders_expire_ms(replica: Replica) -> int | None:

@@ -188,7 +188,7 @@ async def open_peer(
                 failure = error
             with trio.CancelScope(shield=True):
                 try:
-                    if not (driver.closing or isinstance(failure, KeyboardInterrupt)):
+                    if not (driver.closing or _is_interrupt(failure)):
                         await until_halted_orders_have_expired(driver)
                 finally:  # also after Ctrl-C
                     await driver.close(orderly=failure is None)
@@ -201,6 +201,12 @@ async def open_peer(
 def _restore(*arguments: Any, **options: Any) -> GossipProtocol:
     """Replay the store. That can take seconds, and leaves nothing to clean up after Ctrl-C."""
     return GossipProtocol(*arguments, **options)
+
+
+def _is_interrupt(failure: BaseException | None) -> bool:
+    if isinstance(failure, BaseExceptionGroup):
+        return failure.subgroup(KeyboardInterrupt) is not None
+    return isinstance(failure, KeyboardInterrupt)
 
 
 def _store(

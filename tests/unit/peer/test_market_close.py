@@ -361,3 +361,16 @@ async def test_wait_does_not_await_an_own_listing_that_the_others_have_made():
             await witness.approve(halt)
         with trio.fail_after(2):
             await slow.wait_until_closed("ONE")
+
+
+async def test_smaller_funds_can_be_listed_right_after_the_wait_for_a_halt():
+    members = [keypair(1).peer_id, keypair(2).peer_id]
+    genesis = gb.Genesis("close", [gb.Market("ONE", funds=gb.Funds(10, 1_000))], members)
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
+        host, guest = cluster.peers
+        await guest.place(limit("buy", 900))
+        await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)))
+        await host.wait_until_closed("ONE")
+        await host.approve(gb.ListMarket(gb.Market("ONE", funds=gb.Funds(10, 100))))
+        await trio.sleep(1)
+        assert guest.available("ONE").cash == 100
