@@ -153,3 +153,12 @@ async def test_witness_that_hands_over_its_funds_and_role_sees_the_change_made()
             await other.approve(handover, force=True)
         await giver.approve(handover, wait=True, force=True)
         assert giver.replica.has_endowment(taker.peer_id)
+
+
+@virtual_time
+async def test_key_whose_admission_is_pending_is_not_reported_as_removed():
+    async with club(1, 2) as cluster:
+        host = cluster.peers[0]
+        await host.approve(gb.Admit(KEY, witness=False))
+        with pytest.raises(gb.UsageError, match="`withdraw`"):
+            await host.approve(gb.Remove(KEY), wait=True)
