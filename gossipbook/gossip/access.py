@@ -1,11 +1,12 @@
 """Access rules: which keys may link to this peer, and which may read from it.
 
-Members may do both. Three kinds of key get less, for a limited time::
+Members may do both. Some other keys get less, for a limited time::
 
     key                                          may link   may fetch   its word counts
     a removed witness that may still sign        yes        yes         yes
     a member that has just been removed          stays      yes         no
     an unknown key, while we are catching up     yes        no          no
+    the same, while the sole witness recovers    yes        no          no
 """
 
 from collections.abc import Callable, Iterable
@@ -27,6 +28,7 @@ class Access(Component):
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when a linked key may have lost its permission."""
         self._accepts_unknown_keys = False
+        self._is_witness_recovering = False
         self._outgoing_witnesses: tuple[PeerId, ...] = ()
         self._just_removed: set[PeerId] = set()  # within ``REMOVAL_GRACE_US``
         self._outbox.add_timer("drop removed", self._end_grace)
@@ -49,8 +51,11 @@ class Access(Component):
             return True
         if self._replica.is_closed(peer_id):
             return False
-        may_be_member = self.is_catching_up and self._replica.members_may_change
-        return may_be_member and (dialled or self._accepts_unknown_keys)
+        if not self._replica.members_may_change:
+            return False
+        if self._is_witness_recovering:
+            return True
+        return self.is_catching_up and (dialled or self._accepts_unknown_keys)
 
     def may_stay(self, peer_id: PeerId, *, dialled: bool) -> bool:
         """Return whether an open link to this peer may stay open."""
@@ -73,6 +78,14 @@ class Access(Component):
             self.is_catching_up = is_catching_up
             if has_caught_up:
                 self._accepts_unknown_keys = False
+            self._notify()
+
+    def set_witness_recovering(self, is_recovering: bool) -> None:
+        """Record whether the linked sole witness has lost her store. To have caught up with her
+        then says nothing of later members, one of whom may be her successor.
+        """
+        if is_recovering != self._is_witness_recovering:
+            self._is_witness_recovering = is_recovering
             self._notify()
 
     def on_members_changed(self, linked_before: Iterable[PeerId]) -> None:

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import FellBehind
 from gossipbook.gossip.access import Access
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.peering import Peering
 
 RECOVERY_WAIT_US = 20_000_000
@@ -49,6 +50,7 @@ class RecoveryWait(Component):
         """Called when the time begins to run, and when it has ended."""
         self._outbox.add_timer("recovery wait", self._notify)
         self._outbox.standstill_callbacks.append(self._on_standstill)
+        peering.pings.ping_round_callbacks.append(self._follow_witness)
 
     @property
     def is_waiting(self) -> bool:
@@ -72,6 +74,12 @@ class RecoveryWait(Component):
             self._set_end(self._outbox.now_us + RECOVERY_WAIT_US)
             self._outbox.emit(FellBehind(AWAITS_MEMBERS))
             self._notify()
+
+    def _follow_witness(self) -> None:
+        """At a guest, accept unknown keys too while the sole witness says that she recovers."""
+        key = self._sole_witness.key
+        link = None if key is None else self._peering.by_peer.get(key)
+        self._access.set_witness_recovering(link is not None and link.has(Capability.LOST_VOTES))
 
     def _on_standstill(self, gap_us: int) -> None:
         """Add the time in which no member could link."""

@@ -66,6 +66,10 @@ GUARDS = {
 
 REGRESSIONS = [
     (
+        "1 guests, seed 146: stop bob, join eve, replace, stop eve, lose_store ann, start bob, "
+        "start ann, start eve"
+    ),
+    (
         "2 guests, seed 87422317720: old_store ann, start ann, stop bob, copy ann, "
         "start_copy ann, stop ann, start_copy ann"
     ),
