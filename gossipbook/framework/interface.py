@@ -139,8 +139,8 @@ class Submit(NamedTuple):
 
     ``client_id`` is an idempotency key: commands that are already in the log under this key are not
     written again. A request without commands is answered once our own log is confirmed and none of
-    our entries is being written. ``is_urgent`` exempts orders from backpressure; cancels and
-    approvals are always exempt. ``is_followed`` means that more requests are expected at once, so
+    our entries is being written. ``is_urgent`` exempts it from backpressure, as an approval
+    always is. ``is_followed`` means that more requests are expected at once, so
     that signing should wait a moment for them. A request with the token of a queued one takes its
     place in the queue. ``called_ms`` is when the caller first made the request, by the peer's
     clock; 0 if unknown.

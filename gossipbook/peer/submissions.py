@@ -91,8 +91,9 @@ class Submissions:
         raise call.answer
 
     @trio.lowlevel.enable_ki_protection
-    async def flush(self, concerns: Callable[[Submit], bool]) -> list[LogPlace]:
-        """Exempt the pending calls that ``concerns`` selects from backpressure, and wait for them.
+    async def flush(self, concerns: Callable[[Submit], bool], *, exempts: bool) -> list[LogPlace]:
+        """Wait for the pending calls that ``concerns`` selects, and if ``exempts``, exempt them
+        from backpressure.
 
         Return the place just after the commands of each. If a call is left to be retried, raise
         its error. Without such calls, this does not yield to other tasks.
@@ -100,10 +101,11 @@ class Submissions:
         calls = [call for call in self._calls.values() if concerns(call.request)]
         if any(call.paused_by for call in calls):
             self._retry()
-        for call in calls:
-            call.request = call.request._replace(is_urgent=True)
-            if self._own.is_queued(call.request.token):
-                self._give(call.request)
+        if exempts:
+            for call in calls:
+                call.request = call.request._replace(is_urgent=True)
+                if self._own.is_queued(call.request.token):
+                    self._give(call.request)
         ends = []
         for call in calls:
             while not call.answered.is_set():
