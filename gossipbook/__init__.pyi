@@ -67,6 +67,7 @@ from gossipbook.framework.events import FellBehind as FellBehind
 from gossipbook.framework.events import Finality as Finality
 from gossipbook.framework.events import FinalityResumed as FinalityResumed
 from gossipbook.framework.events import FinalityStalled as FinalityStalled
+from gossipbook.framework.events import FloodDetected as FloodDetected
 from gossipbook.framework.events import ForkProven as ForkProven
 from gossipbook.framework.events import ListingOverruled as ListingOverruled
 from gossipbook.framework.events import MembersChanged as MembersChanged

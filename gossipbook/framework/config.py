@@ -10,6 +10,7 @@ from numbers import Real
 
 from gossipbook.errors import UsageError
 from gossipbook.framework.decoding import MAX_HEADS
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 MAX_FRAME_BYTES = 262_144
 """The maximum size of a frame, which fits 131,072 bytes of entries and 1,024 log heads. Decoding
@@ -17,6 +18,7 @@ such a frame takes 30 ms.
 """
 
 
+@with_defaults_for_old_pickles(fair_share_delay_us=500_000)
 @dataclass(frozen=True, slots=True)
 class GossipConfig:
     """A peer's protocol settings. The defaults suit 2 to 1,000 peers on the Internet.
@@ -264,6 +266,10 @@ class GossipConfig:
     """The backpressure threshold: ``submit`` may wait for a seal once more than this many bytes of
     the peer's own entries are not final. The default is about 300 single orders, or 3,000 orders in
     large batches. A very large value disables backpressure.
+    """
+    fair_share_delay_us: int = 500_000
+    """The extra delay of other members at which a witness reports the heaviest authors, and a sole
+    witness throttles them; 0 turns both off. Only a witness's own value counts.
     """
 
     def __post_init__(self) -> None:

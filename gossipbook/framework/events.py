@@ -118,6 +118,25 @@ class ClockSkew(_DescribedEvent):
         )
 
 
+@dataclass(frozen=True, slots=True)
+class FloodDetected(_DescribedEvent):
+    """The member ``peer_id`` submits so many orders that members who submit few are delayed.
+
+    Only witnesses emit this, at most once a minute for each member. ``throttled`` says whether this
+    peer has asked the member's peer to slow down, which only a sole witness does.
+    """
+
+    peer_id: PeerId
+    throttled: bool
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        measure = ", and is asked to slow down" if self.throttled else ""
+        return (
+            f"{name_of(self.peer_id)} submits so many orders that other members are delayed"
+            f"{measure}; its program may have a loop without a sleep"
+        )
+
+
 WRONG_FINAL_TRADES = "final trades were wrong at this peer, so read them again"
 
 CORRUPT_COPY = "its copy in this peer's memory is corrupt. Restart this peer"
@@ -616,6 +635,7 @@ PeerEvent = (
     | NetworkContinued
     | ApprovalRequested
     | ListingOverruled
+    | FloodDetected
 )
 """A peer event that does not concern orders or trades."""
 

@@ -369,9 +369,10 @@ class Emit(NamedTuple):
 
 
 class Warn(NamedTuple):
-    """Log a warning that a key may fork its log, for which there is no event."""
+    """Log a warning for which there is no event. A grave one is printed even without logging."""
 
     text: str
+    is_grave: bool = False
 
 
 Output = (

@@ -176,6 +176,8 @@ class Pings(Component):
         flags = self._capabilities
         if link.is_excess:
             flags |= Capability.CROWDED
+        if link.must_slow_down:
+            flags |= Capability.SLOW_DOWN
         if link.via is None and self._clock_sync.seeks_leader:
             flags |= Capability.ONE_LINK
         if not self._wants_samples(link):

@@ -278,6 +278,8 @@ class Driver:
                 self.scheduler.schedule(self.scheduler.now_us + delay_us, LEDGER, peer, output)
             case interface.BlockLoaded():
                 peer.loaded_blocks[output.id] = output
+            case interface.Warn():
+                pass  # a simulated peer has no log
             case _:
                 raise AssertionError(f"the simulator cannot execute the output {output!r}")
 

@@ -37,6 +37,11 @@ _OPTIONS = (
     ),
     click.option("--no-relay", is_flag=True, help="Do not relay tunnels between other witnesses."),
     click.option(
+        "--no-fair-share",
+        is_flag=True,
+        help="As a witness, neither report nor throttle a member whose orders delay the others.",
+    ),
+    click.option(
         "--alone",
         is_flag=True,
         help="Skip the double-sign check; for a new network, or a sole witness's moved folder.",
@@ -122,6 +127,7 @@ class PeerOptions:
     lan: bool
     max_links: int
     no_relay: bool
+    no_fair_share: bool
     alone: bool
     rejoin: bool
     keep: Literal["recent", "all"]

@@ -1,0 +1,224 @@
+"""Fair shares: throttles a member whose flood of orders delays the others.
+
+Every peer handles every order, but backpressure only keeps an author within what the witnesses can
+seal. So one loop without a sleep delays all orders by a second, and a slower peer without limit.
+A signed entry is valid and cannot be rejected, so the author has to wait before it signs.
+
+The rule follows TCP with explicit congestion notification (RFC 3168)::
+
+    witness (``FloodWatch``)                         author (``Throttle``)
+
+    once a second: is a member that writes
+    little delayed? Then name the heaviest
+    authors; as the sole witness, also   --------->  halves its rate in each second with the flag,
+    set ``SLOW_DOWN`` in pings to them               and otherwise regains it slowly
+
+Each attempt to regain the rate delays the others again. So a throttled author stays at half the
+rate that was too much, for as long as its flood has already lasted::
+
+    rate  |\\
+          | \\   /|       /|               /|
+          |  \\_/ |_/----' |_/------------' |_/----------
+          +--------------------------------------------- time
+
+Nobody is throttled below ``MIN_BYTES_PER_S``. Entries are valid and are sealed as before, so an
+author that ignores the flag cannot make peers diverge.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.events import FloodDetected
+from gossipbook.framework.interface import Warn
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.flow_control import MAX_ROUND_TRIP_US
+from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import Entry
+
+MIN_BYTES_PER_S = 8_192
+"""About 1,000 commands a second in large batches, or 70 that each have their own entry."""
+
+LIGHT_DIVISOR = 8
+"""A member writes little if the heaviest author writes this many times as much."""
+
+REGAIN_US = 20_000_000
+"""A reduced rate grows by a factor of e in this time. An author that stays below its rate for as
+long is no longer throttled.
+"""
+
+REPORT_GAP_US = 60_000_000
+"""The least time between two reports of one member's flood."""
+
+THROTTLED = (
+    "this peer submits so many orders that other members are delayed, so the sole witness has "
+    "asked it to slow down, and its orders wait. Check the program for a loop without a sleep"
+)
+
+
+class FloodWatch(Component):
+    """At a witness: finds the heaviest authors while members that write little are delayed."""
+
+    def __init__(self, context: Context, *, peering: Peering) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._written: Counter[PeerId] = Counter()  # bytes since the latest judgement
+        self._rates: dict[PeerId, int] = {}  # bytes per second
+        self._judged_us = 0
+        self._usual_trip_us = PerLink(lambda _: MAX_ROUND_TRIP_US)
+        self._reported_us: dict[PeerId, int] = {}
+        self.throttled: set[PeerId] = set()
+        """The authors that this peer asks to slow down, which may include itself."""
+        peering.pings.ping_round_callbacks.append(self._judge)
+
+    @property
+    def _is_watching(self) -> bool:
+        is_witness = self._own_id in self._replica.sealed.membership.witnesses
+        return is_witness and self._config.fair_share_delay_us > 0
+
+    def count(self, entries: Iterable[Entry]) -> None:
+        """Count new entries. Old ones are a backlog of this peer or of their author, not a rate."""
+        if self._is_watching:
+            oldest = hlc_at(self._outbox.local_ms - self._config.patience_us // 1_000)
+            for entry in entries:
+                if entry.hlc >= oldest:
+                    self._written[entry.author] += entry.size_bytes
+
+    def _judge(self) -> None:
+        now_us = self._outbox.now_us
+        if now_us < self._judged_us + self._config.ping_us // 2:
+            return  # an extra ping round
+        if not (self._is_watching or self.throttled):
+            return
+        self._measure(now_us - self._judged_us)
+        self._judged_us = now_us
+        flooding = self._flooding_authors()
+        can_throttle = self._sole_witness.is_this_peer
+        self.throttled = set(flooding) if can_throttle else set()
+        for link in self._peering.links.values():
+            if link.must_slow_down != (link.peer_id in self.throttled):
+                link.must_slow_down = not link.must_slow_down
+                self._peering.pings.send(link)
+        self._report(flooding)
+
+    def _measure(self, elapsed_us: int) -> None:
+        """Update the rates. They fall by half at most: an overloaded peer reads in bursts."""
+        halved = {key: rate // 2 for key, rate in self._rates.items()}
+        self._rates = {key: rate for key, rate in halved.items() if rate}
+        for key, size_bytes in self._written.items():
+            self._rates[key] = max(size_bytes * 1_000_000 // elapsed_us, halved.get(key, 0))
+        self._written.clear()
+
+    def _flooding_authors(self) -> list[PeerId]:
+        highest = max(self._rates.values(), default=0)
+        is_heavy = highest > MIN_BYTES_PER_S
+        is_anybody_delayed = False
+        for link in self._peering.member_links():
+            if link.trips.is_measured:  # outside a flood, a longer trip is a new route
+                longest_us = self._usual_trip_us[link] if is_heavy else MAX_ROUND_TRIP_US
+                self._usual_trip_us[link] = min(link.round_trip_us, longest_us)
+            is_light = self._rates.get(link.peer_id, 0) < highest // LIGHT_DIVISOR
+            if is_heavy and is_light and link.is_responsive:
+                link.want_samples(self._outbox.now_us)
+                is_anybody_delayed = is_anybody_delayed or self._is_delayed(link)
+        if not is_anybody_delayed:
+            return []
+        least = max(highest // 2, MIN_BYTES_PER_S)
+        return sorted(key for key, rate in self._rates.items() if rate > least)
+
+    def _is_delayed(self, link: Link) -> bool:
+        """Return whether a member waits too long: in its link's queue, or twice for this peer."""
+        trip_us = max(link.round_trip_us, link.trips.waited_us(self._outbox.now_us))
+        delay_us = max(trip_us - self._usual_trip_us[link], 2 * self._outbox.late_us)
+        return delay_us > self._config.fair_share_delay_us
+
+    def _report(self, flooding: list[PeerId]) -> None:
+        now_us = self._outbox.now_us
+        recent = self._reported_us.items()
+        self._reported_us = {key: at_us for key, at_us in recent if now_us < at_us + REPORT_GAP_US}
+        for key in flooding:
+            if key not in self._reported_us:
+                self._reported_us[key] = now_us
+                is_reached = key == self._own_id or key in self._peering.by_peer
+                self._outbox.emit(FloodDetected(key, is_reached and key in self.throttled))
+
+
+class Throttle(Component):
+    """At an author: limits the rate of its entries, once the sole witness has asked for that."""
+
+    def __init__(self, context: Context, *, peering: Peering, flood_watch: FloodWatch) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._flood_watch = flood_watch
+        self._bytes_per_s: int | None = None
+        self._safe_bytes_per_s = 0  # the rate is regained beyond this only after `_held_until_us`
+        self._held_until_us = 0
+        self._began_us = 0  # of the flood
+        self._halved_us = 0
+        self._regained_us = 0
+        self._limited_us = 0  # when the rate was last halved, or used to the full
+        self._warn_us = 0
+        self.paid_us = 0
+        """When the rate will have covered all entries so far."""
+
+    @property
+    def is_on(self) -> bool:
+        return self._bytes_per_s is not None
+
+    @property
+    def excess_bytes(self) -> int:
+        """How far the entries so far exceed the rate."""
+        if self._bytes_per_s is None:
+            return 0
+        return max(0, self.paid_us - self._outbox.now_us) * self._bytes_per_s // 1_000_000
+
+    @property
+    def is_asked(self) -> bool:
+        """Whether the sole witness asks this peer to slow down. Nobody else's flag counts."""
+        key = self._sole_witness.key
+        if key is None or key == self._own_id:
+            return self._own_id in self._flood_watch.throttled
+        link = self._peering.by_peer.get(key)
+        return link is not None and link.has(Capability.SLOW_DOWN)
+
+    def slow_down(self, sealed_bytes_per_s: int) -> None:
+        """Halve the rate, at most once a second. The argument is the rate achieved so far."""
+        now_us, interval_us = self._outbox.now_us, self._config.ping_us
+        self._end_if_unused()
+        is_first = self._bytes_per_s is None
+        if not is_first and now_us < self._halved_us + interval_us:
+            return
+        had_bytes_per_s = min(sealed_bytes_per_s, self._bytes_per_s or sealed_bytes_per_s)
+        self._bytes_per_s = max(had_bytes_per_s // 2, MIN_BYTES_PER_S)
+        if is_first:
+            self._began_us = self.paid_us = now_us
+        if is_first or now_us >= self._halved_us + 2 * interval_us:  # the request is a new one
+            self._safe_bytes_per_s = self._bytes_per_s
+            self._held_until_us = now_us + (now_us - self._began_us)
+        self._halved_us = self._regained_us = self._limited_us = now_us
+        if now_us >= self._warn_us:
+            self._warn_us = now_us + REPORT_GAP_US
+            self._outbox.put(Warn(THROTTLED))
+
+    def charge(self, size_bytes: int) -> None:
+        """Account for one of our entries."""
+        self._end_if_unused()
+        if self._bytes_per_s is None:
+            return
+        now_us, rate = self._outbox.now_us, self._bytes_per_s
+        regained = rate + rate * (now_us - self._regained_us) // REGAIN_US
+        if now_us < self._held_until_us:
+            regained = min(regained, max(rate, self._safe_bytes_per_s))
+        self._bytes_per_s, self._regained_us = regained, now_us
+        # What was not used in the last moments is not lost, since timers and writes are late.
+        begin_us = max(self.paid_us, now_us - self._config.ping_us // 10)
+        self.paid_us = begin_us + size_bytes * 1_000_000 // regained
+        if self.paid_us > now_us:
+            self._limited_us = now_us
+
+    def _end_if_unused(self) -> None:
+        if self._outbox.now_us >= self._limited_us + REGAIN_US:
+            self._bytes_per_s = None
