@@ -19,7 +19,13 @@ from gossipbook.log.entry import NO_ENTRY, Entry
 from gossipbook.log.frontier import Frontier, Head, set_leaf
 from gossipbook.log.merge import second_of
 from gossipbook.replica.divergence.book_recheck import BookRecheck
-from gossipbook.replica.market import NEVER, MarketReplica, ReplicaSettings
+from gossipbook.replica.market import (
+    NEVER,
+    REPLAY_COST_US,
+    REPLAY_PAUSE_FACTOR,
+    MarketReplica,
+    ReplicaSettings,
+)
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.waiting_tail import WaitingTail
 from gossipbook.util.limits import drop_oldest
@@ -122,7 +128,7 @@ class Cuts:
         """
         return False
 
-    def on_all_applied(self) -> None:
+    def on_all_applied(self, now_us: int) -> None:
         """Record a cut if one is due. Called when no market has pending entries."""
 
     def are_up_to_date(self, local_ms: int) -> bool:
@@ -163,6 +169,11 @@ class SealCuts(Cuts):
     if all markets are idle after its second has ended.
 
     A cut reads only the markets that have changed or were scrubbed since the previous one.
+
+    It rolls back their tails. If that is expensive, the pause of an expensive replay must pass
+    first, and the cuts that are due meanwhile are omitted. So a burst of missed seals causes no
+    rollbacks, and a steady load still has cuts. The pause is not shared with the markets, whose
+    replays would leave no turn for a cut.
     """
 
     _sealed: SealedHistory
@@ -170,6 +181,7 @@ class SealCuts(Cuts):
 
     def __post_init__(self) -> None:
         self._recorded_ms = self._sealed.time_ms
+        self._paused_us: int | None = None  # when the pause began; None while cuts are cheap
         # By market index, as of the latest cut.
         self._digests: dict[int, MarketDigest] = {}
         self._counts: dict[int, int] = {}
@@ -182,9 +194,27 @@ class SealCuts(Cuts):
     def is_due(self) -> bool:
         return self._sealed.time_ms // 1000 > self._recorded_ms // 1000
 
-    def on_all_applied(self) -> None:
-        if self.is_due:
+    def on_all_applied(self, now_us: int) -> None:
+        if not self.is_due:
+            return
+        if self._take_turn(now_us):
             self._retain_seal()
+        else:  # other peers have no cut at a later seal of this second
+            self._recorded_ms = self._sealed.time_ms
+
+    def _take_turn(self, now_us: int) -> bool:
+        """Return whether pacing allows the cut that is due, and begin the next pause if needed."""
+        cost = sum(self._markets[index].tail_cost for index in self._unread)
+        if cost <= self._settings.free_undo:
+            self._paused_us = None
+            return True
+        if self._paused_us is None:
+            self._paused_us = now_us
+        rollback_and_replay_us = 2 * cost * REPLAY_COST_US
+        if now_us < self._paused_us + REPLAY_PAUSE_FACTOR * rollback_and_replay_us:
+            return False
+        self._paused_us = now_us
+        return True
 
     def _record(self, newest_second: int, count: int) -> None:
         local_second = newest_second + self._settings.cut_delay_s
