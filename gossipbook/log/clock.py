@@ -113,7 +113,8 @@ class NetworkClock:
         self.is_linked = False
         """Whether any linked peer's clock is measured."""
         self._ahead_us: int | None = None  # the wall clock's lead over the monotonic clock
-        self._drift_us = 0  # the changes of that lead that have not been reported
+        self.drift_us = 0
+        """The changes of that lead that have not been reported."""
         self._middle_us = (0, 0)
 
     def detect_jump(self, now: Instant) -> int:
@@ -128,15 +129,15 @@ class NetworkClock:
             self._ahead_us = ahead_us
             self.jump_us = 0
             self.is_jump_unconfirmed = False
-            self._drift_us += jump_us
-            return self.take_drift_us() if abs(self._drift_us) >= MAX_TICK_US else 0
+            self.drift_us += jump_us
+            return self.take_drift_us() if abs(self.drift_us) >= MAX_TICK_US else 0
         change_us = jump_us - self.jump_us
         self.jump_us = jump_us
         return change_us if abs(change_us) > MAX_STEP_US else 0
 
     def take_drift_us(self) -> int:
         """Return and clear the change of the wall clock that has not been reported as a step."""
-        drift_us, self._drift_us = self._drift_us, 0
+        drift_us, self.drift_us = self.drift_us, 0
         return drift_us
 
     def accept_jump(self, now: Instant) -> None:

@@ -1,5 +1,7 @@
 """Clock synchronization: a wrong clock wins no race, and a lying neighbour's effect is bounded."""
 
+from unittest.mock import patch
+
 import pytest
 import trio
 from hypothesis import example, given, settings
@@ -14,6 +16,8 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.framework.interface import LinkId, LinkUp
 from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.clock_sync import ClockSync
+from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.pings import Pings, Pong
 
 HOURS = 3_600
@@ -341,6 +345,7 @@ def test_followed_time_is_not_passed_on():
     hub.links[1].flags |= Capability.ONE_LINK
     assert hub._peering.clock_sync.offers_time_to(hub.links[1])
     hub.links[0].clock.is_corrected = True  # it followed this link until the second one opened
+    hub._peering.clock_sync.correct()
     assert not hub._peering.clock_sync.offers_time_to(hub.links[1])
 
 
@@ -505,3 +510,52 @@ def test_drift_that_pongs_have_measured_is_not_corrected_again_as_a_step():
         cluster.settle(index)
     witness_ms, guest_ms = (peer.running.local_ms for peer in cluster.peers)
     assert guest_ms - witness_ms == pytest.approx(2, abs=2)
+
+
+def hub_of_six(monkeypatch, *, witness=0):
+    """Return a star whose hub, peer 0, has enough links to use their pongs in batches."""
+    monkeypatch.setattr("gossipbook.gossip.clock_sync.MAX_UNBATCHED_VOTERS", 2)
+    keys = [keypair(number + 1) for number in range(7)]
+    members = [member.peer_id for member in keys]
+    genesis = gb.Genesis("class", [gb.Market("ONE")], members, witnesses=[members[witness]])
+    options = {"link": LINK, "dialable": [0], "advertise": False}
+    cluster = gb.sim.Cluster(genesis, peers=len(keys), keypairs=keys, **options)
+    cluster.run_for(2)
+    return cluster
+
+
+def test_hub_visits_all_links_once_for_a_round_of_pongs(monkeypatch):
+    cluster = hub_of_six(monkeypatch)
+    peering = cluster.peers[0].running._peering
+    with (
+        patch.object(Peering, "_links_to", side_effect=AssertionError),
+        patch.object(ClockSync, "on_pong", autospec=True, side_effect=ClockSync.on_pong) as on_pong,
+        patch.object(peering.clock_sync, "correct", wraps=peering.clock_sync.correct) as correct,
+    ):
+        cluster.run_for(3)
+    pongs = [call for call in on_pong.call_args_list if call.args[0] is peering.clock_sync]
+    assert 0 < correct.call_count <= len(pongs) / 6
+
+
+def test_hub_with_batches_follows_the_median(monkeypatch):
+    cluster = hub_of_six(monkeypatch)
+    for index in range(1, 5):
+        cluster.set_clock_offset(index, 1.5)
+    cluster.run_for(3)
+    assert errors_s(cluster) == [1.5] * 7
+
+
+def test_batch_of_pongs_refutes_a_jump_of_the_hub(monkeypatch):
+    cluster = hub_of_six(monkeypatch)
+    cluster.peers[0].clock_offset_us = HOURS * 10**6
+    assert lag_of_next_entry_s(cluster, 0) == pytest.approx(-0.09, abs=0.01), "pong, then batch"
+
+
+def test_hub_with_batches_keeps_the_time_of_an_absent_witness(monkeypatch):
+    cluster = hub_of_six(monkeypatch, witness=1)
+    cluster.set_clock_offset(1, 1)
+    cluster.run_for(3)
+    before_s = error_s(cluster, 0)
+    cluster.crash(1)
+    cluster.run_for(3)
+    assert before_s > 0 and error_s(cluster, 0) == before_s
