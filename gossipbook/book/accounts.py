@@ -7,10 +7,11 @@ query's cost is proportional to its result. A rollback removes the undone comman
 from array import array
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import TypeAlias, final
 
+from gossipbook.book.final_orders import FinalOrders, FinalState
 from gossipbook.book.level import Key
 from gossipbook.book.outcomes import History
 from gossipbook.book.payload import Placement
@@ -35,7 +36,7 @@ class Accounts:
         self._fills: dict[PeerId, array[int]] = {}
         self._orders: dict[PeerId, array[int]] = {}
         self._orders_covered: dict[PeerId, int] = {}
-        self._still_open: dict[PeerId, tuple[list[Key], int]] = {}  # with the orders seen
+        self._final_orders: dict[PeerId, FinalOrders] = {}
         self._final_records: dict[Key, list[int]] = {}
         self._final_records_covered: dict[PeerId, int] = {}
         self._totals = _RunningTotals(history)
@@ -69,18 +70,13 @@ class Accounts:
         self._orders_covered[author] = len(history)
         return indexed
 
-    def still_open(self, author: PeerId, is_open: Callable[[Key], bool]) -> list[Key]:
-        """Return the keys of the author's orders that are placed and open in final history.
-
-        Such an order never reopens, so once `is_open` has rejected it, it is not visited again.
-        """
-        history, positions = self._history, self.orders(author)
-        keys, seen = self._still_open.get(author, ([], 0))
-        end = bisect_left(positions, history.final)
-        new = [history.command_keys[position] for position in positions[seen:end]]
-        keys = [key for key in [*keys, *new] if is_open(key)]
-        self._still_open[author] = keys, end
-        return keys
+    def final_orders(self, author: PeerId, state_of: FinalState, final_ms: int) -> FinalOrders:
+        """Return the author's orders that are open in final history at `final_ms`."""
+        if author not in self._final_orders:
+            self._final_orders[author] = FinalOrders(self._history)
+        orders = self._final_orders[author]
+        orders.update(self.orders(author), state_of, final_ms)
+        return orders
 
     def final_records(self, key: Key) -> Sequence[int]:
         """Return the indexes of the history's final records about one order: its trades as the
@@ -132,7 +128,7 @@ class Accounts:
         if position < self._history.final:  # only to check or repair an engine
             self._final_records = {}
             self._final_records_covered = {}
-            self._still_open = {}
+            self._final_orders = {}
         for author, covered in self._orders_covered.items():
             self._orders_covered[author] = min(covered, position)
             while self._orders[author] and self._orders[author][-1] >= position:

@@ -17,6 +17,7 @@ from gossipbook.book.carry_over import CarryOver
 from gossipbook.book.digest import MarketDigest, market_digest, outcomes_digest
 from gossipbook.book.events import Cancelled, OrderStatus
 from gossipbook.book.expired import ExpiredOrders
+from gossipbook.book.final_orders import FinalOrders
 from gossipbook.book.journal import REMOVED, undo_change
 from gossipbook.book.level import Key, RestingOrder
 from gossipbook.book.order_book import Book, PriceLevel, price_level
@@ -163,11 +164,20 @@ class EngineState(Reports):
         position = self._index.position_of(key)
         if position is None or position >= self._history.final:
             return None
-        is_changed = self._tentative.count(key) > 0
-        state = self._final_state(key) if is_changed else self._states.get(key)
-        return self._status(position, state, final_ms, None)
+        return self._status(position, self._final_state(key), final_ms, None)
 
-    def _final_state(self, key: Key) -> RestingOrder | int:
+    def final_orders(self, author: PeerId, final_ms: int) -> FinalOrders:
+        """Return the author's orders whose `final_order` is open. The cost is proportional to what
+        has changed since the previous call.
+        """
+        return self.accounts.final_orders(author, self._final_state, final_ms)
+
+    def _final_state(self, key: Key) -> RestingOrder | int | None:
+        """Return the final state of an order whose placement is final; None if it was rejected."""
+        is_changed = self._tentative.count(key) > 0
+        return self._state_before_changes(key) if is_changed else self._states.get(key)
+
+    def _state_before_changes(self, key: Key) -> RestingOrder | int:
         """Return a copy of an order as it was before tentative commands changed it.
 
         This reads the undo journal instead of calling `rewind`: under load, many callers query

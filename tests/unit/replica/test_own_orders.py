@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 import gossipbook as gb
+from gossipbook.book.commands import SIDES, key_of
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import OrderBook
 from gossipbook.genesis import time_at
@@ -139,25 +140,28 @@ def test_exposure_needs_witnesses_and_a_listed_market():
         new_cluster().peers[0].exposure("RICE")
 
 
-def test_exposure_visits_neither_the_book_nor_closed_orders(monkeypatch):
+def test_exposure_visits_only_the_orders_that_have_changed(monkeypatch):
     cluster, maker, bid = with_final_bid()
     cluster.submit(MAKER, [tea("sell", 1, price=20, time_in_force="ioc")] * 5)
-    cluster.submit(TAKER, [tea("sell", 1, price=30)] * 5)
+    cluster.submit(MAKER, [tea("sell", 1, price=30)] * 5)
+    cluster.run_for(1)
+    maker.exposure("TEA")
+    cluster.submit(TAKER, [tea("sell", 1), tea("sell", 1, price=30)])
     cluster.run_for(1)
     isolate_maker(cluster)
     cluster.submit(MAKER, gb.CancelOrder(bid))
-    maker.exposure("TEA")
+    assert len(maker.orders("TEA")) == 5
 
-    visited, final_order = [], MatchingEngine.final_order
+    visited, final_state = [], MatchingEngine._final_state
 
-    def counted(engine, key, final_ms):
+    def counted(engine, key):
         visited.append(key)
-        return final_order(engine, key, final_ms)
+        return final_state(engine, key)
 
-    monkeypatch.setattr(MatchingEngine, "final_order", counted)
+    monkeypatch.setattr(MatchingEngine, "_final_state", counted)
     monkeypatch.delattr(MatchingEngine, "rewind")
     monkeypatch.delattr(OrderBook, "orders")
-    assert maker.exposure("TEA")["buy"] == 4
+    assert maker.exposure("TEA") == maker.exposure("TEA") == {"buy": 3, "sell": 5}
     assert visited == [bid[1:]]
 
 
@@ -185,6 +189,23 @@ def naive_exposure(peer):
     }
 
 
+def scanned_final_lots(peer):
+    """Sum the final status of every order that the peer has in the market's engine."""
+    market, lots = peer.replica.market("TEA"), [0, 0]
+    for key in [*market.engine.initial_keys(), *sealed_keys(market.engine)]:
+        status = market.final_status_of(key)
+        if key[0] == peer.peer_id and status and status.state == "open":
+            lots[SIDES.index(status.side)] += market.revision.market.quantity_to_lots(
+                status.remaining
+            )
+    return lots
+
+
+def sealed_keys(engine):
+    records = engine.commands(engine.first_position, engine.final_position)
+    return [key_of(record.command_id) for record in records]
+
+
 def random_command(random, order_ids):
     side, size = random.choice(["buy", "sell"]), random.randint(1, 5)
     price = random.randint(9, 11)
@@ -192,24 +213,35 @@ def random_command(random, order_ids):
         expires = random.choice([None, timedelta(seconds=0.5)])
         return tea(side, size, price, expires=expires)
     target = random.choice(order_ids[-4:])
-    changes = [{"quantity": size}, {"price": price}, {"reduce_by": 1}]
+    changes = [
+        {"quantity": size},
+        {"price": price},
+        {"reduce_by": 1},
+        {"expires": timedelta(seconds=1)},
+    ]
     replacements = [gb.ReplaceOrder(target, **change) for change in changes]
     return random.choice([gb.CancelOrder(target), *replacements])
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-def test_exposure_equals_the_model_across_partitions_and_checkpoints(seed):
+def test_exposure_equals_the_model_across_partitions_revisions_and_checkpoints(seed):
     cluster, random, order_ids = new_cluster(seed), Random(seed), {MAKER: [], TAKER: []}
     for step in range(100):
         if step % 20 == 10:
             cluster.partition(*random.choice([([0], [1, 2]), ([1], [0, 2])]))
         elif step % 20 == 0:
             cluster.heal()
+        if step in (25, 52):  # the second during a partition
+            lot_size = "0.1" if step == 25 else "0.01"
+            cluster.approve(WITNESS, gb.ListMarket(gb.Market("TEA", lot_size=lot_size)))
         index = random.choice([MAKER, TAKER])
         command = random_command(random, order_ids[index])
         order_ids[index].append(cluster.submit(index, command).order_id)
         cluster.run_for(random.choice([0.01, 0.3]))
         for peer in cluster.peers[1:]:
             assert peer.exposure("TEA") == naive_exposure(peer), step
+            final_orders = peer.replica.market("TEA").final_open_orders(peer.peer_id)
+            assert final_orders.lots == scanned_final_lots(peer), step
+    assert cluster.peers[MAKER].genesis.market("TEA").lot_size == Decimal("0.01")
     assert cluster.peers[MAKER].checkpoint
