@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import gossipbook as gb
-from bench.worlds import growth
+from bench.worlds import growth, tenfold
 
 pytestmark = pytest.mark.long
 
@@ -50,3 +50,7 @@ def test_final_reads_do_not_visit_tentative_orders(lines) -> None:
 
 def test_reads_do_not_visit_other_markets(lines) -> None:
     assert not above(1.02, growth.ratios(growth.reads_in_large_network, 20, lines))
+
+
+def test_exposure_does_not_visit_resting_orders(lines) -> None:
+    assert tenfold.exposure(500, lines) <= 1.02 * tenfold.exposure(50, lines)
