@@ -41,7 +41,7 @@ async def quote(name: str, peer: gb.Peer, mug: str, margin: int) -> None:
 
 async def play_round(peers: dict[str, gb.Peer], mug: str) -> None:
     teacher = peers["teacher"]
-    market = gb.Market(mug, funds=FUNDS, closes=teacher.now() + ROUND)
+    market = gb.Market(mug, funds=FUNDS, closes=teacher.now() + ROUND, max_open_orders=100)
     await teacher.approve(gb.ListMarket(market, if_absent=True))
     for peer in peers.values():
         await peer.wait_until_listed(mug)

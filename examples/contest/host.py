@@ -15,7 +15,7 @@ import trio
 
 import gossipbook as gb
 
-KWH = gb.Market("KWH", funds=gb.Funds(quantity=100, cash=5_000))
+KWH = gb.Market("KWH", funds=gb.Funds(quantity=100, cash=5_000), max_open_orders=10_000)
 
 
 async def main(folder: str, listen: str, bots: int, seconds: float) -> None:

@@ -46,7 +46,8 @@ async def start_market(
 ) -> AsyncIterator[Peer]:
     """Start a market or resume it, and run the member's peer, as `gossipbook start` does::
 
-        async with gb.start_market("ann", gb.Market("KWH"), listen="0.0.0.0:7000") as peer:
+        kwh = gb.Market("KWH", max_open_orders=10_000)
+        async with gb.start_market("ann", kwh, listen="0.0.0.0:7000") as peer:
             print(peer.invite(uses=10))
             await trio.sleep_forever()
 
