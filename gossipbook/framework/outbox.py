@@ -85,6 +85,8 @@ class Outbox:
         self._recent_late_us = deque([0] * LAG_SAMPLES, maxlen=LAG_SAMPLES)
         self.sent_us: dict[LinkId, int] = {}
         """When each open link last got a frame. Whoever closes a link removes it."""
+        self.on_frame_sent: Callable[[LinkId, int], None] = lambda link, size_bytes: None
+        """Called for each frame to an open link."""
         self._encode = encode
         self._sent: Message | None = None  # kept because it often goes to several links in a row
         self._frame = b""
@@ -163,6 +165,7 @@ class Outbox:
         data = self._frame
         if link in self.sent_us:
             self.sent_us[link] = self.now_us
+            self.on_frame_sent(link, len(data))
         self.statistics.count_sent(type(message).__name__, len(data))
         self._outputs.append(Send(link, data, droppable))
 

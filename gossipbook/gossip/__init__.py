@@ -9,7 +9,7 @@ Modules, in reading order::
     detecting faults      forks.py, divergence.py, duplicate_key.py, exclusion.py
     the overlay           peering.py, access.py, dialling.py, search.py
     the state of a link   link.py, remote_log.py
-    liveness              liveness.py, pings.py, capabilities.py, idling.py
+    liveness              liveness.py, allowance.py, pings.py, capabilities.py, idling.py
     time                  clock_sync.py
     addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py
     released paths        config.py, events.py, interface.py, outbox.py (re-exports only)

@@ -16,6 +16,7 @@ al., 2016).
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from gossipbook.gossip.allowance import SMALL_FRAME_BYTES, transit_us
 from gossipbook.gossip.link import Link
 
 MIN_WINDOW_BYTES = 16_384
@@ -36,8 +37,13 @@ MAX_ROUND_TRIP_US = 5_000_000
 """The cap on the round trip used for timeouts, since a Byzantine peer can delay its pongs at will.
 """
 
-TRANSFER_TIMEOUT_US = 4_000_000
-"""The time allowed for a frame of 32 KiB, in addition to two round trips."""
+SERVING_US = 2_000_000
+"""The time that a peer gets to serve a request, apart from the transit of its response."""
+
+MAX_QUEUED_US = 60_000_000
+"""The longest wait for a response that is not proven lost, if no other link could be asked. A
+repeated request would only queue behind it. The time suffices for 240 kB on the slowest line.
+"""
 
 
 def round_trip_us(link: Link) -> int:
@@ -55,6 +61,14 @@ def timeout_us(link: Link, base_us: int) -> int:
     return base_us + 2 * round_trip_us(link)
 
 
+def response_timeout_us(link: Link) -> int:
+    """Return the time after which a response is overdue: 4 s, or up to 10 s while a large frame may
+    be in transit, plus two round trips.
+    """
+    frame_us = max(link.transfer_us, transit_us(SMALL_FRAME_BYTES))
+    return timeout_us(link, SERVING_US + frame_us)
+
+
 def is_lost(link: Link, asked_us: int) -> bool:
     """Return whether an unanswered request that was sent at ``asked_us`` is proven lost. The proof
     is the answer to a ping that was sent later.
@@ -65,6 +79,11 @@ def is_lost(link: Link, asked_us: int) -> bool:
 def is_congested(link: Link, now_us: int) -> bool:
     """Return whether the link's pongs are delayed by more queueing than flow control allows."""
     return link.trips.waited_us(now_us) > link.clock.round_trip_us + MAX_QUEUE_US
+
+
+def is_busy(link: Link, now_us: int) -> bool:
+    """Return whether even a small response may be late, because it queues behind other data."""
+    return bool(link.transfer_us) or is_congested(link, now_us)
 
 
 class Mark(NamedTuple):

@@ -14,7 +14,8 @@ Any frame proves life, a link dies only of unanswered pings, and our own latenes
 A *probe* repeats its ping every quarter of a second plus a round trip. Each failed ping adds the
 time that was *planned* for it to the link's suspicion, however late the timer fired. So a paused or
 starved peer first reads what has arrived, and still closes a dead link with at most one more
-ping. A silence in which nobody was asked proves nothing.
+ping. A silence in which nobody was asked proves nothing. While a large frame may be in transit, the
+link also gets its ``allowance`` before it is closed, but becomes stale as early as any other.
 
 Links also take *turns*, so that each is pinged once in 10 s and one of them nearly every second.
 If two pings of a probe fail, every link that has been silent since is probed too. That finds a mass
@@ -101,6 +102,7 @@ class Liveness(Component):
         self._load: dict[LinkId, int] = {}  # weighted bytes received, halved in each ping round
         self._turn_us = 0  # when it is the next link's turn
         self._outbox.add_timer("suspect", self._check)
+        self._outbox.on_frame_sent = self._on_frame_sent
 
     def on_link_up(self, link: Link) -> None:
         self._outbox.sent_us[link.id] = self._outbox.now_us
@@ -119,6 +121,11 @@ class Liveness(Component):
             if not self._probes:
                 self._schedule_check()
                 self._outbox.announce_again()
+
+    def _on_frame_sent(self, link_id: LinkId, size_bytes: int) -> None:
+        """Allow for a frame of our own, since our pings queue behind it."""
+        if (link := self._links.get(link_id)) is not None:
+            link.expect_frame(size_bytes, self._outbox.now_us)
 
     def on_ping_sent(self, link: Link) -> None:
         """Begin a probe, unless one is running. A ping awaits an answer, whatever its purpose."""

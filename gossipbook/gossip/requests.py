@@ -5,8 +5,8 @@ stays within the length that its link claims to hold. This module only plans; ``
 requests.
 
 A late response may be queued on a slow line, which a duplicate would only congest further. So a
-request is repeated only when it is proven lost, unless it is *small* (``Requests.is_small``) and
-consensus waits for it.
+request is repeated only when it is proven lost or overdue, unless it is *small*
+(``Requests.is_small``) and consensus waits for it.
 """
 
 from collections.abc import Callable
@@ -141,16 +141,16 @@ class Requests:
         return is_few and request.size_bytes <= SMALL_BYTES and not request.is_probe
 
     def expired(
-        self, now_us: int, may_arrive: Callable[[Range], bool] = lambda _: False
+        self, now_us: int, may_arrive: Callable[[PeerId, Range], bool] = lambda *_: False
     ) -> list[tuple[PeerId, LinkId]]:
         """Drop the requests that have timed out, and return (author, link) for each. If
         ``may_arrive`` returns True for a request, that request gets more time instead.
         """
         if now_us < self._expiry_us:
             return []
-        for ranges in self.in_flight.values():
+        for author, ranges in self.in_flight.items():
             for at, request in enumerate(ranges):
-                if self._deadline_us(request) <= now_us and may_arrive(request):
+                if self._deadline_us(request) <= now_us and may_arrive(author, request):
                     ranges[at] = request._replace(deadline_us=now_us + BUSY_US)
         late = [
             (author, request.link)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from gossipbook.errors import ProtocolViolation
 from gossipbook.framework.events import SyncProgress
-from gossipbook.gossip.flow_control import TRANSFER_TIMEOUT_US, Mark, Window, is_lost, timeout_us
+from gossipbook.gossip.flow_control import Mark, Window, is_lost, response_timeout_us
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import (
@@ -134,6 +134,7 @@ class ChunkDownload:
                 source.pending[index] = _Request(
                     own=source.window.mark(now_us), shared=self._window.mark(now_us)
                 )
+                link.expect_frame(self._sizes[index], now_us)
                 requests.append((link, index))
         return requests
 
@@ -158,7 +159,7 @@ class ChunkDownload:
         from other links.
         """
         source = self._sources[link]
-        late_us = now_us - timeout_us(link, TRANSFER_TIMEOUT_US)
+        late_us = now_us - response_timeout_us(link)
         for index, request in list(source.pending.items()):
             if request.own.asked_us <= late_us or is_lost(link, request.own.asked_us):
                 source.overdue[index] = source.pending.pop(index)

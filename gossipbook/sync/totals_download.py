@@ -15,7 +15,12 @@ from typing import Any, Final, NamedTuple
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.decoding import read_bytes, read_int, require
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.flow_control import is_lost, slowest_round_trip_us, timeout_us
+from gossipbook.gossip.flow_control import (
+    is_lost,
+    response_timeout_us,
+    slowest_round_trip_us,
+    timeout_us,
+)
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
 from gossipbook.log.seal import UpgradeSeal
@@ -37,9 +42,7 @@ because consensus votes queue behind these parts on the link.
 """
 
 PART_TIMEOUT_US = 4_000_000
-"""The timeout for one part of the trade totals. On a 16 kB/s link a part takes 2 s, and may be
-queued behind another.
-"""
+"""The timeout for one part of the trade totals, unless the part may still be in transit."""
 
 FIRST_PART_TIMEOUT_US = 1_000_000
 """The initial timeout for the first part of a download of trade totals, to which two round trips
@@ -104,6 +107,8 @@ class _Download:
 
     wanted: _Wanted
     link: LinkId = -1
+    progress_us: int = 0
+    """When the link was chosen, or delivered its latest part."""
     until_us: int = 0
     first_timeout_us: int = FIRST_PART_TIMEOUT_US
     """The timeout for the first part. It doubles with each link tried, since links may be slow."""
@@ -201,27 +206,41 @@ class TotalsDownload(Component):
     def _request_parts(self) -> None:
         """Request the missing parts from one link. If it times out, start over with another."""
         download, links, now_us = self._download, self._peering.links, self._outbox.now_us
-        if download is None or self._retained_checkpoint(download.wanted.number) is None:
+        checkpoint = None if download is None else self._retained_checkpoint(download.wanted.number)
+        if download is None or checkpoint is None:
             self._download = None
             return
         self._outbox.after("totals", POLL_US)
         if not links:
             return
-        if download.link not in links or now_us >= download.until_us:
+        if download.link not in links or self._has_timed_out(download, links[download.link]):
             self._switch_link(download)
         number, digest = download.wanted.number, download.wanted.digest
+        link = links[download.link]
+        part_bytes = min(PART_BYTES, most_bytes(self._replica.genesis, len(checkpoint.begins)))
         missing = [place for place in range(download.part_count) if place not in download.parts]
         for place in missing[:PARTS_AT_ONCE]:
             asked_us = download.asked_us.get(place)
-            if asked_us is None or is_lost(links[download.link], asked_us):
+            if asked_us is None or is_lost(link, asked_us):
                 download.asked_us[place] = now_us
-                self._outbox.send(download.link, GetSums(number, digest, place))
+                link.expect_frame(part_bytes, now_us)
+                self._outbox.send(link.id, GetSums(number, digest, place))
+
+    def _has_timed_out(self, download: _Download, link: Link) -> bool:
+        """Return whether to give up the link. While a large frame may be in transit on it, that
+        waits until the part is overdue.
+        """
+        until_us = download.until_us
+        if link.transfer_us:
+            until_us = max(until_us, download.progress_us + response_timeout_us(link))
+        return self._outbox.now_us >= until_us
 
     def _switch_link(self, download: _Download) -> None:
         links = list(self._peering.links.values())
         others = [link for link in links if link.id != download.link]
         link = self._random.choice(others or links)
         download.link = link.id
+        download.progress_us = self._outbox.now_us
         download.until_us = self._outbox.now_us + timeout_us(link, download.first_timeout_us)
         download.first_timeout_us = min(2 * download.first_timeout_us, PART_TIMEOUT_US)
         download.part_count = 1
@@ -242,6 +261,7 @@ class TotalsDownload(Component):
         )
         download.part_count = part.part_count
         download.parts[part.place] = part.data
+        download.progress_us = self._outbox.now_us
         download.until_us = self._outbox.now_us + timeout_us(link, PART_TIMEOUT_US)
         if len(download.parts) < part.part_count:
             self._request_parts()

@@ -169,7 +169,12 @@ def test_entries_of_a_decided_seal_are_fetched_once_per_timeout() -> None:
     club.run_for(1)
     club.withhold(0, News, Compare, AllHeads)
     engine, fetched_us = club.peers[1].running.consensus, []
-    engine._fetching.fetch_now = lambda _: fetched_us.append(club.now_us)
+
+    def fetch_now(_):
+        fetched_us.append(club.now_us)
+        return True
+
+    engine._fetching.fetch_now = fetch_now
     for _ in range(3):
         club.peers[0].place(ORDER)
     club.run_for(0.5)

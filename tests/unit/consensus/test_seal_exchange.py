@@ -68,6 +68,43 @@ def test_seal_is_resent_to_a_witness_that_is_not_about_to_commit_it(kind, answer
     assert sent == answers
 
 
+@pytest.mark.parametrize(("latest", "allowance_s", "repeated"), [(5, 0, [1]), (17, 8, [])])
+def test_request_for_many_seals_gets_an_allowance_and_is_not_repeated(
+    latest, allowance_s, repeated
+):
+    engine, link = voting_on_second_seal()
+    backlog, link.seal_number = engine._exchange._backlog, latest
+    assert list(backlog.plan(link, has_next=False)) == [1]
+    assert link.transfer_us == allowance_s * 1_000_000
+    engine._outbox.now_us += 500_000
+    assert list(backlog.plan(link, has_next=False)) == repeated
+    engine._outbox.now_us += 60_000_000
+    assert list(backlog.plan(link, has_next=False)) == [1]
+
+
+@pytest.mark.parametrize(("is_requested", "count"), [(True, 16), (False, 4)])
+def test_batch_of_seals_that_was_not_requested_fits_a_small_frame(is_requested, count):
+    club = Club(2, witnesses=1)
+    club.run_for(1)
+    for _ in range(16):
+        club.peers[0].place(ORDER)
+    exchange, (link,) = club.peers[0].running.consensus._exchange, club.peers[0].running.links
+    sent, link.seal_number = [], 0
+    exchange._encode = lambda final: (bytes(2_000), b"")
+    exchange._outbox.send = lambda _, message: sent.append(len(message.seals))
+    exchange.send_seals(link, is_requested=is_requested)
+    assert sent == [count]
+
+
+def test_latest_seal_is_not_sent_again_while_it_may_queue_behind_a_large_frame():
+    engine, link = voting_on_second_seal()
+    sent, link.seal_number = [], 1
+    engine._outbox.send = lambda _, message: sent.append(message)
+    link.expect_frame(32_768, engine._outbox.now_us)
+    engine.on_number(link, 0, view=0)
+    assert not sent
+
+
 def test_buffered_seal_is_taken_once_and_its_buffer_is_released():
     engine, link = voting_on_second_seal()
     backlog, seal = engine._exchange._backlog, EarlySeal(b"seal", b"")

@@ -8,6 +8,7 @@ from reference.authors import TestAuthor
 from support.lies import ORDER, Club
 
 import gossipbook as gb
+from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.log.clock import hlc_at
@@ -56,6 +57,7 @@ class DeadBranch(Club):
         self.lie(NEWCOMER, GetEntries, lambda request, to: request if to == source else None)
         for index in (WITNESS, LIAR):
             self.lie(index, News, lambda news, to: news if news.reply or to != NEWCOMER else None)
+            self.lie(index, Seals, lambda seals, to: seals if to != NEWCOMER else None)
         self.peers[author].place(ORDER)
         head = self.peers[author].replica.head(self.peers[author].peer_id)
         self.send(source, AllHeads((head,)), {NEWCOMER})

@@ -7,6 +7,7 @@ from support.protocol_driver import CONFIG, Peer, key, outputs_of, sent_messages
 from gossipbook.framework.interface import LinkDown, TimerFired, Verified, Verify
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News, ranges_backwards
+from gossipbook.gossip.pings import Ping, Pong
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
@@ -84,9 +85,9 @@ def test_equal_frontier_replaces_a_report_that_a_presumption_has_exceeded():
 def test_timeouts_discard_a_report_that_a_presumption_has_exceeded():
     peer, link, author = with_report_and_greater_presumption()
     for _ in range(120):
-        peer.receive(1, News(()))  # keeps the link open
         peer.now_us += 100_000
-        peer.protocol.handle(TimerFired(), peer.now())
+        for ping in sent_messages(peer.protocol.handle(TimerFired(), peer.now()), Ping):
+            peer.receive(1, Pong(ping.token, peer.now().wall_us))  # proves the request lost
     assert link.reported_length(author) == 1
     assert peer.protocol._fetching.claims_more(link, author)
 

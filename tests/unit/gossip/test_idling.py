@@ -142,7 +142,7 @@ def test_peer_that_never_rests_affects_only_its_own_link():
 def test_download_is_accompanied_by_pings():
     cluster = idle_star()
     await_pong(cluster, 1, 0)
-    link_of(cluster, 1, 0).expect_bulk(cluster.peers[1].running.now_us)
+    link_of(cluster, 1, 0).expect_frame(32_768, cluster.peers[1].running.now_us)
     assert count(messages_in(cluster, 1.25), "Ping", 1, 0)
 
 

@@ -3,11 +3,12 @@
 from itertools import pairwise
 
 import pytest
-from support.protocol_driver import Peer, key, sent_messages
+from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
+from gossipbook.framework.interface import Send, TimerFired
 from gossipbook.log.entry import EntryId
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import AllHeads, GetEntries, Ping, Pong
+from gossipbook.protocol.messages import AllHeads, GetEntries, Ping, Pong, decode_message
 
 
 def linked_peer():
@@ -62,3 +63,41 @@ def test_timeout_doubles_per_retry_however_many_requests_are_lost():
     pauses_ms = [later - earlier for earlier, later in pairwise(asked_ms)]
     # Each pause is the timeout, plus up to 100 ms until the pong that proves the loss is noticed.
     assert pauses_ms == pytest.approx([240, 240, 340, 580, 1_020], rel=0.1)
+
+
+def seconds_until_repeated(peer, links):
+    """Keep these links alive, but send no entries, and no pongs on link 1. Return the time until
+    the next request on any link.
+    """
+    for seconds in range(1, 100):
+        outputs = []
+        for _ in range(10):
+            peer.now_us += 100_000
+            outputs += peer.handle(TimerFired())
+        for link in links:
+            outputs += peer.receive(link, Pong(0, 0))
+        for send in outputs_of(outputs, Send):
+            message = decode_message(send.data, max_size=len(send.data))
+            if send.link != 1 and isinstance(message, Ping):
+                peer.receive(send.link, Pong(message.token, peer.now().wall_us))
+        if sent_messages(outputs, GetEntries):
+            return seconds
+    return None
+
+
+@pytest.mark.long
+def test_request_that_is_not_proven_lost_waits_a_minute_if_no_other_link_has_the_entries():
+    peer = linked_peer()
+    assert sent_messages(announce(peer, [9], 100) + peer.wait(1_000), GetEntries)
+    assert seconds_until_repeated(peer, [1]) == 60
+
+
+@pytest.mark.parametrize(("length", "seconds"), [(1, 5), (10, 8), (100, 11)])
+def test_request_is_overdue_after_the_time_for_its_size_if_another_link_has_it(length, seconds):
+    """The limits are 4 s, 7 s and 10 s, plus two round trips."""
+    peer = linked_peer()
+    assert sent_messages(announce(peer, [9], length) + peer.wait(1_000), GetEntries)
+    (ping,) = sent_messages(peer.link(2, 3, b"three", dialled=True), Ping)
+    peer.receive(2, Pong(ping.token, peer.now().wall_us))
+    peer.receive(2, AllHeads((Head(key(9).peer_id, length, EntryId(b"h" * 32)),)))
+    assert seconds_until_repeated(peer, [1, 2]) == seconds

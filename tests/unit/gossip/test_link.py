@@ -49,7 +49,7 @@ def test_silence_timeout_is_extended_while_bulk_transfer_is_pending() -> None:
     link = Link(1, bytes(32), None, True, 0, GossipConfig())
     allowances_us = [link.transfer_us]
     link.trips.sent(1, 10)
-    link.expect_bulk(20)
+    link.expect_frame(32_768, 20)
     link.trips.sent(2, 30)
     for token in (1, 2):
         link.trips.on_pong(token, 40)

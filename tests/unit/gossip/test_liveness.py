@@ -14,7 +14,7 @@ from gossipbook.framework.interface import DropLink, Send, SetTimer, TimerFired
 from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.peering import Peers
 from gossipbook.gossip.pings import Ping, Pong
-from gossipbook.protocol.messages import decode_message
+from gossipbook.protocol.messages import Block, decode_message
 
 GENESIS = gb.Genesis("live", markets=[gb.Market("TEA")])
 ORDER = gb.LimitOrder("TEA", "buy", price=9, quantity=1)
@@ -106,6 +106,21 @@ def test_settings_scale_the_timeout(settings, factor):
     watched.run(20)
     unanswered_us = watched.closed_us[2] - watched.pinged_us()[0]
     assert unanswered_us == pytest.approx(factor * TIMEOUT_US, abs=2)
+
+
+@pytest.mark.parametrize(
+    ("sizes_bytes", "extra_s"),
+    [([8_000] * 20, 0), ([16_384], 4), ([16_384, 24_576, 12_288], 6), ([200_000], 8)],
+)
+def test_dead_link_gets_the_time_of_the_largest_frame_sent_to_it(sizes_bytes, extra_s):
+    watched = Watched().run(20)
+    watched.fall_silent(2)
+    for size_bytes in sizes_bytes:
+        watched.peer.protocol._outbox.send(2, Block(bytes(32), bytes(size_bytes)))
+    watched.peer.protocol._outbox.take()
+    watched.run(30)
+    unanswered_us = watched.closed_us[2] - watched.pinged_us()[0]
+    assert unanswered_us == pytest.approx(TIMEOUT_US + extra_s * SECOND, abs=15_000)  # the header
 
 
 def test_suspicion_grows_with_each_failed_ping_and_ends_with_any_frame():

@@ -100,7 +100,7 @@ def test_only_a_small_request_is_repeated_while_its_response_may_arrive(count, i
     harness.claimed[A] = {1: count}
     harness.fetcher.want(A, 0)
     harness.plan(0)
-    assert harness.fetcher.expired(CONFIG.fetch_timeout_us, lambda _: True) == []
+    assert harness.fetcher.expired(CONFIG.fetch_timeout_us, lambda *_: True) == []
     harness.fetcher.drop_overdue(A, lambda _: True)
     assert (A not in harness.fetcher.in_flight) == is_dropped
 
