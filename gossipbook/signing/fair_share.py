@@ -131,7 +131,8 @@ class FloodWatch(Component):
 
     def _is_delayed(self, link: Link) -> bool:
         """Return whether a member waits too long: in its link's queue, or twice for this peer."""
-        trip_us = max(link.round_trip_us, link.trips.waited_us(self._outbox.now_us))
+        trip_us = min(link.round_trip_us, link.trips.latest_us)  # the median outlasts a queue
+        trip_us = max(trip_us, link.trips.waited_us(self._outbox.now_us))
         delay_us = max(trip_us - self._usual_trip_us[link], 2 * self._outbox.late_us)
         return delay_us > self._config.fair_share_delay_us
 
