@@ -19,13 +19,14 @@ class Club(gb.sim.Cluster):
         self, peers, *, witnesses, seed=1, link=None, dialable=None, advertise=True, **terms
     ):
         self._lies = {}
+        config = terms.pop("config", None)
         keys = [gb.Keypair.from_seed(bytes([number + 1]) * 32) for number in range(peers)]
         ids = [key.peer_id for key in keys]
         members = ids[: terms.pop("members", peers)]
         genesis = gb.Genesis(
             "club", [gb.Market("TEA")], members, witnesses=ids[:witnesses], **terms
         )
-        options = {"link": link, "advertise": advertise}
+        options = {"link": link, "advertise": advertise, "config": config}
         super().__init__(
             genesis, peers=peers, keypairs=keys, seed=seed, dialable=dialable, **options
         )

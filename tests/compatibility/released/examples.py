@@ -34,6 +34,7 @@ def peer_events(genesis: gb.Genesis) -> list[gb.PeerEvent]:
         gb.NetworkContinued(genesis),
         gb.ApprovalRequested(gb.Remove(first), approved_by=(second,), missing=1),
         gb.ListingOverruled(genesis.markets[0], "another tick size took effect"),
+        gb.FloodDetected(second, throttled=True),
     ]
 
 

@@ -1,4 +1,4 @@
-"""Backpressure bounds an author's backlog of unsealed entries, but never delays a cancel."""
+"""Backpressure bounds an author's backlog of unsealed entries, but never delays a needed cancel."""
 
 import pytest
 import trio
@@ -7,6 +7,8 @@ from support.scenario import GENESIS, cluster_of, limit
 import gossipbook as gb
 from gossipbook.protocol.messages import KINDS, News
 from gossipbook.services.health import problems
+from gossipbook.signing import backpressure
+from gossipbook.signing.backpressure import Pressure
 
 TIGHT = gb.GossipConfig(backlog_bytes=0)
 """A configuration in which backpressure applies as soon as one entry is unsealed."""
@@ -162,3 +164,110 @@ async def test_real_peer_withdraws_a_blocked_order_when_its_call_is_cancelled(au
         assert len(await peer.cancel_orders()) == 1
         await trio.sleep(2)
         assert peer.orders() == []
+
+
+# ---------------------------------------------------------------- no exemption is unbounded
+
+RESERVE_BYTES = 1_000
+
+
+@pytest.fixture
+def small_reserve(monkeypatch):
+    monkeypatch.setattr(backpressure, "RESERVE_BYTES", RESERVE_BYTES)
+
+
+def far_guest():
+    """Return a cluster whose guest, peer 1, gets no seal for a second after each entry."""
+    link = gb.Link((0.5, 0.5))
+    return cluster_of(2, witnesses=1, config=TIGHT, link=link, settled_s=10)
+
+
+def call(cluster, commands, client_id=None):
+    pending = cluster.submit_nowait(1, commands, client_id)
+    cluster.run_for(0.005)
+    return pending
+
+
+def cancels(receipts):
+    return [gb.CancelOrder(receipt.order_id) for receipt in receipts]
+
+
+def fill_to(cluster, pressure):
+    while cluster.peers[1].running.backpressure.pressure < pressure:
+        cluster.submit(1, limit())
+
+
+def test_loop_that_replaces_quotes_waits_after_its_reserve(small_reserve):
+    cluster = far_guest()
+    guest, pending = cluster.peers[1], call(cluster, [limit()])
+    for _ in range(100):
+        if pending.done:
+            pending = call(cluster, [*cancels(pending.receipts[-1:]), limit()])
+    assert not pending.done
+    assert RESERVE_BYTES < guest.replica.logs[guest.peer_id].size_from(0) < RESERVE_BYTES + 300
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_only_the_first_cancel_of_an_open_order_is_always_exempt(small_reserve, is_sealed):
+    cluster = far_guest()
+    receipts = cluster.submit(1, [limit()] * 3)
+    cluster.run_for(3 * is_sealed)
+    fill_to(cluster, Pressure.OVERDRAWN)
+    assert call(cluster, cancels(receipts[:2])).done
+    assert not call(cluster, cancels(receipts[:2])).done
+    assert not call(cluster, [*cancels(receipts), limit()]).done
+    assert call(cluster, cancels(receipts)).done
+
+
+def test_cancel_of_an_order_that_is_finally_closed_is_not_exempt(small_reserve):
+    cluster = far_guest()
+    receipts = cluster.submit(1, [limit("buy"), limit("sell")])
+    cluster.run_for(3)
+    fill_to(cluster, Pressure.RESERVE_FULL)
+    assert not call(cluster, cancels(receipts)).done
+
+
+@pytest.mark.parametrize("pressure", [Pressure.RESERVE_FULL, Pressure.OVERDRAWN])
+def test_cancel_takes_lower_client_ids_along_only_within_a_second_reserve(small_reserve, pressure):
+    cluster = far_guest()
+    receipts = cluster.submit(1, [limit()])
+    fill_to(cluster, pressure)
+    waiting = call(cluster, limit(), 1)
+    cancel = call(cluster, cancels(receipts), 2)
+    assert waiting.done == cancel.done == (pressure is Pressure.RESERVE_FULL)
+    cluster.run_for(3)
+    assert waiting.receipts[0].command_id < cancel.receipts[0].command_id
+
+
+def test_loop_that_replaces_quotes_does_not_starve_a_plain_order():
+    cluster = far_guest()
+    cluster.set_link(gb.Link((0.7, 0.7)))
+    pending = call(cluster, [limit()])
+    waiting = call(cluster, limit(price=99))
+    for _ in range(3):
+        assert not waiting.done
+        cluster.run_for(0.35)
+        pending = call(cluster, [*cancels(pending.receipts[-1:]), limit()])
+    assert waiting.done
+
+
+@pytest.mark.trio
+async def test_loop_of_cancel_orders_does_not_release_orders_without_limit(
+    autojump_clock, small_reserve
+):
+    options = {"witnesses": 1, "link": gb.Link((0.5, 0.5)), "config": TIGHT}
+    async with gb.open_peers(GENESIS, 2, **options) as (_, guest), trio.open_nursery() as nursery:
+
+        async def order():
+            while True:
+                await guest.submit(limit())
+
+        nursery.start_soon(order)
+        await trio.sleep(0.01)
+        with trio.move_on_after(0.8):
+            while True:
+                await guest.cancel_orders()
+                await trio.sleep(0.005)
+        assert guest.orders() == [], "the open orders were cancelled at once"
+        assert guest.replica.logs[guest.peer_id].size_from(0) < 2 * RESERVE_BYTES + 500
+        nursery.cancel_scope.cancel()

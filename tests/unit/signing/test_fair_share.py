@@ -1,0 +1,198 @@
+"""A sole witness throttles a flood only while it delays others, and never below the stated rate."""
+
+import logging
+from itertools import pairwise
+from types import SimpleNamespace
+
+import pytest
+import trio
+from support.lies import Club
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.framework.component import Context
+from gossipbook.framework.outbox import Outbox
+from gossipbook.gossip.capabilities import Capability, ping_token
+from gossipbook.gossip.pings import Ping
+from gossipbook.signing import fair_share
+from gossipbook.signing.fair_share import REGAIN_US, THROTTLED, Throttle
+
+HOST, BOT, GUEST = range(3)
+FLOOR = 1_000
+BATCH = [gb.LimitOrder("TEA", "buy", price=10**12, quantity=10**12, time_in_force="ioc")] * 20
+GUEST_BYTES_PER_S = 4_000
+
+
+@pytest.fixture(autouse=True)
+def low_floor(monkeypatch):
+    """Scale the rule down, so that a flood takes few orders."""
+    monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", FLOOR)
+
+
+class Flood(Club):
+    """The bot submits a batch whenever its last call has returned, up to 25 times a second."""
+
+    def __init__(self, peers=3, *, witnesses=1, bot=BOT, slow=GUEST, **options):
+        def link(_, receiver):
+            return gb.Link(
+                (0.002, 0.002), bandwidth=GUEST_BYTES_PER_S if receiver == slow else None
+            )
+
+        super().__init__(peers, witnesses=witnesses, link=link, **options)
+        self.bot, self.call = self.peers[bot], None
+        self.run_for(5)
+
+    def flood(self, seconds):
+        """Return the bytes that the bot has signed per second."""
+        before = self.bot.replica.head(self.bot.peer_id).length
+        for _ in range(25 * seconds):
+            if self.call is None or self.call.done:
+                self.call = self.submit_nowait(self.bot.index, BATCH)
+            self.run_for(0.04)
+        return self.bot.replica.logs[self.bot.peer_id].size_from(before) / seconds
+
+    def reports(self, index=HOST):
+        return [event for event in self.peers[index].events if isinstance(event, gb.FloodDetected)]
+
+
+STAR = {"dialable": [HOST], "advertise": False, "checkpoint_every": 1 << 20}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bot", [BOT, HOST])
+def test_flood_is_throttled_until_the_slow_guest_keeps_up(bot):
+    club = Flood(bot=bot, **STAR)
+    assert club.flood(1) > 2 * GUEST_BYTES_PER_S
+    club.flood(35)
+    assert 0.9 * FLOOR <= club.flood(6) < GUEST_BYTES_PER_S
+    assert club.reports() == [gb.FloodDetected(club.bot.peer_id, throttled=True)]
+    assert not club.reports(GUEST)
+    receipt = club.submit(GUEST, gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+    club.flood(1)
+    assert club.peers[GUEST].is_final(receipt)
+
+
+@pytest.mark.long
+def test_heavy_author_is_left_alone_while_nobody_is_delayed():
+    club = Flood(slow=None, **STAR)
+    unthrottled = club.flood(1)
+    assert club.flood(7) > 0.99 * unthrottled and not club.reports()
+
+
+@pytest.mark.long
+def test_setting_of_the_host_turns_it_off():
+    club = Flood(config=gb.GossipConfig(fair_share_delay_us=0), **STAR)
+    club.flood(6)
+    assert club.flood(2) > 2 * GUEST_BYTES_PER_S and not club.reports()
+
+
+@pytest.mark.long
+def test_each_of_several_witnesses_names_the_member_and_none_throttles_it():
+    club = Flood(4, witnesses=2, bot=2, slow=3, checkpoint_every=1 << 20)
+    club.flood(10)
+    for witness in 0, 1:
+        assert club.reports(witness) == [gb.FloodDetected(club.bot.peer_id, throttled=False)]
+    assert club.flood(2) > 2 * GUEST_BYTES_PER_S
+
+
+def with_flag(ping, _):
+    return ping._replace(token=ping.token | ping_token(Capability.SLOW_DOWN, 0))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("asker", "is_heeded"), [(HOST, True), (GUEST, False)])
+def test_only_the_sole_witness_can_throttle_and_only_to_the_floor(asker, is_heeded):
+    club = Flood(slow=None, checkpoint_every=1 << 20)
+    club.lie(asker, Ping, with_flag)
+    unthrottled = club.flood(1)
+    club.flood(7)
+    assert club.flood(5) == pytest.approx(FLOOR if is_heeded else unthrottled, rel=0.15)
+
+
+@pytest.mark.long
+def test_throttle_is_suspended_and_keeps_no_debt_while_the_author_is_cut_off():
+    club = Flood(**STAR)
+    club.flood(8)
+    club.partition({BOT})
+    club.flood(7)
+    assert club.flood(2) > 2 * GUEST_BYTES_PER_S
+    assert club.bot.running.backpressure._throttle.excess_bytes == 0
+
+
+@pytest.mark.long
+def test_backlog_of_a_returning_member_is_no_flood():
+    club = Flood(**STAR)
+    club.partition({BOT})
+    club.flood(3)
+    club.run_for(6)
+    club.heal()
+    club.run_for(15)
+    assert club.peers[GUEST].entry_count == club.bot.entry_count and not club.reports()
+
+
+# ---------------------------------------------------------------- the author's rate
+
+
+class Author:
+    """A throttle whose author always has an entry ready, and is flagged above a capacity."""
+
+    def __init__(self):
+        self.outbox = Outbox(bytes)
+        context = Context(
+            own_id=b"", replica=None, config=gb.GossipConfig(), outbox=self.outbox, random=None
+        )
+        self.throttle = Throttle(context, peering=None, flood_watch=SimpleNamespace())
+
+    def write_for_a_second(self, at_most=100_000):
+        size_bytes = 0
+        for _ in range(50):
+            self.outbox.now_us += 20_000
+            limit_bytes = size_bytes + at_most // 50
+            while size_bytes < limit_bytes and not self.throttle.excess_bytes:
+                self.throttle.charge(200)
+                size_bytes += 200
+        return size_bytes
+
+    def flagged_seconds(self, seconds, *, capacity):
+        flagged = []
+        for second in range(seconds):
+            if (rate := self.write_for_a_second()) > capacity:
+                self.throttle.slow_down(rate)
+                flagged.append(second)
+        return flagged
+
+
+def test_attempts_to_regain_the_rate_become_rarer():
+    flagged = Author().flagged_seconds(600, capacity=5_000)
+    gaps = [later - earlier for earlier, later in pairwise(flagged) if later > earlier + 1]
+    assert 3 <= len(gaps) <= 5
+    assert all(later >= 1.5 * earlier for earlier, later in pairwise(gaps))
+
+
+def test_throttle_ends_once_the_author_has_paused():
+    author = Author()
+    author.flagged_seconds(200, capacity=5_000)
+    author.outbox.now_us += REGAIN_US + 1_000_000
+    assert author.write_for_a_second() == 100_000
+
+
+# ---------------------------------------------------------------- real peers
+
+
+@pytest.mark.long
+@virtual_time
+async def test_host_and_throttled_peer_each_log_once(caplog):
+    def link(_, receiver):
+        is_slow = receiver == "peer-2"
+        return gb.Link((0.002, 0.002), bandwidth=GUEST_BYTES_PER_S if is_slow else None)
+
+    genesis = gb.Genesis("class", [gb.Market("TEA")])
+    async with gb.open_peers(genesis, 3, witnesses=1, link=link) as (_, bot, _):
+        await trio.sleep(3)
+        with trio.move_on_after(10):
+            while True:
+                await bot.submit(BATCH)
+                await trio.sleep(0.04)
+    warnings = [record.message for record in caplog.records if record.levelno == logging.WARNING]
+    assert warnings.count(THROTTLED) == 1
+    assert warnings.count(str(gb.FloodDetected(bot.peer_id, throttled=True))) == 1
