@@ -121,7 +121,7 @@ class FloodWatch(Component):
                 longest_us = self._usual_trip_us[link] if is_heavy else MAX_ROUND_TRIP_US
                 self._usual_trip_us[link] = min(link.round_trip_us, longest_us)
             is_light = self._rates.get(link.peer_id, 0) < highest // LIGHT_DIVISOR
-            if is_heavy and is_light and link.is_responsive:
+            if is_heavy and is_light:
                 link.want_samples(self._outbox.now_us)
                 is_anybody_delayed = is_anybody_delayed or self._is_delayed(link)
         if not is_anybody_delayed:
@@ -132,7 +132,8 @@ class FloodWatch(Component):
     def _is_delayed(self, link: Link) -> bool:
         """Return whether a member waits too long: in its link's queue, or twice for this peer."""
         trip_us = min(link.round_trip_us, link.trips.latest_us)  # the median outlasts a queue
-        trip_us = max(trip_us, link.trips.waited_us(self._outbox.now_us))
+        if link.is_responsive:  # the silence of a dead link is no delay
+            trip_us = max(trip_us, link.trips.waited_us(self._outbox.now_us))
         delay_us = max(trip_us - self._usual_trip_us[link], 2 * self._outbox.late_us)
         return delay_us > self._config.fair_share_delay_us
 
