@@ -6,17 +6,15 @@ the core for a fixed time. So timers are late, which they otherwise never are in
 
 from __future__ import annotations
 
-from functools import partial
 from math import inf
 from random import Random
 from typing import Any
 
 import gossipbook as gb
 from bench.worlds import Measures
+from bench.worlds._cores import Core, CoreCluster, Costs
 from bench.worlds._orders import GENESIS, ORDER
-from gossipbook.framework.interface import Input
-from gossipbook.sim.driver import Driver, PendingSubmit
-from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.sim.driver import PendingSubmit
 
 SETTINGS: dict[str, Any] = {"peers": 30, "input_ms": 0.5, "seconds": 20.0}
 
@@ -25,34 +23,13 @@ ORDERS_PER_S = 20
 DRAIN_S = 30
 
 
-class SharedCore(Driver):
-    """A driver whose peers take turns, once ``input_us`` is set."""
-
-    input_us = 0
-    _free_us = 0
-
-    def give(self, peer: SimulatedPeer, event: Input) -> None:
-        if self.input_us:
-            now_us = self.scheduler.now_us
-            self._free_us = max(self._free_us, now_us) + self.input_us
-            self.scheduler.call_later(self._free_us - now_us, partial(super().give, peer, event))
-        else:
-            super().give(peer, event)
-
-
-class StarvedCluster(gb.sim.Cluster):
-    """A cluster on one core."""
-
-    _driver_class = SharedCore
-
-
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Let the overlay form on a free core. Then limit the core, and submit 20 orders a second."""
     count, seconds, random = settings["peers"], settings["seconds"], Random(seed)
-    cluster = StarvedCluster(GENESIS, peers=count, seed=seed)
+    cluster = CoreCluster(GENESIS, peers=count, seed=seed)
     cluster.run_for(WARM_S)
-    assert isinstance(cluster._driver, SharedCore)
-    cluster._driver.input_us = round(1_000 * settings["input_ms"])
+    core = Core(Costs(input_us=1_000 * settings["input_ms"]))
+    cluster.driver.cores = dict.fromkeys(range(count), core)
     frames: list[str] = []
     cluster.on_message(lambda message: frames.append(message.kind))
     deliveries = _Deliveries(cluster)

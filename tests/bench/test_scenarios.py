@@ -34,7 +34,8 @@ def test_scenario_produces_every_measure_that_it_shows(
     panels = (panel if isinstance(panel, list) else [panel] for panel in loaded.show["y"])
     shown = {*(name for panel in panels for name in panel), *loaded.show.get("table", [])}
     assert shown <= measures.keys()
-    assert shown <= CAPTIONS.keys(), "each measure needs a label in measures.py"
+    labelled = {*CAPTIONS, *loaded.show.get("labels", {})}
+    assert shown <= labelled, "each measure needs a label, in measures.py or in its scenario"
     assert not measures.keys() & settings.keys()
     assert loaded.about and loaded.show.get("x", "peers") in {*settings, *measures}
 
