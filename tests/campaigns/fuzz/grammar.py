@@ -206,14 +206,13 @@ class Grammar:
         return seal
 
     def _flags_token(self) -> int:
-        """Draw a ping's token. The flags of level and clock repeat the low ones: a further draw
-        would change the meaning of recorded scripts.
+        """Draw a ping's token. The flags of level, clock and fair shares repeat the low ones: a
+        further draw would change the meaning of recorded scripts.
         """
         low = self.random.below(128)
         is_outdated = low == 126
-        return (low | low % 8 << 11) << CAPABILITY_SHIFT | (
-            LEDGER_BIT if is_outdated else REQUIRED_BITS
-        )
+        flags = low | low % 8 << 11 | (Capability.SLOW_DOWN.value if low >= 64 else 0)
+        return flags << CAPABILITY_SHIFT | (LEDGER_BIT if is_outdated else REQUIRED_BITS)
 
     def block(self) -> Block:
         """Draw a ledger block, stored or invented, with correct, empty or wrong data."""

@@ -457,6 +457,8 @@ class Side(PeerView):
                     assert id in self.loads, "a block was loaded without a request"
                     assert data is None or block_id(data) == id, "a reader gets a forged block"
                     self.loads.remove(id)
+                case interface.Warn(text):
+                    assert text, "a warning without a text"
                 case _:
                     raise AssertionError(f"no such output: {output!r}")
 

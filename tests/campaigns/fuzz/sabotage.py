@@ -48,6 +48,7 @@ from gossipbook.protocol import machine
 from gossipbook.protocol.messages import News
 from gossipbook.replica import approval_payload, checkpoint, market
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.fair_share import FloodWatch, Throttle
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.signing.signer import Signer
 from gossipbook.storage import tape
@@ -139,6 +140,16 @@ def _keep_sizes(original: Any, self: AuthorLog, length: int) -> Any:
     cut = original(self, length)
     self._bytes_until = sizes
     return cut
+
+
+def _keep_rates(original: Any, self: FloodWatch, elapsed_us: int) -> None:
+    authors = list(self._rates)
+    original(self, elapsed_us)
+    self._rates = dict.fromkeys(authors, 0) | self._rates
+
+
+def _is_asked_by_anybody(self: Throttle) -> bool:
+    return any(link.has(Capability.SLOW_DOWN) for link in self._peering.links.values())
 
 
 PROTOCOL: dict[str, tuple[Mutation, str]] = {
@@ -235,6 +246,14 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "forged block",
     ),
     "reads of blocks get no answer": (replaced(LocalBlocks, "read", _nothing), "[1-9] loads"),
+    "the rates of idle authors are kept": (
+        wrapped(FloodWatch, "_measure", _keep_rates),
+        "an idle author keeps a rate",
+    ),
+    "any peer may ask to slow down": (
+        replaced(Throttle, "is_asked", property(_is_asked_by_anybody)),
+        "throttling without a sole witness",
+    ),
 }
 """Mutations of the protocol state machine, each with a pattern for the expected error."""
 

@@ -21,6 +21,7 @@ RANDOM_SCRIPTS = 150
 # Indices into the message kinds of `Grammar`.
 _COMPARE, _PING, _EVIDENCE, _GET_SEALS, _GET_HANDOVERS, _CAPABILITIES = 2, 7, 11, 15, 17, 26
 _OUTDATED_PING = (25, 3, 126)  # the kinds about links, the last of them, and its flags
+_SLOW_DOWN_PING = (25, 3, 64)
 _ONE_ORDER = (0, 0, 0, 3, 4, 0)
 _TRUE_CUT, _FALSE_CUT, _NO_CUT = (0,), (1, 0, 0), (2,)  # one choice for each of four cuts
 _SECOND, _MANY = 7, 7
@@ -56,6 +57,7 @@ def scenarios() -> Iterator[bytes]:
     yield submit_behind_a_fork()
     yield void_by_our_own_entry()
     yield recheck_behind_a_write()
+    yield false_request_to_slow_down()
 
 
 # -------------------------------------------------------------------- scenarios
@@ -233,6 +235,20 @@ def recheck_behind_a_write() -> bytes:
             step("submit", *_ONE_ORDER),
             step("use", 2, 4, 0),
             step("fail_write", 0),
+        ]
+    )
+
+
+def false_request_to_slow_down() -> bytes:
+    """Return a script in which an attacker asks a witness to slow down. The witness then has an
+    order sealed, and idles until its rate is forgotten.
+    """
+    return opening(Kind.ATTACKER | Kind.LINKED | Kind.ALONE | Kind.MEMBERS_ONLY) + b"".join(
+        [
+            step("send_message", *_SLOW_DOWN_PING, *_ZERO),
+            step("submit", *_ONE_ORDER),
+            *[step("wait", 4)] * 12,
+            *[step("wait", _SECOND)] * 12,
         ]
     )
 
