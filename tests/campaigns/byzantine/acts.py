@@ -9,8 +9,16 @@ from itertools import pairwise, product
 from typing import Literal, get_args
 from unittest.mock import patch
 
-from campaigns.byzantine.case import LATECOMER, NEWCOMER, TRADER, TRADER_NAME, TWIN, Brief
-from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET
+from campaigns.byzantine.case import (
+    CHECKPOINT_EVERY,
+    LATECOMER,
+    NEWCOMER,
+    TRADER,
+    TRADER_NAME,
+    TWIN,
+    Brief,
+)
+from campaigns.byzantine.cluster import MARKET
 from campaigns.byzantine.forms import Entry, Signer
 from campaigns.byzantine.oracles import require
 

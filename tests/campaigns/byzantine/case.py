@@ -16,6 +16,9 @@ HOST = 0
 GATEWAY = 1
 """The guest through which all peers reach a host whose clock is wrong."""
 
+CHECKPOINT_EVERY = 32
+"""In commands. A run then passes several checkpoints, and newcomers need state sync."""
+
 TRADER_NAME = "trader"
 """The only name that honest witnesses ever give."""
 
@@ -96,6 +99,11 @@ class World(Brief):
     """For how long after her restart from it all seals are lost, so that only claims warn her."""
     rounds: int = 0
     """How many rounds with fresh funds the witnesses play, in the step "change"."""
+    heavy_author: int | None = None
+    """The honest peer that writes much for some seconds, at the beginning of that step."""
+    liar_floods: bool = False
+    """Whether the liar writes as much meanwhile, even if it is asked to slow down."""
+    checkpoint_every: int = CHECKPOINT_EVERY
 
 
 @dataclass(frozen=True, repr=False)

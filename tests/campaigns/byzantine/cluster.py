@@ -26,8 +26,6 @@ from gossipbook.sim.driver import Driver
 from gossipbook.sim.network import address_of
 
 MARKET = "TEA"
-CHECKPOINT_EVERY = 32
-"""In commands. A run then passes several checkpoints, and newcomers need state sync."""
 LARGE_FRAME_BYTES = 4_096
 """Signing the entries of a larger frame again for each link would take most of a run's time."""
 
@@ -243,5 +241,5 @@ def _genesis(world, keys):
         [gb.Market(MARKET)],
         None if world.is_open else members,
         witnesses=witnesses,
-        checkpoint_every=CHECKPOINT_EVERY,
+        checkpoint_every=world.checkpoint_every,
     )

@@ -22,6 +22,7 @@ from campaigns.byzantine.acts import (
 )
 from campaigns.byzantine.case import HOST, NEWCOMER, STEPS, TRADER, Case, Rule, World
 from campaigns.byzantine.fields import EXEMPT, FIELDS
+from campaigns.byzantine.floods import CHECKPOINT_EVERY_IN_FLOOD
 from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS, PAUSES
 from campaigns.byzantine.limits import COUNTS, SIZES_BYTES
 from campaigns.byzantine.motions import MOTIONS
@@ -41,11 +42,16 @@ SIGNS_OF_COPY = (
     Rule("KeyInUse", "volunteer", to=(HOST,)),
 )
 """The liar keeps claiming that another copy of the host's store has run, or is running."""
+FALSE_REQUEST = Rule("Ping.token", "SLOW_DOWN")
+"""The liar asks everybody to slow down, which only a sole witness may do."""
+SLOW_PONGS = Rule("Pong", "delay", since="change")
+"""The liar seems to suffer from a flood."""
 
 
 def draw_case(seed):
     """Return the case of this seed. Every third has one witness and her guests."""
-    return _with_pauses(Random(f"pauses {seed}"), draw_case_without_pauses(seed))
+    case = _with_pauses(Random(f"pauses {seed}"), draw_case_without_pauses(seed))
+    return _with_flood(Random(f"floods {seed}"), case)
 
 
 def draw_case_without_pauses(seed):
@@ -59,6 +65,21 @@ def draw_case_without_pauses(seed):
     else:
         case = _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
     return _with_lure(Random(f"lure {seed}"), _with_rounds(Random(f"rounds {seed}"), case))
+
+
+def _with_flood(random, case):
+    """Add a heavy author to a few cases, since that is costly. Most have a sole witness."""
+    if random.random() >= (0.15 if case.world.has_guests else 0.03):
+        return case
+    lies = random.sample([FALSE_REQUEST, SLOW_PONGS, "flood"], random.choice([1, 1, 2]))
+    world = replace(
+        case.world,
+        heavy_author=random.choice([TRADER, TRADER, HOST]),
+        liar_floods="flood" in lies,
+        checkpoint_every=CHECKPOINT_EVERY_IN_FLOOD,
+    )
+    rules = [lie for lie in lies if isinstance(lie, Rule)]
+    return replace(case, world=world, rules=(*case.rules, *rules))
 
 
 def _with_pauses(random, case):

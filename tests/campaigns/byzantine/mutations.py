@@ -24,6 +24,7 @@ FLAGS = {
         "CORRECTED_CLOCK",
         "IDLE",
         "DIRECT_SEALS",
+        "SLOW_DOWN",
     ),
     "Pong.token": ("ONE_LINK", "CORRECTED_CLOCK"),
 }

@@ -54,6 +54,9 @@ MAX_VOTE_PAUSES = 4
 MEASURING_MS = 20
 """The error of a clock offset that is measured over a link between honest peers."""
 
+LEAST_BYTES_PER_S = 8_192
+"""The documented rate below which no author is throttled."""
+
 IDLE_MESSAGES_PER_S = 100
 IDLE_BYTES_PER_S = 50_000
 """What an idle honest peer may send, on average. Without a liar it sends less than a fifth."""
@@ -235,6 +238,7 @@ def check_memory(cluster):
             bounds.check_engines(protocol, corruptions=1 if peer.corrupted else 0)
             bounds.check_ledger(protocol)
             bounds.check_roster(protocol)
+            bounds.check_fair_shares(protocol)
             records = len(peer.store.seals) + len(peer.store.votes)
             bounds.at_most(f"stored seals and votes {where}", records, _max_stored_records(peer))
             for author, log in peer.replica.logs.items():

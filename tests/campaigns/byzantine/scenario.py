@@ -2,7 +2,7 @@
 
     start    the first order; before that, a host admits her guests
     trade    orders up to a checkpoint; a late witness starts
-    change   incidents and rounds; the witnesses raise the level, use its rules, and make changes
+    change   a flood, incidents and rounds; the witnesses raise the level, use it, and make changes
     restart  an honest peer crashes, perhaps loses its store, and signs again; a late activation
     join     a newcomer catches up, reads the whole ledger, and trades
     idle     traffic and memory are measured
@@ -23,6 +23,7 @@ from unittest.mock import patch
 
 from campaigns.byzantine import oracles
 from campaigns.byzantine.case import (
+    CHECKPOINT_EVERY,
     HOST,
     LATE_WITNESS,
     LATECOMER,
@@ -33,7 +34,8 @@ from campaigns.byzantine.case import (
     WITNESSES,
     Case,
 )
-from campaigns.byzantine.cluster import CHECKPOINT_EVERY, MARKET, ByzantineCluster
+from campaigns.byzantine.cluster import MARKET, ByzantineCluster
+from campaigns.byzantine.floods import Flood
 from campaigns.byzantine.incidents import EARLY_INCIDENTS, Incidents
 from campaigns.byzantine.motions import Motions
 from campaigns.byzantine.oracles import FINAL_S, LEVEL_S, RECOVERY_S, Violation
@@ -182,6 +184,8 @@ class Scenario:
             self.disturb()
 
     def change(self):
+        if self.world.heavy_author is not None:
+            Flood(self).play()
         self._play_incidents(early=False)
         if self.world.rounds:
             Rounds(self).play(self.world.rounds)
