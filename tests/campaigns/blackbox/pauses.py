@@ -163,23 +163,12 @@ class _Run:
             cluster.start_soon(cluster.peers.index(peer), _trade, peer, side)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_others)
-            ends = [self._start_at(HOST, self._host_rounds)]
-            ends += [self._start_at(network.bot, self._keep_asking, ask) for ask in asks]
-            bot_ended = self._start_at(network.bot, self._compute_and_place, ends)
+            ends = [start_at(cluster, HOST, self._host_rounds)]
+            ends += [start_at(cluster, network.bot, self._keep_asking, ask) for ask in asks]
+            bot_ended = start_at(cluster, network.bot, self._compute_and_place, ends)
             await bot_ended.wait()
             nursery.cancel_scope.cancel()
         await self._check_closes()
-
-    def _start_at(self, index: int, function: Callable[..., Awaitable], *arguments) -> trio.Event:
-        """Start a task on a peer's machine, and return an event that is set when it returns."""
-        ended = trio.Event()
-
-        async def task() -> None:
-            await function(*arguments)
-            ended.set()
-
-        self._cluster.start_soon(index, task)
-        return ended
 
     # ---------------------------------------------------------------- the bot
 
@@ -332,6 +321,20 @@ class _Run:
             later = [trade for trade in trades if trade.time < closes][cursor:]
             require(not later, "no trade follows wait_until_closed", f"{later[:1]}")
         self._counts["trades"] += len(trades)
+
+
+def start_at(
+    cluster: testing.LiveCluster, index: int, function: Callable[..., Awaitable], *arguments
+) -> trio.Event:
+    """Start a task on a peer's machine, and return an event that is set when it returns."""
+    ended = trio.Event()
+
+    async def task() -> None:
+        await function(*arguments)
+        ended.set()
+
+    cluster.start_soon(index, task)
+    return ended
 
 
 async def _trade(peer: gb.Peer, side: gb.Side) -> None:

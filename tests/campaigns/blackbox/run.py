@@ -23,6 +23,7 @@ from campaigns.blackbox.bills import biller
 from campaigns.blackbox.checks import Checker
 from campaigns.blackbox.closes import watch_closes
 from campaigns.blackbox.endings import Endings
+from campaigns.blackbox.floods import play_floods
 from campaigns.blackbox.governance import Governance, GoverningPlayer, check_clocks, governances
 from campaigns.blackbox.guests import GuestCluster
 from campaigns.blackbox.history import History
@@ -263,16 +264,19 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 
 
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
-    """Check ``size`` cases, of which half play rounds, and an eighth have a bot that keeps pausing.
-    A third of the others have one witness and her guests. ``check_case(Case(...))`` reproduces one
-    that fails.
+    """Check ``size`` cases, of which half play rounds, an eighth have a bot that keeps pausing, and
+    a few have a runaway bot. A third of the others have one witness and her guests.
+    ``check_case(Case(...))`` reproduces one that fails.
     """
-    faults, round_count, pause_count = testing.FAULT_KINDS, size // 2, size // 8
+    faults = testing.FAULT_KINDS
+    round_count, pause_count, flood_count = size // 2, size // 8, size // 25
     usual = st.one_of(cases(faults), cases(faults), idle_cases(faults))
     guests = cases(faults, has_guests=True)
-    counts = _check_shares(usual, guests, size - round_count - pause_count, seed, shrink)
+    other_count = size - round_count - pause_count - flood_count
+    counts = _check_shares(usual, guests, other_count, seed, shrink)
     counts += play_rounds(seed, size=round_count, shrink=shrink)
-    return counts + play_pauses(seed, size=pause_count)
+    counts += play_pauses(seed, size=pause_count)
+    return counts + play_floods(seed, size=flood_count)
 
 
 def play_rounds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:

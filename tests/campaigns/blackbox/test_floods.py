@@ -1,0 +1,46 @@
+"""A runaway bot does not stop the others or its own cancels, and the checks notice if it does."""
+
+import pytest
+from campaigns.blackbox.floods import (
+    CANCELS_AT_ONCE,
+    IS_NAMED,
+    NETWORKS,
+    STAYS_FINAL,
+    Case,
+    check_case,
+)
+from campaigns.blackbox.history import Violation
+from support.repetition import soak_except
+
+from gossipbook.signing.fair_share import FloodWatch, Throttle
+from gossipbook.signing.own_log import OwnLog
+
+pytestmark = pytest.mark.long
+
+CASES = {
+    "batches": Case(NETWORKS[0], "batches"),
+    "requotes": Case(NETWORKS[0], "requotes"),
+    "two witnesses": Case(NETWORKS[-1], "requotes"),
+}
+
+
+@pytest.mark.parametrize("name", soak_except(CASES, "requotes"))
+def test_others_trade_and_the_bot_can_cancel_during_its_flood(name):
+    counts = check_case(CASES[name])
+    assert counts["final orders beside a runaway bot"] > 10, counts
+    assert counts["cancel_orders in a flood"], counts
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("owner", "name", "sabotaged", "rule"),
+    [
+        (Throttle, "is_asked", False, STAYS_FINAL),
+        (OwnLog, "_urgent_tokens", lambda *_: [], CANCELS_AT_ONCE),
+        (FloodWatch, "_report", lambda *_: None, IS_NAMED),
+    ],
+)
+def test_checks_detect_a_removed_rule(monkeypatch, owner, name, sabotaged, rule):
+    monkeypatch.setattr(owner, name, sabotaged)
+    with pytest.raises(Violation, match=rule):
+        check_case(CASES["batches"])
