@@ -37,6 +37,8 @@ RECOVERY_S = 30
 """The time to sign, catch up or vote again, and for finality while links are being replaced. The
 threat model lets a false claim delay a signature by about 20 s.
 """
+ECLIPSE_S = 60
+"""How far a peer's only neighbour can move its clock, and so date its entries ahead."""
 LEVEL_S = 90
 """The time to raise the level. A leader whose proposal has failed pauses for up to a minute."""
 

@@ -38,7 +38,7 @@ from campaigns.byzantine.cluster import MARKET, ByzantineCluster
 from campaigns.byzantine.floods import Flood
 from campaigns.byzantine.incidents import EARLY_INCIDENTS, Incidents
 from campaigns.byzantine.motions import Motions
-from campaigns.byzantine.oracles import FINAL_S, LEVEL_S, RECOVERY_S, Violation
+from campaigns.byzantine.oracles import ECLIPSE_S, FINAL_S, LEVEL_S, RECOVERY_S, Violation
 from campaigns.byzantine.rounds import Rounds
 from campaigns.byzantine.watchdog import watchdog
 from support.levels import starting_at_level_1
@@ -271,11 +271,25 @@ class Scenario:
             self.pass_time(ARRIVAL_S)
         self.await_signing(index)
         receipt = self.cluster.submit(index, orders)[-1]
+        due_s = self._due_s(peer)
         if self._turn % 2 == 1:
             self.pass_time(ARRIVAL_S)
             self.trade_as_liar()
+        while self.cluster.now < due_s:
+            self.pass_time(POLL_S)
         self.await_result("final", self._final_bound_s, lambda: peer._is_sealed(receipt))
         self._record_final_trades(peer)
+
+    def _due_s(self, peer):
+        """Return from when finality is owed for an entry that a peer signs now. That is at once,
+        unless the liar is its only neighbour and has moved its clock ahead.
+        """
+        cluster = self.cluster
+        neighbours = {index for _, index in cluster.links_of(peer.index)}
+        if neighbours != {cluster.liar_index}:
+            return cluster.now
+        dated_s = peer.running.present_ms / 1e3 - cluster.epoch_us / 1e6
+        return min(dated_s, cluster.now + ECLIPSE_S)
 
     def _play_incidents(self, *, early):
         for name in self.world.incidents:

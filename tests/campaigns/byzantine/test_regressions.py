@@ -9,6 +9,7 @@ from campaigns.byzantine.acts import (
     Equivocate,
     Lag,
     Misstate,
+    Mistime,
     Relink,
     Restart,
     Twin,
@@ -105,6 +106,13 @@ def test_false_heads_in_replies_start_no_endless_search_for_a_fork():
 
 def test_restarted_witness_gets_the_votes_on_its_checkpoint_from_the_first_comparison():
     play(draw_case(951_325_044_235)).check()
+
+
+def test_order_that_the_only_neighbour_has_dated_ahead_is_final_once_it_is_due():
+    world = World("member", has_nat=True, loss=0.03, level=1)
+    outcome = play(Case(1_091_988_566_649, world, acts=(Mistime(by_s=55),)))
+    outcome.check()
+    assert outcome.is_complete
 
 
 def test_guests_keep_the_time_of_a_slow_host_after_all_have_slept():
