@@ -17,6 +17,7 @@ import trio
 from click.testing import CliRunner
 
 import gossipbook as gb
+from gossipbook.cli.commands.continuation import continue_with
 from gossipbook.cli.commands.store import backup
 from gossipbook.folder import joining
 from gossipbook.folder.resuming import Member
@@ -73,6 +74,25 @@ class Machine:
         """Run `gossipbook backup`."""
         result = CliRunner().invoke(backup, [str(self.folder / "me.db"), str(target)])
         assert result.exit_code == 0, result.output
+
+    def continue_network(self):
+        """Run `gossipbook continue`, and prepare the folder as the storage page says."""
+        store, network = self.folder / "me.db", self.folder / "next.network"
+        arguments = [str(store), "--accept-loss", "--output", str(network)]
+        result = CliRunner().invoke(continue_with, arguments)
+        assert result.exit_code == 0, result.output
+        network.replace(self.folder / "market.network")
+        (self.folder / "watermark").unlink(missing_ok=True)
+
+    def open_files(self, network, **options):
+        """Open a peer on the folder's three files, as `gossipbook peer` does."""
+        return gb.open_peer(
+            gb.Genesis.load(self.folder / "market.network"),
+            gb.Keypair.load(self.folder / "me.key"),
+            store=self.folder / "me.db",
+            transport=_Transport(network, self.address),
+            **options,
+        )
 
     def lose_folder(self):
         """Leave only the two files that the manual says to keep in a safe place."""

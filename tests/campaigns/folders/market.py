@@ -178,6 +178,18 @@ class Market:
         if machine.is_running:
             await self._stop(machine.process)
 
+    async def continue_network(self, machine):
+        """Continue from a machine's store, and run the new network's first peer once."""
+        self.note(f"{machine.folder.name} continues the network")
+        await self.close(machine)
+        self.change(machine)
+        machine.continue_network()
+        self.judge.recorded[machine].clear()
+        process = await self._run(machine, machine.open_files, self._network, alone=True)
+        await self.trade(1)
+        await self._stop(process)
+        self.change(machine)
+
     async def leave(self, member):
         self.note(f"{member} leaves the market")
         for process in self.running_of(member):

@@ -79,6 +79,10 @@ REGRESSIONS = [
         "1 guests, seed 137: stop bob, join eve, stop eve, old_store ann, start bob, start ann, "
         "stop ann, start eve, wait"
     ),
+    (
+        "1 guests, seed 956008099238: demote, replace, restore_backup ann, restore_backup ann, "
+        "restore_backup ann, restore_backup ann"
+    ),
 ]
 
 

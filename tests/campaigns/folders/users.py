@@ -144,6 +144,7 @@ class Users:
         is_stuck = has_waited and process in self._stuck
         others = [other.machine.member for other in self._members if other is not process]
         others += market.absent
+        is_last_peer = not others and not process.peer.peers()
         if "(NTP)" in said and is_stuck and machine.clock_offset_s:
             market.note(f"{machine.folder.name}'s clock is set")
             machine.clock_offset_s = 0
@@ -155,6 +156,8 @@ class Users:
             await self._give_up(machine)
         elif "delete its store (me.db*)" in now and has_waited and self._do_witnesses_vote(process):
             await self._restart(machine, "it is on another chain", deleting="store")
+        elif "run `gossipbook continue`" in said and is_stuck and is_last_peer:
+            await market.continue_network(machine)
         elif "stop it, and delete" in said and is_stuck and self._have_linked(process, others):
             await self._restart(machine, "its last entries reached nobody", deleting="watermark")
         elif "start once with alone=True" in said and is_stuck and not others:
