@@ -13,12 +13,12 @@ The rule follows TCP with explicit congestion notification (RFC 3168)::
     authors; as the sole witness, also   --------->  halves its rate in each second with the flag,
     set ``SLOW_DOWN`` in pings to them               and otherwise regains it slowly
 
-Each attempt to regain the rate delays the others again. So a throttled author stays at half the
-rate that was too much, for as long as its flood has already lasted::
+Each attempt to regain the rate delays the others again. So before each attempt, an author waits for
+longer than its flood has already lasted::
 
     rate  |\\
-          | \\   /|       /|               /|
-          |  \\_/ |_/----' |_/------------' |_/----------
+          | \\    /|       /|               /|
+          |  \\__/ |______/ |______________/ |__________
           +--------------------------------------------- time
 
 Nobody is throttled below ``MIN_BYTES_PER_S``. Entries are valid and are sealed as before, so an
@@ -27,6 +27,7 @@ author that ignores the flag cannot make peers diverge.
 
 from collections import Counter
 from collections.abc import Iterable
+from dataclasses import dataclass
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import FloodDetected
@@ -46,9 +47,12 @@ LIGHT_DIVISOR = 8
 """A member writes little if the heaviest author writes this many times as much."""
 
 REGAIN_US = 20_000_000
-"""A reduced rate grows by a factor of e in this time. An author that stays below its rate for as
-long is no longer throttled.
+"""A reduced rate holds for at least this time, and then grows by a factor of e in it. An author
+that stays below its rate for as long is no longer throttled.
 """
+
+MAX_HOLD_US = 600_000_000
+"""The longest wait before an attempt. The member that was delayed may have left."""
 
 REPORT_GAP_US = 60_000_000
 """The least time between two reports of one member's flood."""
@@ -57,6 +61,17 @@ THROTTLED = (
     "this peer submits so many orders that other members are delayed, so the sole witness has "
     "asked it to slow down, and its orders wait. Check the program for a loop without a sleep"
 )
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class _Service:
+    """How well one linked member is served."""
+
+    usual_trip_us: int = MAX_ROUND_TRIP_US
+    has_kept_up: bool = False
+    """Whether it has had our seals in good time. Until then it is catching up, flood or not."""
+    lag_us: int = 0
+    """The age of the oldest seal that it lacked, if it has reported since the latest judgement."""
 
 
 class FloodWatch(Component):
@@ -68,7 +83,7 @@ class FloodWatch(Component):
         self._written: Counter[PeerId] = Counter()  # bytes since the latest judgement
         self._rates: dict[PeerId, int] = {}  # bytes per second
         self._judged_us = 0
-        self._usual_trip_us = PerLink(lambda _: MAX_ROUND_TRIP_US)
+        self._services = PerLink(lambda _: _Service())
         self._reported_us: dict[PeerId, int] = {}
         self.throttled: set[PeerId] = set()
         """The authors that this peer asks to slow down, which may include itself."""
@@ -86,6 +101,22 @@ class FloodWatch(Component):
             for entry in entries:
                 if entry.hlc >= oldest:
                     self._written[entry.author] += entry.size_bytes
+
+    def on_seal_number(self, link: Link, number: int) -> None:
+        """Record how far a member is behind a sole witness. Its pongs do not show a backlog that it
+        fetches, because flow control keeps the link's queue short.
+        """
+        if not self._sole_witness.is_this_peer:
+            return
+        service, seals = self._services[link], self._replica.seals
+        lacking_count = min(self._replica.sealed.number - number, len(seals))
+        lag_us = 0
+        if lacking_count > 0:
+            lag_us = 1_000 * (self._outbox.local_ms - seals[-lacking_count].seal.time_ms)
+        if service.has_kept_up:
+            service.lag_us = lag_us
+        elif number >= self._replica.checkpoints[0].number:
+            service.has_kept_up = lag_us <= link.round_trip_us + self._config.fair_share_delay_us
 
     def _judge(self) -> None:
         now_us = self._outbox.now_us
@@ -117,25 +148,30 @@ class FloodWatch(Component):
         is_heavy = highest > MIN_BYTES_PER_S
         is_anybody_delayed = False
         for link in self._peering.member_links():
+            service = self._services[link]
             if link.trips.is_measured:  # outside a flood, a longer trip is a new route
-                longest_us = self._usual_trip_us[link] if is_heavy else MAX_ROUND_TRIP_US
-                self._usual_trip_us[link] = min(link.round_trip_us, longest_us)
+                longest_us = service.usual_trip_us if is_heavy else MAX_ROUND_TRIP_US
+                service.usual_trip_us = min(link.round_trip_us, longest_us)
             is_light = self._rates.get(link.peer_id, 0) < highest // LIGHT_DIVISOR
             if is_heavy and is_light:
                 link.want_samples(self._outbox.now_us)
                 is_anybody_delayed = is_anybody_delayed or self._is_delayed(link)
+            service.lag_us = 0
         if not is_anybody_delayed:
             return []
         least = max(highest // 2, MIN_BYTES_PER_S)
         return sorted(key for key, rate in self._rates.items() if rate > least)
 
     def _is_delayed(self, link: Link) -> bool:
-        """Return whether a member waits too long: in its link's queue, or twice for this peer."""
+        """Return whether a member waits too long: in its link's queue, for its seals, or twice for
+        this peer.
+        """
+        service = self._services[link]
         trip_us = min(link.round_trip_us, link.trips.latest_us)  # the median outlasts a queue
         if link.is_responsive:  # the silence of a dead link is no delay
             trip_us = max(trip_us, link.trips.waited_us(self._outbox.now_us))
-        delay_us = max(trip_us - self._usual_trip_us[link], 2 * self._outbox.late_us)
-        return delay_us > self._config.fair_share_delay_us
+        extra_us = max(trip_us, service.lag_us) - service.usual_trip_us
+        return max(extra_us, 2 * self._outbox.late_us) > self._config.fair_share_delay_us
 
     def _report(self, flooding: list[PeerId]) -> None:
         now_us = self._outbox.now_us
@@ -156,11 +192,9 @@ class Throttle(Component):
         self._peering = peering
         self._flood_watch = flood_watch
         self._bytes_per_s: int | None = None
-        self._safe_bytes_per_s = 0  # the rate is regained beyond this only after `_held_until_us`
-        self._held_until_us = 0
         self._began_us = 0  # of the flood
         self._halved_us = 0
-        self._regained_us = 0
+        self._regain_from_us = 0
         self._limited_us = 0  # when the rate was last halved, or used to the full
         self._warn_us = 0
         self.paid_us = 0
@@ -197,10 +231,8 @@ class Throttle(Component):
         self._bytes_per_s = max(had_bytes_per_s // 2, MIN_BYTES_PER_S)
         if is_first:
             self._began_us = self.paid_us = now_us
-        if is_first or now_us >= self._halved_us + 2 * interval_us:  # the request is a new one
-            self._safe_bytes_per_s = self._bytes_per_s
-            self._held_until_us = now_us + (now_us - self._began_us)
-        self._halved_us = self._regained_us = self._limited_us = now_us
+        self._halved_us = self._limited_us = now_us
+        self._regain_from_us = now_us + min(REGAIN_US + now_us - self._began_us, MAX_HOLD_US)
         if now_us >= self._warn_us:
             self._warn_us = now_us + REPORT_GAP_US
             self._outbox.put(Warn(THROTTLED))
@@ -210,14 +242,13 @@ class Throttle(Component):
         self._end_if_unused()
         if self._bytes_per_s is None:
             return
-        now_us, rate = self._outbox.now_us, self._bytes_per_s
-        regained = rate + rate * (now_us - self._regained_us) // REGAIN_US
-        if now_us < self._held_until_us:
-            regained = min(regained, max(rate, self._safe_bytes_per_s))
-        self._bytes_per_s, self._regained_us = regained, now_us
+        now_us = self._outbox.now_us
+        if now_us > self._regain_from_us:
+            self._bytes_per_s += self._bytes_per_s * (now_us - self._regain_from_us) // REGAIN_US
+            self._regain_from_us = now_us
         # What was not used in the last moments is not lost, since timers and writes are late.
         begin_us = max(self.paid_us, now_us - self._config.ping_us // 10)
-        self.paid_us = begin_us + size_bytes * 1_000_000 // regained
+        self.paid_us = begin_us + size_bytes * 1_000_000 // self._bytes_per_s
         if self.paid_us > now_us:
             self._limited_us = now_us
 

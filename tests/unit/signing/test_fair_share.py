@@ -12,6 +12,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.framework.component import Context
 from gossipbook.framework.outbox import Outbox
+from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.pings import Ping
 from gossipbook.signing import fair_share
@@ -93,6 +94,20 @@ def test_each_of_several_witnesses_names_the_member_and_none_throttles_it():
     for witness in 0, 1:
         assert club.reports(witness) == [gb.FloodDetected(club.bot.peer_id, throttled=False)]
     assert club.flood(2) > 2 * GUEST_BYTES_PER_S
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_kept_up", [True, False])
+def test_member_that_falls_behind_the_seals_is_delayed_despite_prompt_pongs(has_kept_up):
+    club = Flood(slow=None, **STAR)
+    if not has_kept_up:  # a member that returns
+        club.leave(GUEST)
+        club.flood(2)
+        club.restart(GUEST)
+    number = club.peers[GUEST].finality.seal
+    club.lie(GUEST, Compare, lambda compare, _: compare._replace(seal_number=number))
+    club.flood(5)
+    assert bool(club.reports()) == has_kept_up
 
 
 def with_flag(ping, _):
