@@ -21,7 +21,7 @@ RECOVERY_WAIT_US = 20_000_000
 """Long enough for every running member to dial her again, and for people to start a laptop."""
 
 MAX_EXTENSIONS = 3
-"""The number of standstills that do not count. A program may keep blocking its event loop."""
+"""The number of short standstills that do not count. A program may keep blocking its event loop."""
 
 AWAITS_MEMBERS = (
     f"this sole witness is recovering, and waits {RECOVERY_WAIT_US // 1_000_000} s for members "
@@ -72,6 +72,7 @@ class RecoveryWait(Component):
         self._access.accept_unknown_keys()
         if self._until_us is None and self._peering.member_links():
             self._set_end(self._outbox.now_us + RECOVERY_WAIT_US)
+            self._extension_count = 0
             self._outbox.emit(FellBehind(AWAITS_MEMBERS))
             self._notify()
 
@@ -83,9 +84,10 @@ class RecoveryWait(Component):
 
     def _on_standstill(self, gap_us: int) -> None:
         """Add the time in which no member could link."""
-        if self._until_us is None or self._extension_count == MAX_EXTENSIONS:
+        if self._until_us is None or self._until_us + gap_us <= self._outbox.now_us:
             return
-        if self._until_us + gap_us > self._outbox.now_us:
+        is_short = gap_us < RECOVERY_WAIT_US // 2
+        if not is_short or self._extension_count < MAX_EXTENSIONS:
             self._extension_count += 1
             self._set_end(self._until_us + gap_us)
 

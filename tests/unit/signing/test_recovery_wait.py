@@ -68,8 +68,14 @@ def test_first_start_with_an_empty_store_does_not_wait():
     assert club.can_sign(HOST) and votes(club)
 
 
-def test_pause_does_not_count():
+@pytest.mark.parametrize("short_pauses", [0, 3])
+def test_long_pause_does_not_count(short_pauses):
     club = recovering_club()
+    for _ in range(short_pauses):
+        club.sleep(HOST, stops_clock=False)
+        club.run_for(3.3)
+        club.wake(HOST)
+        club.run_for(0.1)
     club.run_for(1)
     club.sleep(HOST, stops_clock=False)
     club.run_for(30)
