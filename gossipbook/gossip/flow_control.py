@@ -81,6 +81,14 @@ def is_congested(link: Link, now_us: int) -> bool:
     return link.trips.waited_us(now_us) > link.clock.round_trip_us + MAX_QUEUE_US
 
 
+def is_bypassed(link: Link, sources: Iterable[Link], now_us: int) -> bool:
+    """Return whether to ask another source at once, whatever the link's allowance. A stale link is
+    more likely dead than slow if another is not congested, since a slow line would delay both.
+    """
+    others = (source for source in sources if source is not link)
+    return link.is_stale and any(not is_congested(other, now_us) for other in others)
+
+
 def is_busy(link: Link, now_us: int) -> bool:
     """Return whether even a small response may be late, because it queues behind other data."""
     return bool(link.transfer_us) or is_congested(link, now_us)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from gossipbook.errors import ProtocolViolation
 from gossipbook.framework.events import SyncProgress
-from gossipbook.gossip.flow_control import Mark, Window, is_lost, response_timeout_us
+from gossipbook.gossip.flow_control import Mark, Window, is_bypassed, is_lost, response_timeout_us
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import (
@@ -118,7 +118,7 @@ class ChunkDownload:
     def plan(self, links: Sequence[Link], now_us: int) -> list[tuple[Link, int]]:
         """Return the requests to send now, as (link, index). All ``links`` hold the checkpoint."""
         for link in links:
-            self._expire(link, now_us)
+            self._expire(link, now_us, is_bypassed=is_bypassed(link, links, now_us))
         requested = {index for link in links for index in self._sources[link].pending}
         least = min((self._failures.get(link.peer_id, 0) for link in links), default=0)
         best = [link for link in links if self._failures.get(link.peer_id, 0) == least]
@@ -154,14 +154,15 @@ class ChunkDownload:
             and source.budget.take(1, now_us)
         )
 
-    def _expire(self, link: Link, now_us: int) -> None:
+    def _expire(self, link: Link, now_us: int, *, is_bypassed: bool) -> None:
         """Drop the link's lost requests. Allow the chunks of its overdue requests to be requested
         from other links.
         """
         source = self._sources[link]
         late_us = now_us - response_timeout_us(link)
         for index, request in list(source.pending.items()):
-            if request.own.asked_us <= late_us or is_lost(link, request.own.asked_us):
+            asked_us = request.own.asked_us
+            if is_bypassed or asked_us <= late_us or is_lost(link, asked_us):
                 source.overdue[index] = source.pending.pop(index)
                 self._fail(link)
         for index, request in list(source.overdue.items()):

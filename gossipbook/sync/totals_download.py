@@ -16,6 +16,7 @@ from gossipbook.framework.component import Component, Context
 from gossipbook.framework.decoding import read_bytes, read_int, require
 from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.flow_control import (
+    is_bypassed,
     is_lost,
     response_timeout_us,
     slowest_round_trip_us,
@@ -230,8 +231,8 @@ class TotalsDownload(Component):
         """Return whether to give up the link. While a large frame may be in transit on it, that
         waits until the part is overdue.
         """
-        until_us = download.until_us
-        if link.transfer_us:
+        until_us, links = download.until_us, self._peering.links.values()
+        if link.transfer_us and not is_bypassed(link, links, self._outbox.now_us):
             until_us = max(until_us, download.progress_us + response_timeout_us(link))
         return self._outbox.now_us >= until_us
 

@@ -5,6 +5,7 @@ from support.scenario import events_of, limit
 
 import gossipbook as gb
 from gossipbook.log.seal import pack_votes
+from gossipbook.protocol.messages import GetEntries, decode_message
 from gossipbook.sim import Cluster
 
 pytestmark = pytest.mark.long
@@ -100,3 +101,26 @@ def test_burst_of_pushes_closes_no_link(witnesses, bytes_per_s, quiet_s):
             cluster.submit(0, BATCH)
 
     check_transfer(cluster, burst, bytes_per_s=bytes_per_s)
+
+
+def test_source_that_dies_is_not_given_the_allowance_of_its_response():
+    cluster = gb.sim.Cluster(gb.Genesis("shop", [gb.Market("TEA")]), peers=4, witnesses=0, seed=1)
+    cluster.run_for(3)
+    cluster.crash(3)
+    for price in range(1, 41):
+        cluster.submit(0, gb.LimitOrder("TEA", "buy", price=price, quantity=1))
+    cluster.run_for(2)
+    asked_s = []
+
+    def stop_first_source(message):
+        if message.sender == 3 and not asked_s:
+            decoded = decode_message(message.data, max_size=len(message.data))
+            if type(decoded) is GetEntries and sum(count for *_, count in decoded.ranges) > 4:
+                asked_s.append(cluster.now)
+                cluster.call_at(0, lambda: cluster.sleep(message.receiver))
+
+    cluster.on_message(stop_first_source)
+    cluster.restart(3)
+    while cluster.peers[3].entry_count < 40:
+        cluster.run_for(0.05)
+    assert cluster.now - asked_s[0] < 4

@@ -82,6 +82,14 @@ def test_overdue_chunk_is_requested_from_another_link():
     assert download.plan(links, 10_200_000) == [(links[1], 0)]
 
 
+def test_chunk_of_a_stale_link_is_requested_from_another_at_once():
+    download, links = download_of(checkpoint_of([0])), [link_of(1), link_of(2)]
+    assert download.plan(links, 0) == [(links[0], 0)]
+    links[0].is_stale = True
+    assert download.plan(links[:1], 2_000_000) == []
+    assert download.plan(links, 2_000_000) == [(links[1], 0)]
+
+
 def test_identical_chunks_of_earlier_checkpoint_are_reused():
     old, link = checkpoint_of([1, 2, 3]), link_of(1)
     before = download_of(old)
