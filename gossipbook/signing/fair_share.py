@@ -37,7 +37,7 @@ from gossipbook.gossip.flow_control import MAX_ROUND_TRIP_US
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
-from gossipbook.log.clock import hlc_at
+from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry
 
 MIN_BYTES_PER_S = 8_192
@@ -45,6 +45,9 @@ MIN_BYTES_PER_S = 8_192
 
 LIGHT_DIVISOR = 8
 """A member writes little if the heaviest author writes this many times as much."""
+
+STEPS_PER_ORDER = 4
+"""How often an order waits for a busy witness: to arrive, be checked, be sealed and be stored."""
 
 REGAIN_US = 20_000_000
 """A reduced rate holds for at least this time, and then grows by a factor of e in it. An author
@@ -71,7 +74,7 @@ class _Service:
     has_kept_up: bool = False
     """Whether it has had our seals in good time. Until then it is catching up, flood or not."""
     lag_us: int = 0
-    """The age of the oldest seal that it lacked, if it has reported since the latest judgement."""
+    """The age of the oldest seal that it lacked, at its latest report."""
 
 
 class FloodWatch(Component):
@@ -81,6 +84,7 @@ class FloodWatch(Component):
         super().__init__(context)
         self._peering = peering
         self._written: Counter[PeerId] = Counter()  # bytes since the latest judgement
+        self._least_age_ms: dict[PeerId, int] = {}  # of an author's entries on arrival, likewise
         self._rates: dict[PeerId, int] = {}  # bytes per second
         self._judged_us = 0
         self._services = PerLink(lambda _: _Service())
@@ -96,11 +100,14 @@ class FloodWatch(Component):
 
     def count(self, entries: Iterable[Entry]) -> None:
         """Count new entries. Old ones are a backlog of this peer or of their author, not a rate."""
-        if self._is_watching:
-            oldest = hlc_at(self._outbox.local_ms - self._config.patience_us // 1_000)
-            for entry in entries:
-                if entry.hlc >= oldest:
-                    self._written[entry.author] += entry.size_bytes
+        if not self._is_watching:
+            return
+        now_ms, least_age_ms = self._outbox.local_ms, self._least_age_ms
+        for entry in entries:
+            age_ms = now_ms - hlc_milliseconds(entry.hlc)
+            if 1_000 * age_ms <= self._config.patience_us:
+                self._written[entry.author] += entry.size_bytes
+                least_age_ms[entry.author] = min(age_ms, least_age_ms.get(entry.author, age_ms))
 
     def on_seal_number(self, link: Link, number: int) -> None:
         """Record how far a member is behind a sole witness. Its pongs do not show a backlog that it
@@ -127,6 +134,7 @@ class FloodWatch(Component):
         self._measure(now_us - self._judged_us)
         self._judged_us = now_us
         flooding = self._flooding_authors()
+        self._least_age_ms.clear()
         can_throttle = self._sole_witness.is_this_peer
         self.throttled = set(flooding) if can_throttle else set()
         for link in self._peering.links.values():
@@ -144,34 +152,64 @@ class FloodWatch(Component):
         self._written.clear()
 
     def _flooding_authors(self) -> list[PeerId]:
+        """Return the heaviest authors if a light member is delayed, and otherwise none."""
         highest = max(self._rates.values(), default=0)
-        is_heavy = highest > MIN_BYTES_PER_S
-        is_anybody_delayed = False
-        for link in self._peering.member_links():
-            service = self._services[link]
-            if link.trips.is_measured:  # outside a flood, a longer trip is a new route
-                longest_us = service.usual_trip_us if is_heavy else MAX_ROUND_TRIP_US
-                service.usual_trip_us = min(link.round_trip_us, longest_us)
-            is_light = self._rates.get(link.peer_id, 0) < highest // LIGHT_DIVISOR
-            if is_heavy and is_light:
-                link.want_samples(self._outbox.now_us)
-                is_anybody_delayed = is_anybody_delayed or self._is_delayed(link)
-            service.lag_us = 0
-        if not is_anybody_delayed:
+        is_heavy, links = highest > MIN_BYTES_PER_S, self._peering.member_links()
+        for link in links:
+            self._observe(link, is_heavy=is_heavy)
+        if not is_heavy:
+            return []
+        most_light = highest // LIGHT_DIVISOR
+        light = [link for link in links if self._rates.get(link.peer_id, 0) < most_light]
+        heaviest = max(self._rates, key=self._rates.__getitem__)
+        delays_us = [self._delay_us(link, heaviest) for link in light]
+        if light or 0 < self._rates.get(self._own_id, 0) < most_light:
+            delays_us.append(self._own_delay_us(heaviest))
+        for link in light:
+            link.want_samples(self._outbox.now_us)
+        if max(delays_us, default=0) <= self._config.fair_share_delay_us:
             return []
         least = max(highest // 2, MIN_BYTES_PER_S)
         return sorted(key for key, rate in self._rates.items() if rate > least)
 
-    def _is_delayed(self, link: Link) -> bool:
-        """Return whether a member waits too long: in its link's queue, for its seals, or twice for
-        this peer.
-        """
+    def _observe(self, link: Link, *, is_heavy: bool) -> None:
         service = self._services[link]
-        trip_us = min(link.round_trip_us, link.trips.latest_us)  # the median outlasts a queue
-        if link.is_responsive:  # the silence of a dead link is no delay
-            trip_us = max(trip_us, link.trips.waited_us(self._outbox.now_us))
-        extra_us = max(trip_us, service.lag_us) - service.usual_trip_us
-        return max(extra_us, 2 * self._outbox.late_us) > self._config.fair_share_delay_us
+        if link.trips.is_measured:  # outside a flood, a longer trip is a new route
+            longest_us = service.usual_trip_us if is_heavy else MAX_ROUND_TRIP_US
+            service.usual_trip_us = min(link.round_trip_us, longest_us)
+
+    def _delay_us(self, link: Link, heaviest: PeerId) -> int:
+        """Return how much longer than usual a member waits for its pongs or for its seals.
+
+        A pause or a dead link is no delay. So after a silence, only a ping counts that has waited
+        while other frames arrived: a congested member still sends its own. A lag counts only while
+        the member has yet to fetch the flood's entries.
+        """
+        service, trips = self._services[link], link.trips
+        waited_us = trips.waited_us(link.heard_us)
+        if self._outbox.now_us < link.silent_us + self._config.patience_us:
+            return waited_us - service.usual_trip_us
+        trip_us = min(link.round_trip_us, trips.latest_us)  # the median outlasts a queue
+        lag_us = min(service.lag_us, self._unsent_age_us(link, heaviest))
+        return max(trip_us, waited_us, lag_us) - service.usual_trip_us
+
+    def _own_delay_us(self, heaviest: PeerId) -> int:
+        """Return how long an order waits at this peer, if a flood keeps it short of CPU time.
+
+        As in CoDel, only a standing queue counts. A program that computes makes the timers late
+        too, but leaves no queue; an author's thin line leaves one, but no late timers.
+        """
+        lag_us, queued_us = self._outbox.lag_us, 1_000 * self._least_age_ms.get(heaviest, 0)
+        return queued_us + STEPS_PER_ORDER * lag_us if 0 < lag_us <= queued_us else 0
+
+    def _unsent_age_us(self, link: Link, author: PeerId) -> int:
+        """Return the age of an author's oldest retained entry that a link is not known to hold."""
+        log = self._replica.logs.get(author)
+        if log is None:
+            return 0
+        first = max(link.presumed_length(author), log.first)
+        unsent = log.between(first, first + 1)
+        return 1_000 * (self._outbox.local_ms - hlc_milliseconds(unsent[0].hlc)) if unsent else 0
 
     def _report(self, flooding: list[PeerId]) -> None:
         now_us = self._outbox.now_us

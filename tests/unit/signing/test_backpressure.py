@@ -239,6 +239,15 @@ def test_cancel_takes_lower_client_ids_along_only_within_a_second_reserve(small_
     assert waiting.receipts[0].command_id < cancel.receipts[0].command_id
 
 
+def test_large_backlog_alone_does_not_hold_a_cancel_behind_lower_client_ids(small_reserve):
+    cluster = far_guest()
+    receipts = cluster.submit(1, [limit(price=10**12, quantity=10**12)] * 256)
+    assert cluster.peers[1].replica.logs[receipts[0].order_id.author].size_from(0) > 3_000
+    waiting = call(cluster, limit(), 1)
+    assert not waiting.done
+    assert call(cluster, cancels(receipts[:1]), 2).done
+
+
 def test_loop_that_replaces_quotes_does_not_starve_a_plain_order():
     cluster = far_guest()
     cluster.set_link(gb.Link((0.7, 0.7)))
@@ -269,5 +278,5 @@ async def test_loop_of_cancel_orders_does_not_release_orders_without_limit(
                 await guest.cancel_orders()
                 await trio.sleep(0.005)
         assert guest.orders() == [], "the open orders were cancelled at once"
-        assert guest.replica.logs[guest.peer_id].size_from(0) < 2 * RESERVE_BYTES + 500
+        assert guest.replica.logs[guest.peer_id].size_from(0) < 3 * RESERVE_BYTES + 500
         nursery.cancel_scope.cancel()

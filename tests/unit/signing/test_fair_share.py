@@ -1,6 +1,7 @@
 """A sole witness throttles a flood only while it delays others, and never below the stated rate."""
 
 import logging
+from functools import partial
 from itertools import pairwise
 from types import SimpleNamespace
 
@@ -12,8 +13,8 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.framework.component import Context
 from gossipbook.framework.outbox import Outbox
-from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.gossip.capabilities import Capability, ping_token
+from gossipbook.gossip.fetching import GetEntries
 from gossipbook.gossip.pings import Ping
 from gossipbook.signing import fair_share
 from gossipbook.signing.fair_share import REGAIN_US, THROTTLED, Throttle
@@ -99,15 +100,40 @@ def test_each_of_several_witnesses_names_the_member_and_none_throttles_it():
 @pytest.mark.long
 @pytest.mark.parametrize("has_kept_up", [True, False])
 def test_member_that_falls_behind_the_seals_is_delayed_despite_prompt_pongs(has_kept_up):
-    club = Flood(slow=None, **STAR)
+    club = Flood(slow=None, config=gb.GossipConfig(push_entries=0), **STAR)  # so all is fetched
     if not has_kept_up:  # a member that returns
         club.leave(GUEST)
         club.flood(2)
         club.restart(GUEST)
-    number = club.peers[GUEST].finality.seal
-    club.lie(GUEST, Compare, lambda compare, _: compare._replace(seal_number=number))
+    club.withhold(GUEST, GetEntries)
     club.flood(5)
     assert bool(club.reports()) == has_kept_up
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("index", "pause_s", "period_s"),
+    [(GUEST, 1, 2), (GUEST, 2.8, 3), (GUEST, 20, 21), (HOST, 0.6, 2), (HOST, 0.9, 1)],
+)
+def test_pause_of_a_bystander_throttles_nobody(index, pause_s, period_s):
+    club = Flood(slow=None, **STAR)
+    club.flood(2)
+    for _ in range(max(12 // period_s, 1)):
+        club.sleep(index, stops_clock=False)
+        club.call_at(pause_s, partial(club.wake, index))
+        club.flood(period_s)
+    assert not club.reports()
+
+
+@pytest.mark.long
+def test_first_request_halves_the_rate_of_an_author_without_a_backlog():
+    club = Flood(slow=None, **STAR)
+    unthrottled = club.flood(3)
+    link = club.peers[HOST].running.link_to(club.bot.peer_id)
+    link.must_slow_down = True  # until her next judgement
+    club.peers[HOST].running._peering.pings.send(link)
+    club.flood(1)
+    assert 0.2 * unthrottled < club.flood(3) < 0.6 * unthrottled
 
 
 def with_flag(ping, _):
