@@ -70,7 +70,7 @@ def ignore_unanimity(witnesses, needed):
 SABOTAGES = {
     "sleep without links": (
         wrapped(ClockSync, "_doubt_jump", doubt_only_with_links),
-        4,
+        52,
         "host's clock",
     ),
     "seal after a sleep": (
@@ -85,7 +85,7 @@ SABOTAGES = {
         "host's clock",
     ),
     "guest's claim stops her": (replaced(SoleWitness, "claim_pause_us", None), 49, "host signs"),
-    "claims pause her again": (wrapped(ClaimPauses, "add", forget_claimants), 19, "pauses"),
+    "claims pause her again": (wrapped(ClaimPauses, "add", forget_claimants), 46, "pauses"),
     "old copy votes at once": (
         replaced(Eligibility, "on_seal_number", lambda *_: None),
         178,

@@ -78,6 +78,6 @@ SABOTAGES = {
         HeadCheck, "await_objections", sign_during_recovery_wait
     ),
     "votes skip the recovery wait too": replaced(RecoveryWait, "is_waiting", False),
-    "a recovery refuses unknown keys": replaced(Access, "accept_unknown_keys", nothing),
+    "a recovering peer refuses unknown keys": replaced(Access, "accept_unknown_keys", nothing),
     "a recovering witness is current": replaced(Freshness, "is_recovering", False),
 }

@@ -13,11 +13,6 @@ from support.programs import ROOT
 
 SHORT = short_stories()
 
-BACKUP_LACKS_LATE_GUEST = (
-    "1 guests, seed 10: stop bob, join eve, lose_folder ann, restore_backup ann, start bob, "
-    "start ann"
-)
-
 GUARDS = {
     "an untouched folder ignores reports": (
         "2 guests, seed 3: start cat, copy ann, stop ann, start_copy ann, start ann",
@@ -48,15 +43,29 @@ GUARDS = {
         "successor",
     ),
     "a confirmation outlasts the admission": (
-        "2 guests, seed 148: lose_store bob, crash ann, lose_store ann, away cat",
+        # Cat and Dan are behind NAT, so she regains her admission without a link to him.
+        "3 guests, seed 4: lose_store bob, lose_store cat, lose_store ann, away dan",
         "second entry",
     ),
     "entries skip the recovery wait": (
         "2 guests, seed 1: stop bob, lose_folder ann, start cat, start ann, start bob",
         "second entry",
     ),
-    "votes skip the recovery wait too": (BACKUP_LACKS_LATE_GUEST, "second seal"),
-    "a recovery refuses unknown keys": (BACKUP_LACKS_LATE_GUEST, "second"),
+    "votes skip the recovery wait too": (
+        (
+            "1 guests, seed 2: stop bob, join eve, stop eve, lose_folder ann, restore_backup ann, "
+            "start bob, start ann, start eve"
+        ),
+        "second seal",
+    ),
+    "a recovering peer refuses unknown keys": (
+        # Eve dials only Ann. Cat would accept her, and pass on what she holds.
+        (
+            "2 guests, seed 3: stop bob, join eve, lose_folder ann, restore_backup ann, start cat, "
+            "start ann"
+        ),
+        "second entry",
+    ),
     "a recovering witness is current": (
         "2 guests, seed 10: away bob, lose_store ann, start cat, start ann, wait",
         "short bill",
