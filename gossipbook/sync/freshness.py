@@ -47,6 +47,7 @@ class Freshness(Component):
         """Whether this peer is current, and stays so until it learns otherwise."""
         self.as_of_us: int | None = BEFORE_START_US if is_caught_up else None
         """The time for which the latest finished catch-up holds; None before the first."""
+        self._redialling_until_us = 0
 
     # ---------------------------------------------------------------- questions
 
@@ -77,8 +78,11 @@ class Freshness(Component):
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether this peer has been current, and has since lost its last link."""
-        return self.has_been_current and not (self.is_caught_up or self._peering.links)
+        """Whether this peer has been current, has since lost its last link, and expects none."""
+        is_redialling = self._outbox.now_us < self._redialling_until_us
+        if self.is_caught_up or self._peering.links or is_redialling:
+            return False
+        return self.has_been_current
 
     @property
     def is_presumed(self) -> bool:
@@ -94,6 +98,10 @@ class Freshness(Component):
     def on_answered(self, as_of_us: int) -> None:
         """Record a catch-up that has finished, but whose answers are older than a standstill."""
         self.as_of_us = max(as_of_us, self.as_of_us or BEFORE_START_US)
+
+    def on_timed_out(self) -> None:
+        """Record that a link has not outlived our standstill. Its peer is probably still there."""
+        self._redialling_until_us = self._outbox.now_us + self._config.dial_timeout_us
 
     def on_fell_behind(self) -> None:
         """Make later calls wait. The clock may not have advanced, because it stands in a sleep."""

@@ -41,6 +41,11 @@ def test_each_call_outlasts_a_pause_in_drawn_cases():
     assert all(counts[f"{call} across pauses"] for call in calls), counts
 
 
+def test_link_that_a_long_pause_has_cost_does_not_end_a_wait():
+    pauses_s = 3, 3, 3, 3, 3, 9
+    check_case(Case(NETWORKS["guest"][0], (0.005, 0.05), pauses_s, reads=True, seed=25483))
+
+
 async def never_return(*_, **__):
     await trio.sleep_forever()
 
