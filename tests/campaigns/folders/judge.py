@@ -16,6 +16,7 @@ from campaigns.folders.machines import Process, current_process
 from campaigns.folders.signatures import SEALS, Act, Signature, Signatures
 
 from gossipbook.consensus.seal_push import SealPush
+from gossipbook.continuation import state
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 
@@ -47,6 +48,7 @@ class Judge:
         """That of the seal that was made last."""
         self.signatures = Signatures()
         self.shown: list[Shown] = []
+        self._seals = {}  # by id
         self._violation = None
 
     # ---------------------------------------------------------------- observing
@@ -67,8 +69,7 @@ class Judge:
             is_own = pusher._replica.sealed.deciders == (pusher._own_id,)
             if seal.id not in self.signatures.by_id:
                 self.membership = pusher._replica.sealed.membership
-                act = self._act(is_own)
-                self._on_signature(Signature(SEALS, seal.number, seal.id, seal.parent, act))
+                self._on_seal(seal, self._act(is_own))
             if is_own:
                 self._on_own_seal(self.signatures.by_id[seal.id])
             push(pusher, seal)
@@ -87,6 +88,24 @@ class Judge:
             stack.enter_context(patch.object(HeadCheck, "on_your_head", answered))
             stack.enter_context(patch.object(HeadCheck, "on_key_in_use", reported))
             yield
+
+    @contextmanager
+    def watching_continuation(self, process):
+        """Judge the seals that `gossipbook continue` makes in the store of a stopped process."""
+        commit_seal = state.commit_seal
+
+        def committed(replica, seal):
+            if seal.id not in self.signatures.by_id:
+                # The user's command is the permission.
+                self._on_seal(seal, self._act(process.is_sole_witness)._replace(was_permitted=True))
+            commit_seal(replica, seal)
+
+        token = current_process.set(process)
+        try:
+            with patch.object(state, "commit_seal", committed):
+                yield
+        finally:
+            current_process.reset(token)
 
     def _run(self):
         return self.runs[current_process.get()]
@@ -120,6 +139,10 @@ class Judge:
         replica = machine.history()
         return all(_reaches(replica, subject) for subject in self.recorded[machine])
 
+    def last_entries_of(self, seal_id):
+        """Return the signature of the last entry that a seal covers in each of its logs."""
+        return [self.signatures.by_id[head_id] for _, _, head_id in self._seals[seal_id].logs]
+
     def may_have_recovered(self, process):
         """Return whether a process has run long enough to vouch for its folder at the next start.
         A restart must not cut a recovery short.
@@ -140,6 +163,10 @@ class Judge:
             run.refuted_s = min(run.refuted_s, trio.current_time())
 
     # ---------------------------------------------------------------- conflicts
+
+    def _on_seal(self, seal, act):
+        self._seals[seal.id] = seal
+        self._on_signature(Signature(SEALS, seal.number, seal.id, seal.parent, act))
 
     def _on_signature(self, signature):
         kind = "second seal" if signature.author == SEALS else "second entry"

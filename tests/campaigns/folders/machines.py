@@ -76,12 +76,18 @@ class Machine:
         assert result.exit_code == 0, result.output
 
     def continue_network(self):
-        """Run `gossipbook continue`, and prepare the folder as the storage page says."""
+        """Run `gossipbook continue`, and return the content of the new network file."""
         store, network = self.folder / "me.db", self.folder / "next.network"
         arguments = [str(store), "--accept-loss", "--output", str(network)]
         result = CliRunner().invoke(continue_with, arguments)
         assert result.exit_code == 0, result.output
-        network.replace(self.folder / "market.network")
+        content = network.read_bytes()
+        network.unlink()
+        return content
+
+    def adopt_network(self, content):
+        """Prepare the folder for a continuation, as the recovery page says."""
+        (self.folder / "market.network").write_bytes(content)
         (self.folder / "watermark").unlink(missing_ok=True)
 
     def open_files(self, network, **options):

@@ -81,6 +81,15 @@ class Market:
             for machine in (process.machine for process in self.running)
         )
 
+    def is_seal_lost(self, seal_id):
+        """Return whether a seal covers an entry that no store of any member holds."""
+        machines = [*self.originals.values(), *self.copies.values()]
+        replicas = [machine.history() for machine in machines]
+        return not all(
+            any(self.judge.signatures.is_held(entry, replica) for replica in replicas)
+            for entry in self.judge.last_entries_of(seal_id)
+        )
+
     def introduce(self, process, other):
         """Give one process the address of another, unless it is linked to that member."""
         if other.peer.peer_id not in process.peer.peers():
@@ -178,17 +187,29 @@ class Market:
         if machine.is_running:
             await self._stop(machine.process)
 
-    async def continue_network(self, machine):
-        """Continue from a machine's store, and run the new network's first peer once."""
-        self.note(f"{machine.folder.name} continues the network")
-        await self.close(machine)
-        self.change(machine)
-        machine.continue_network()
-        self.judge.recorded[machine].clear()
-        process = await self._run(machine, machine.open_files, self._network, alone=True)
+    async def continue_network(self, first, followers=()):
+        """Continue from the store of the machine ``first``, and give the new network file to the
+        ``followers``. Each runs its peer on the folder's files once.
+        """
+        self.note(f"{first.folder.name} continues the network")
+        machines = [first, *followers]
+        await self._close_for_change(machines)
+        for machine in machines:
+            self.judge.recorded[machine].clear()
+        with self.judge.watching_continuation(first.process):
+            network_file = first.continue_network()
+        for machine in machines:
+            machine.adopt_network(network_file)
+        host = await self._run(first, first.open_files, self._network, alone=True)
+        for machine in followers:
+            self.introduce(await self._run(machine, machine.open_files, self._network), host)
         await self.trade(1)
-        await self._stop(process)
-        self.change(machine)
+        await self._close_for_change(machines)
+
+    async def _close_for_change(self, machines):
+        for machine in machines:
+            await self.close(machine)
+            self.change(machine)
 
     async def leave(self, member):
         self.note(f"{member} leaves the market")

@@ -92,6 +92,7 @@ REGRESSIONS = [
         "1 guests, seed 956008099238: demote, replace, restore_backup ann, restore_backup ann, "
         "restore_backup ann, restore_backup ann"
     ),
+    "2 guests, seed 830054: replace, lose_folder bob, start bob, clock bob",
 ]
 
 

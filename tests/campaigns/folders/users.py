@@ -90,7 +90,8 @@ class Users:
             if not self._stuck:
                 return True
             for process in self._members:
-                await self._follow_advice(process)
+                if process.is_running:  # a continuation stops all members
+                    await self._follow_advice(process)
         return False
 
     def _introduce_all(self):
@@ -165,6 +166,19 @@ class Users:
             await market.open(machine, alone=True)
         elif "the only member left restarts" in now and is_stuck and not others:
             await self._restart(machine, "no other member is left")
+        elif "continue the network without" in now and is_stuck and self._awaits_lost_seal(process):
+            followers = [other.machine for other in self._members if other is not process]
+            await market.continue_network(machine, followers)
+
+    def _awaits_lost_seal(self, process):
+        """Return whether all members are back, and none can complete the certified seal for which
+        the sole witness waits.
+        """
+        decided = process.peer.running.consensus.voting.decided()
+        if self._market.absent or not process.is_sole_witness or decided is None:
+            return False
+        seal_id, _ = decided
+        return self._market.is_seal_lost(seal_id)
 
     def _do_witnesses_vote(self, process):
         return not self._market.absent and all(not it.problem for it in process.peer.witnesses)
