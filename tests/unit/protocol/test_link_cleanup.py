@@ -54,6 +54,8 @@ def test_no_component_retains_state_of_closed_links() -> None:
         cluster.restart(1 + turn % 4)
         cluster.run_for(1)
     assert survivor.next_link > FIRST_LINK + 30
+    cluster.set_link(gb.Link())  # so that the last dial succeeds
+    cluster.run_for(5)
     linked = {link.id for link in survivor.running.links}
     assert len(linked) == 4
     assert referenced_link_ids(survivor.running) == linked
