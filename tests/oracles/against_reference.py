@@ -9,6 +9,7 @@ import gossipbook as gb
 from gossipbook.genesis import time_at
 from gossipbook.ledger.tree import Reference, decode_block
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.listing import Listing
 from gossipbook.sim import Cluster, SimulatedPeer
 from gossipbook.sim.runner import NEVER_MS
 
@@ -39,11 +40,25 @@ class Replays:
 def check_markets(peer: PeerView, replay: Replay) -> None:
     assert list(peer.genesis.revisions) == replay.listings.revisions, f"{peer}: wrong markets"
     listings = peer.replica.table.pending(peer.membership.quorum)
-    assert set(peer.listings) <= set(listings)  # it omits those whose change has been made
+    shown = {*listings, *_with_unsealed_approvals(peer, listings)}
+    # A peer omits those whose change has been made.
+    assert set(peer.listings) <= shown, f"{peer}: shows a listing without its approvals"
     pending = {listing.market: listing.approved_by for listing in listings}
     assert pending == replay.listings.pending(), f"{peer}: wrong pending listings"
     assert set(peer.membership.witnesses) == replay.members.witnesses, f"{peer}: wrong witnesses"
     assert peer.replica.table.level == max(1, replay.listings.level), f"{peer}: wrong level"
+
+
+def _with_unsealed_approvals(peer: PeerView, sealed: list[Listing]) -> list[Listing]:
+    """Return the listings that the peer's unsealed approvals make, since it shows those at once."""
+    by_market = {listing.market: listing for listing in sealed}
+    listings = []
+    for market in [signed.market for signed in peer.running.own_approvals.unsealed_listings()]:
+        unapproved = Listing(market, (), peer.membership.quorum)
+        _, approved_by, missing = by_market.get(market, unapproved)
+        if peer.peer_id not in approved_by:
+            listings.append(Listing(market, (*approved_by, peer.peer_id), max(0, missing - 1)))
+    return listings
 
 
 def check_books(peer: PeerView, replay: Replay) -> None:

@@ -118,3 +118,10 @@ def test_order_that_the_only_neighbour_has_dated_ahead_is_final_once_it_is_due()
 def test_guests_keep_the_time_of_a_slow_host_after_all_have_slept():
     world = World("member", has_guests=True, host_clock_s=-20, incidents=("sleep",), sleep_s=3_600)
     play(Case(13, world)).check()
+
+
+def test_safety_is_judged_while_a_witness_shows_its_unsealed_listing():
+    world = World(level=1, upgraders=3, outage="lost", motions=("withdraw",))
+    outcome = play(Case(840_135, world, acts=(Vanish("change", after_s=0.4),)))
+    outcome.check()
+    assert not outcome.is_complete
