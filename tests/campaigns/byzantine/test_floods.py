@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from campaigns.byzantine.case import HOST, TRADER, Case, World
+from campaigns.byzantine.case import HOST, TRADER, Case, Rule, World
 from campaigns.byzantine.drawing import FALSE_REQUEST, SLOW_PONGS, draw_case
 from campaigns.byzantine.floods import CHECKPOINT_EVERY_IN_FLOOD
 from campaigns.byzantine.oracles import Violation
@@ -14,6 +14,8 @@ from support.repetition import soak_except
 from gossipbook.signing import fair_share
 
 FLOODED = World(heavy_author=TRADER, checkpoint_every=CHECKPOINT_EVERY_IN_FLOOD)
+NO_PONGS = Rule("Pong", "withhold", since="change")
+"""The liar's other frames still arrive, so it seems congested in every second of the flood."""
 ASKED = "floods with a false request to slow down"
 IGNORED = "floods in which the liar ignores the host"
 THROTTLED = "floods with a throttled honest author"
@@ -29,6 +31,7 @@ CASES = {
     "guest sets the flag": (with_guests(FALSE_REQUEST), {ASKED}),
     "guest sets the flag for the host": (with_guests(FALSE_REQUEST, heavy_author=HOST), {ASKED}),
     "guest delays its pongs": (with_guests(SLOW_PONGS), {THROTTLED}),
+    "guest withholds its pongs": (with_guests(NO_PONGS), {THROTTLED}),
     "one of four witnesses does all that": (
         Case(1, replace(FLOODED, liar_floods=True), (FALSE_REQUEST, SLOW_PONGS)),
         {ASKED},
@@ -59,7 +62,7 @@ def test_run_fails_if_the_flag_of_a_guest_is_heeded(monkeypatch):
 def test_run_fails_without_a_least_rate(monkeypatch):
     monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", 1)
     with pytest.raises(Violation, match=r"^rate: .* bytes"):
-        play(with_guests(SLOW_PONGS)).check()
+        play(with_guests(NO_PONGS)).check()
 
 
 def test_draws_have_each_lie_about_floods_with_one_witness_and_with_four():
