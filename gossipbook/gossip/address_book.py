@@ -199,10 +199,12 @@ class AddressBook:
         known, config = self._peers.get(address), self._config
         if known is None:
             return
-        known.failures += 1
+        is_needed = known.peer_id in needed
+        redials_soon = is_needed and known.has_worked
+        if not redials_soon:  # these attempts would use up the whole backoff within seconds
+            known.failures += 1
         known.is_reachable = False
         known.problem = problem
-        is_needed = known.peer_id in needed
         is_dead = known.failures >= config.forget_after_failures
         is_kept = known.bootstrap or is_needed or known.peer_id in kept
         if not (is_kept or known.has_worked):
@@ -212,7 +214,7 @@ class AddressBook:
             return
         backoff_us = config.dial_backoff_us << min(known.failures, _DOUBLINGS_LIMIT)
         pause_us = min(backoff_us, config.dial_backoff_limit_us)
-        if is_needed and known.has_worked:
+        if redials_soon:
             pause_us = NEEDED_REDIAL_US
         elif is_dead and not (known.has_worked or known.bootstrap):
             pause_us = LONGEST_REDIAL_US

@@ -15,7 +15,7 @@ from campaigns.byzantine.acts import (
     Twin,
     Vanish,
 )
-from campaigns.byzantine.case import Case, Rule, World
+from campaigns.byzantine.case import GATEWAY, Case, Rule, World
 from campaigns.byzantine.drawing import draw_case, draw_case_without_pauses
 from campaigns.byzantine.scenario import play
 
@@ -125,3 +125,10 @@ def test_safety_is_judged_while_a_witness_shows_its_unsealed_listing():
     outcome = play(Case(840_135, world, acts=(Vanish("change", after_s=0.4),)))
     outcome.check()
     assert not outcome.is_complete
+
+
+def test_guests_soon_redial_a_gateway_that_restarts_just_after_its_sleep():
+    world = World("member", has_guests=True, host_clock_s=20, restarted=GATEWAY)
+    outcome = play(Case(840_118, replace(world, incidents=("sleep",), sleep_s=30)))
+    outcome.check()
+    assert outcome.is_complete

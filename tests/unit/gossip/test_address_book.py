@@ -219,6 +219,16 @@ def test_peer_needed_for_finality_is_redialled_quickly_and_never_evicted() -> No
         assert B[:1] in addresses(book, now_us)
 
 
+def test_quick_redials_do_not_lengthen_the_backoff() -> None:
+    book = new_book()
+    book.record_success(A, b"a")
+    for _ in range(20):
+        book.record_failure(b"a", 0, needed=[A])
+    book.record_success(A, b"a")
+    book.record_failure(b"a", 0)
+    assert addresses(book, 1_000_000) == [b"a"]
+
+
 def test_sample_prefers_verified_addresses_only_if_it_cannot_hold_all() -> None:
     book = new_book()
     book.learn(A, b"a")
