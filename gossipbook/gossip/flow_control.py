@@ -85,8 +85,12 @@ def is_bypassed(link: Link, sources: Iterable[Link], now_us: int) -> bool:
     """Return whether to ask another source at once, whatever the link's allowance. A stale link is
     more likely dead than slow if another is not congested, since a slow line would delay both.
     """
-    others = (source for source in sources if source is not link)
-    return link.is_stale and any(not is_congested(other, now_us) for other in others)
+    return link.is_stale and has_other_source(link, sources, now_us)
+
+
+def has_other_source(link: Link, sources: Iterable[Link], now_us: int) -> bool:
+    """Return whether one of the sources is another link that is not congested."""
+    return any(source is not link and not is_congested(source, now_us) for source in sources)
 
 
 def is_busy(link: Link, now_us: int) -> bool:
