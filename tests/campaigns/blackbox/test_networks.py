@@ -34,5 +34,7 @@ def test_tunnels_on_slow_links_recover_after_the_only_relay_loses_its_store():
 def test_direct_links_replace_tunnels_when_ports_reopen():
     closed = [Begin(Undialable(index)) for index in range(4)]
     restart = Begin(Crash(0)), Begin(Crash(1)), End(4), End(5), RunFor(8000)
-    counts = check_case(case_of(RunFor(1500), *closed, *restart))
+    reopening = [End(index) for index in range(4)]
+    next_dials = RunFor(gb.GossipConfig().dial_backoff_limit_us // 1_000)
+    counts = check_case(case_of(RunFor(1500), *closed, *restart, *reopening, next_dials))
     assert counts["trades"] and not counts["tunnels"]
