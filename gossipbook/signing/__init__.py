@@ -6,6 +6,7 @@ Modules, in reading order::
     whether signing is safe     first_state.py, guard.py
     the double-sign check       head_check.py, length_claims.py, duplicate_reports.py
     a recovering sole witness   recovery_wait.py
+    after a chain split         stranded_log.py
     retries                     idempotency.py, pruned_orders.py
     overload                    backpressure.py, pending_cancels.py, fair_share.py
 """

@@ -89,10 +89,16 @@ class Conflict(NamedTuple):
     @property
     def has_holder_called(self):
         """Whether a holder that runs has had time to dial the later process during its recovery.
-        Such a member is not absent, even if it was refused.
+        Such a member is not absent, even if it was refused. But nobody dials a removed key.
         """
         until_s = min(self.later.at_s, self.run.first_answer_s + RECOVERY_S) - DIALLING_S
-        running = [holder.process for holder in self.holders if holder.is_running]
+        peer = self.later.process.peer  # None while it opens
+        running = [
+            holder.process
+            for holder in self.holders
+            if holder.is_running
+            and not (peer is not None and holder.history().is_closed(peer.peer_id))
+        ]
         return any(self.run.callers_s.get(process, inf) <= until_s for process in running)
 
     def __str__(self):

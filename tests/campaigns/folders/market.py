@@ -81,6 +81,10 @@ class Market:
             for machine in (process.machine for process in self.running)
         )
 
+    @property
+    def is_any_admission_lost(self):
+        return any(map(self.is_admission_lost, self._admissions))
+
     def is_seal_lost(self, seal_id):
         """Return whether a seal covers an entry that no store of any member holds."""
         machines = [*self.originals.values(), *self.copies.values()]

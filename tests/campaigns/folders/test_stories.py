@@ -93,6 +93,18 @@ REGRESSIONS = [
         "restore_backup ann, restore_backup ann"
     ),
     "2 guests, seed 830054: replace, lose_folder bob, start bob, clock bob",
+    (
+        "3 guests, seed 830524: join eve, replace, lose_folder bob, lose_folder ann, stop eve, "
+        "lose_folder dan"
+    ),
+    (
+        "3 guests, seed 830612: stop bob, stop cat, join eve, stop eve, lose_folder ann, "
+        "restore_backup ann, start dan, start ann, wait, stop ann, start eve"
+    ),
+    (
+        "2 guests, seed 830621: stop bob, join eve, stop eve, lose_folder ann, start cat, "
+        "start ann, copy cat, start eve, wait"
+    ),
 ]
 
 

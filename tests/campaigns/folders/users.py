@@ -151,6 +151,8 @@ class Users:
             machine.clock_offset_s = 0
         elif NOT_A_MEMBER.search(said) and is_stuck and market.is_admission_lost(machine.member):
             await market.leave(machine.member)
+        elif "on an abandoned chain" in said and market.is_any_admission_lost:
+            await market.leave(machine.member)  # with a new key, it is another member
         elif "If you keep this" in now:
             await self._restart(machine, "it is told to")
         elif "stop this copy for good" in now and has_waited and self._have_linked(process, others):
@@ -184,7 +186,9 @@ class Users:
         return not self._market.absent and all(not it.problem for it in process.peer.witnesses)
 
     def _have_linked(self, process, names):
-        return all(self._market.key_of(name) in process.peer.peers() for name in names)
+        """Return whether these have linked, as far as they are members on the process's chain."""
+        keys = {self._market.key_of(name) for name in names}
+        return keys & {*process.peer.membership.members} <= {*process.peer.peers()}
 
     async def _give_up(self, machine):
         """Run the member's other copy instead, or else recover this one from the members."""
