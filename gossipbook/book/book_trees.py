@@ -59,14 +59,17 @@ class BookTrees:
 
     def scrub(self, states: dict[Key, RestingOrder | int], count: int) -> None:
         """Mark the next `count` parts of the book for rehashing, in round-robin order. A part is a
-        price level, or 64 orders of a long one.
+        price level, or 64 orders of a long one. Stop early when the next pass over the book begins.
         """
+        pass_count = self._scrubber.pass_count
         for _ in range(count):
             part = self._scrubber.step(self._book, states)
             if isinstance(part, Level):
                 self._stale_ranks[part.side].add(part.rank)
             else:
                 self._scrubbed_orders |= dict.fromkeys(part)
+            if self._scrubber.pass_count != pass_count:
+                break
 
     def pass_to(self, successor: BookTrees, *, order_count: int) -> None:
         """Pass the trees on to the same book's next engine, unless hashing it anew is cheaper."""

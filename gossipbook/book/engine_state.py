@@ -366,7 +366,7 @@ class EngineState(Reports):
         return digest
 
     def scrub(self, count: int) -> None:
-        """Have the next digest rehash `count` parts of the book, to expose memory corruption."""
+        """Have the next digest rehash up to `count` parts of the book, to expose corruption."""
         self._other_changes += 1
         self._trees.scrub(self._states, count)
 

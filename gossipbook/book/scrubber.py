@@ -32,6 +32,7 @@ class Scrubber:
         """Where the current level ended when we reached it. Later orders wait for the next pass,
         since a growing queue would otherwise hold up the walk for ever.
         """
+        self.pass_count = 0
 
     def step(
         self, book: OrderBook, states: Mapping[Key, RestingOrder | int]
@@ -74,4 +75,6 @@ class Scrubber:
                 self._rank = half.ranks[place]
                 return half.levels[self._rank]
             self._side, self._rank = 1 - self._side, _BELOW_ALL_RANKS
+            if self._side == BUY:
+                self.pass_count += 1
         return None

@@ -168,6 +168,8 @@ class Eligibility(Component):
     def obstacles(self) -> list[Row]:
         """Return the rows of ``TABLE`` that apply."""
         facts = self._facts()
+        if not facts:
+            return []
         return [row for row in TABLE if row.fact in facts and row.unless not in facts]
 
     @property

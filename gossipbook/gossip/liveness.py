@@ -178,8 +178,9 @@ class Liveness(Component):
                 has_new_stale |= link.is_stale and not was_stale
                 if probe.failed_count == FAILED_PINGS:
                     doubted_us = max(doubted_us, probe.began_us)
+        quiet_us = self._quiet_us
         for link in self._links.values():
-            is_due = link.heard_us < doubted_us or now_us >= self._probe_at_us(link)
+            is_due = link.heard_us < doubted_us or now_us >= self._probe_at_us(link, quiet_us)
             if is_due and link.id not in self._probes:
                 self._ping(link)
         if has_new_stale:
@@ -209,7 +210,14 @@ class Liveness(Component):
         probe.due_us = now_us + probe.planned_us
         self._ping(link)
 
-    def _probe_at_us(self, link: Link) -> int:
+    @property
+    def _quiet_us(self) -> int:
+        """The silence after which a link without latency is probed."""
+        if self._idling.is_idle:
+            return REST_US
+        return min(QUIET_INTERVALS * self._config.ping_us, REST_US)
+
+    def _probe_at_us(self, link: Link, quiet_us: int) -> int:
         """Return when to probe a trusted link, unless frames cross it in both directions. Our own
         silence counts too: the pings of the other end may be stuck behind its data.
 
@@ -217,17 +225,15 @@ class Liveness(Component):
         that dialled goes a little sooner still, so that its ping spares the other end's.
         """
         ping_us = self._config.ping_us
-        quiet_us = min(QUIET_INTERVALS * ping_us, REST_US)
-        if self._idling.is_idle:
-            quiet_us = REST_US
         quiet_us -= _grace_us(link)
         if link.dialled:
             quiet_us -= ping_us // 8 + link.round_trip_us
         return min(link.heard_us, self._outbox.sent_us[link.id]) + max(quiet_us, ping_us)
 
     def _schedule_check(self) -> None:
+        probes, quiet_us = self._probes, self._quiet_us
         due_us = [
-            self._probes[link.id].due_us if link.id in self._probes else self._probe_at_us(link)
+            probes[link.id].due_us if link.id in probes else self._probe_at_us(link, quiet_us)
             for link in self._links.values()
         ]
         self._outbox.reset("suspect", min(due_us, default=None))

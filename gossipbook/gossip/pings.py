@@ -100,12 +100,14 @@ class Pings(Component):
         self._clock_sync.before_pings()
         self._before_ping_round()
         self._mesh = self._current_mesh()
-        self._observe_activity()
+        awaits_seal = self._awaits_seal
+        self._observe_activity(awaits_seal=awaits_seal)
         # This ping round also serves for any that the calls above have asked for.
         self._outbox.reset("ping", next_us)
+        followers = self._clock_sync.followers(self._links.values())
         for link in self._links.values():
-            self._sample_if_offer_changed(link)
-            if self._is_due(link):
+            self._sample_if_offer_changed(link, offers_time=link.id in followers)
+            if self._is_due(link, awaits_seal=awaits_seal):
                 self.send(link)
             for callback in self.ping_callbacks:
                 callback(link)
@@ -113,25 +115,28 @@ class Pings(Component):
         for after_pings in self.ping_round_callbacks:
             after_pings()
 
-    def _sample_if_offer_changed(self, link: Link) -> None:
+    def _sample_if_offer_changed(self, link: Link, *, offers_time: bool) -> None:
         """Make the remote peer ping us, if our pongs now have another kind of time."""
-        exchange, offers_time = self._exchanges[link], self._clock_sync.offers_time_to(link)
+        exchange = self._exchanges[link]
         if offers_time != exchange.offers_time:
             exchange.offers_time = offers_time
             link.want_samples(self._outbox.now_us)
 
-    def _is_due(self, link: Link) -> bool:
+    def _is_due(self, link: Link, *, awaits_seal: bool) -> bool:
         """Return whether either end wants samples, the peer may lack our latest flags, or it is a
         witness that is silent although we await a seal.
         """
         if self._wants_samples(link) or not link.has(Capability.IDLE):
             return True
-        if self._exchanges[link].announced != (self._flags(link), self._mesh):
+        if self._exchanges[link].announced != (self._flags(link, is_idle=True), self._mesh):
             return True
-        late_us = self._outbox.now_us - self.liveness.answer_timeout_us(link)
         if link.trips.is_awaited:
-            return link.trips.sent_us <= late_us
-        return self._is_witness(link) and link.heard_us <= late_us and self._awaits_seal
+            since_us = link.trips.sent_us
+        elif awaits_seal and self._is_witness(link):
+            since_us = link.heard_us
+        else:
+            return False
+        return self._outbox.now_us >= since_us + self.liveness.answer_timeout_us(link)
 
     def _is_witness(self, link: Link) -> bool:
         return link.peer_id in self._replica.sealed.membership.witnesses
@@ -150,9 +155,9 @@ class Pings(Component):
         delays_consensus = link.has_queued and self._is_witness(link)
         return is_sampled or bool(link.transfer_us) or has_duplicate_key or delays_consensus
 
-    def _observe_activity(self) -> None:
+    def _observe_activity(self, *, awaits_seal: bool) -> None:
         """Stay awake while something is unresolved, or entries arrive."""
-        if self._awaits_seal or self._access.is_catching_up:
+        if awaits_seal or self._access.is_catching_up:
             self._idling.wake()
         self._idling.observe("ping", self._replica.entry_count)
 
@@ -172,20 +177,20 @@ class Pings(Component):
         responsive = [link.peer_id for link in links if link.is_responsive]
         return mesh_digest([self._own_id, *responsive])
 
-    def _flags(self, link: Link) -> Capability:
-        flags = self._capabilities
+    def _flags(self, link: Link, *, is_idle: bool) -> int:
+        flags = int(self._capabilities)  # an enum's operators are slow, and this runs for each link
         if link.is_excess:
-            flags |= Capability.CROWDED
+            flags |= int(Capability.CROWDED)
         if link.must_slow_down:
-            flags |= Capability.SLOW_DOWN
+            flags |= int(Capability.SLOW_DOWN)
         if link.via is None and self._clock_sync.seeks_leader:
-            flags |= Capability.ONE_LINK
-        if not self._wants_samples(link):
-            flags |= Capability.IDLE
+            flags |= int(Capability.ONE_LINK)
+        if is_idle:
+            flags |= int(Capability.IDLE)
         return flags
 
     def send(self, link: Link) -> None:
-        flags = self._flags(link)
+        flags = self._flags(link, is_idle=not self._wants_samples(link))
         self._exchanges[link].announced = flags, self._mesh
         token = ping_token(flags, self._outbox.next_token(), mesh=self._mesh)
         self.liveness.on_ping_sent(link)
@@ -199,9 +204,8 @@ class Pings(Component):
 
     def announce(self, capability: Capability, is_set: bool, *, at_once: bool) -> None:
         """Set or clear a capability flag in our pings. With ``at_once``, ping every link now."""
-        self._capabilities &= ~capability
-        if is_set:
-            self._capabilities |= capability
+        if (capability in self._capabilities) != is_set:
+            self._capabilities ^= capability
         if at_once:
             for link in self._links.values():
                 self.send(link)

@@ -40,7 +40,7 @@ class Waits:
     """The tasks that wait for one peer. The driver reports each step to ``after_step``.
 
     ``notice_standstill`` is called before each check of a condition, because a waiting task may be
-    the first to run after a sleep or a pause.
+    the first to run after a sleep or a pause. The wait for an entry's seal needs no such call.
     """
 
     def __init__(self, protocol: GossipProtocol, notice_standstill: Callable[[], None]) -> None:
@@ -67,7 +67,8 @@ class Waits:
         network excludes this key, since nothing would arrive any more.
         """
         while True:
-            self._notice_standstill()
+            if isinstance(on, Change):
+                self._notice_standstill()
             if condition():
                 return
             if self._is_closed:

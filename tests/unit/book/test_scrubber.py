@@ -60,6 +60,14 @@ def test_each_step_rehashes_the_next_64_orders(seq: int, step: int) -> None:
         assert [at for at in range(6) if book.step_changes_root()] == [step]
 
 
+def test_scrub_ends_once_the_next_pass_has_begun() -> None:
+    book = Book()
+    book.engine.scrub(100)
+    book.engine.digest()
+    book.corrupt(64)
+    assert book.step_changes_root()
+
+
 def test_walk_keeps_its_place_if_the_next_order_is_cancelled() -> None:
     book = Book()
     book.engine.scrub(2)
