@@ -35,7 +35,7 @@ REPLACED = {
         *("gossip.peers_sample", "gossip.renew_us"),
     ),
     "link.function": (
-        *("link.latency_ms", "link.loss", "link.duplication", "link.kb_per_s"),
+        *("link.latency_ms", "link.loss", "link.duplication", "link.kb_per_s", "link.tcp"),
         *("regions", "apart_ms", "between.*"),
     ),
     "play": ("follow", "load.*", "watch", "sample_s"),

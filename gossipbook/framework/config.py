@@ -18,8 +18,14 @@ such a frame takes 30 ms.
 """
 
 
+class UnsetFanout(int):
+    """The default ``fanout``. It is a number, because programs compute with it."""
+
+    __slots__ = ()
+
+
 @with_defaults_for_old_pickles(fair_share_delay_us=500_000)
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class GossipConfig:
     """A peer's protocol settings. The defaults suit 2 to 1,000 peers on the Internet.
 
@@ -62,10 +68,11 @@ class GossipConfig:
     """A peer that violated the protocol is neither dialled nor accepted for this long."""
 
     # Push
-    fanout: int = 5
-    """The number of links to which an entry is pushed. The others receive an announcement, and
-    fetch the entry. A higher value costs bandwidth; a lower one costs latency, especially under
-    loss.
+    fanout: int = UnsetFanout(5)
+    """If you set it, the number of random links to which an entry is pushed at once. The others
+    receive an announcement, and fetch the entry. Otherwise a peer pushes to all its links, whose
+    ends take turns, which is faster and costs fewer bytes. In both cases, a sole witness serves
+    this many of the links that do not rely on her.
     """
     coalesce_us: int = 2_000
     """The peer's own entries are batched for this long before they are sent. The first entry after
@@ -76,14 +83,13 @@ class GossipConfig:
     """The maximum time for which a busy peer batches its own entries into one frame. Below this
     limit, the batching time is ``gather_factor`` times the delay with which the peer's timers fire.
     """
-    frame_gap_us: int = 80_000
-    """The minimum interval between two gossip rounds that forward other authors' entries. Under
-    load this batches entries into fewer frames. The peer's own entries do not wait for it.
+    frame_gap_us: int = 40_000
+    """The interval under load between gossip rounds that forward other authors' entries, which
+    batches entries into fewer frames. The peer's own entries do not wait for it. Unless ``fanout``
+    is set, two unused rounds are saved up, so that a light load is not delayed.
     """
     tell_gap_us: int = 100_000
-    """The minimum interval between two gossip rounds that only announce log heads. In a fully
-    linked network, announcements are only a fallback for lost pushes, so they can be less frequent.
-    """
+    """The interval under load between gossip rounds that only back up other peers' pushes."""
     pull_us: int = 20_000
     """After an entry is announced, a peer waits at least this long for a push before fetching it.
     """
@@ -279,8 +285,17 @@ class GossipConfig:
             if value is None or value < minimum:
                 expected = "microseconds" if name.endswith("_us") else "a whole number"
                 raise UsageError(f"invalid {name}={given!r}; give {expected}, {minimum:,} or more")
-            object.__setattr__(self, name, value)
+            if not isinstance(given, UnsetFanout):
+                object.__setattr__(self, name, value)
         object.__setattr__(self, "whole_frontier_limit", min(self.whole_frontier_limit, MAX_HEADS))
+
+    def __repr__(self) -> str:
+        """Return Python source, which leaves an unset ``fanout`` unset."""
+        values = {field.name: getattr(self, field.name) for field in fields(self)}
+        if isinstance(self.fanout, UnsetFanout):
+            del values["fanout"]
+        arguments = ", ".join(f"{name}={value:d}" for name, value in values.items())
+        return f"{type(self).__qualname__}({arguments})"
 
 
 _MINIMUMS = {

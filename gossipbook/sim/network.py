@@ -1,12 +1,14 @@
 """The simulated network: addresses, dials, connections, frames and partitions.
 
 Each direction of a connection has a ``LinkModel``, which decides whether and when a frame arrives.
-The network turns those decisions into events for the scheduler.
+The network turns those decisions into events for the scheduler. On a TCP link they pass through a
+``TcpStream``, which holds them during an outage.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from weakref import WeakValueDictionary
 
 from gossipbook.framework import interface
 from gossipbook.framework.interface import Address, LinkId
@@ -22,13 +24,13 @@ from gossipbook.sim.scheduler import (
 )
 from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.sim.tcp_stream import TcpStream
 from gossipbook.transport.link_model import (
     NO_PARTITION,
-    Link,
     LinkModel,
     Links,
-    RandomStream,
     RandomStreams,
+    handshake_loss_us,
     link_between,
     longest_trip_us,
     trip_us,
@@ -44,10 +46,6 @@ SLOW_DIAL_US = 20_000_000
 """How long the oldest dial to an address continues after its timeout."""
 CLOSE_BYTES = 40
 """The size of the packet that closes or resets a connection."""
-RETRANSMISSION_US = 1_000_000
-"""When a lost packet of a handshake is first repeated. The delay then doubles, as in RFC 6298."""
-MAX_RETRANSMISSIONS = 6
-"""These take longer than any dial stays open."""
 
 
 class Network:
@@ -73,6 +71,8 @@ class Network:
         self.message_hooks: list[Callable[[SentMessage], object]] = []
         self._listeners: dict[Address, SimulatedPeer] = {}
         self._unpowered: set[int] = set()  # the peers that have crashed, and not restarted
+        self._streams: WeakValueDictionary[End, TcpStream] = WeakValueDictionary()
+        """By their receivers. The scheduler keeps a stream alive while it has frames."""
         self._peers = peers
         self._scheduler = scheduler
         self._chances = chances
@@ -104,8 +104,7 @@ class Network:
         """Return whether a partition or a sleep blocks at least one direction between two peers."""
         if peer._sleep.since_us is not None or other._sleep.since_us is not None:
             return True
-        cuts = self.partition.cuts
-        return cuts(peer.index, other.index) or cuts(other.index, peer.index)
+        return self.partition.separates(peer.index, other.index)
 
     def can_dial(self, peer: SimulatedPeer, target: SimulatedPeer) -> bool:
         """Return whether the host of ``target`` answers a peer's dial, if only with a refusal."""
@@ -118,11 +117,14 @@ class Network:
         now_us = self._scheduler.now_us
         for connection in peer.connections.values():
             other, model = connection.other_end(peer.index)
-            if model.busy_until_us > now_us:
-                latency_us = longest_trip_us(link_between(self.links, peer.index, other.peer))
-                self._counters.messages_cut += self._scheduler.drop_frames(
-                    other, after_us=now_us + latency_us
-                )
+            stream = self._streams.get(other)
+            if stream is None and model.busy_until_us <= now_us:
+                continue
+            last_us = now_us + longest_trip_us(link_between(self.links, peer.index, other.peer))
+            if stream is not None:
+                stream.on_crash(last_arrival_us=last_us)
+            else:
+                self._counters.messages_cut += self._scheduler.drop_frames(other, after_us=last_us)
 
     def power_on(self, peer: SimulatedPeer) -> None:
         self._unpowered.discard(peer.index)
@@ -139,7 +141,10 @@ class Network:
         arrive_us = self._arrival_times_us(connection, peer, send)
         frame = (peer.index, other.link, send.data)
         for at_us in arrive_us:
-            self._scheduler.push(at_us, FRAME, other.peer, other.incarnation, frame)
+            if model.is_tcp:
+                self._stream(peer, connection).put(at_us, FRAME, frame)
+            else:
+                self._scheduler.push(at_us, FRAME, other.peer, other.incarnation, frame)
         if self.message_hooks:
             arrives_s = tuple([at_us / 1_000_000 for at_us in arrive_us])
             message = SentMessage(peer.index, other.peer, now_us / 1_000_000, arrives_s, send.data)
@@ -158,7 +163,7 @@ class Network:
         if not arrivals:
             counters.messages_lost += 1
             return ()
-        if self._is_unheard(peer, other):
+        if self._is_unheard(peer, other, model):
             counters.messages_cut += 1
             return ()
         receiver = self._peers[other.peer]
@@ -173,11 +178,36 @@ class Network:
         """Tell the other end that the peer does not have this connection. That can be lost."""
         other, model = connection.other_end(peer.index)
         arrivals = model.arrivals(CLOSE_BYTES, at_us)
-        if arrivals and not self._is_unheard(peer, other):
+        if not arrivals or self._is_unheard(peer, other, model):
+            return
+        if model.is_tcp:
+            self._stream(peer, connection).put(arrivals[0], CLOSED, other.link)
+        else:
             self._scheduler.push(arrivals[0], CLOSED, other.peer, other.incarnation, other.link)
 
-    def _is_unheard(self, peer: SimulatedPeer, other: End) -> bool:
-        return peer._sleep.since_us is not None or self.partition.cuts(peer.index, other.peer)
+    def _is_unheard(self, peer: SimulatedPeer, other: End, model: LinkModel) -> bool:
+        if peer._sleep.since_us is not None:
+            return True
+        return not model.is_tcp and self.partition.cuts(peer.index, other.peer)
+
+    def _stream(self, peer: SimulatedPeer, connection: Connection) -> TcpStream:
+        """Return the stream of what the peer sends on a TCP link."""
+        receiver, _ = connection.other_end(peer.index)
+        if (stream := self._streams.get(receiver)) is None:
+            stream = self._streams[receiver] = TcpStream(
+                connection,
+                sender=peer.index,
+                scheduler=self._scheduler,
+                counters=self._counters,
+                is_outage=self._is_outage,
+            )
+        return stream
+
+    def _is_outage(self, first: int, second: int) -> bool:
+        """Return whether a partition or a sleep stops TCP. A paused peer's kernel runs on."""
+        sleeps = self._peers[first]._sleep, self._peers[second]._sleep
+        is_asleep = any(sleep.since_us is not None and sleep.stops_clock for sleep in sleeps)
+        return is_asleep or self.partition.separates(first, second)
 
     # ---------------------------------------------------------------- dials
 
@@ -220,7 +250,7 @@ class Network:
         random = self._chances.of(peer.index, target.index)
         there_us = trip_us(there, random)
         back_us = there_us if back == there else trip_us(back, random)
-        lost_us = sum(_retransmissions_us(link, random) for link in (there, back, there))
+        lost_us = sum(handshake_loss_us(link, random) for link in (there, back, there))
         return 2 * there_us + back_us + lost_us
 
     def end_handshake(self, peer: SimulatedPeer, address: Address, deadline_us: int) -> None:
@@ -282,18 +312,6 @@ class Network:
 def address_of(index: int) -> Address:
     """Return the address of the peer with this index."""
     return str(index).encode()
-
-
-def _retransmissions_us(link: Link, random: RandomStream) -> int:
-    """Draw the time that a packet of a handshake spends on being lost and repeated."""
-    if not link.loss:
-        return 0
-    delay_us = 0
-    for count in range(MAX_RETRANSMISSIONS):
-        if random.bits(32) >= link.loss * 2**32:
-            break
-        delay_us += RETRANSMISSION_US << count
-    return delay_us
 
 
 def _new_end(peer: SimulatedPeer) -> End:

@@ -25,7 +25,8 @@ class SentMessage:
     """The send time."""
     arrives_s: tuple[float, ...]
     """The scheduled arrival times: none if the message is lost, two if it is duplicated. A message
-    in flight is still dropped if a partition begins or the receiver crashes.
+    in flight is still dropped if a partition begins or the receiver crashes. On a TCP link, an
+    outage holds it beyond this time, perhaps for ever.
     """
     data: bytes = field(repr=False)
     """The encoded message."""

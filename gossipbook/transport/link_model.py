@@ -10,6 +10,9 @@ reach each other. There is no queue: a sender that must bound the data in flight
 
 Messages arrive in sending order, as on a TCP stream. The exceptions are a message hit by
 `reordering` and the second copy of a duplicate, which are late without delaying others.
+
+A TCP link loses nothing. It sends a lost message again, which holds up the later ones, and an
+outage holds all messages until a retransmission gets through (``retransmission.py``).
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -21,9 +24,17 @@ from typing import Any, Final, TypeAlias
 
 from gossipbook.errors import UsageError
 from gossipbook.randomness import SeededRandom
+from gossipbook.transport.retransmission import MAX_RETRIES, Retransmission
+from gossipbook.util.pickles import with_defaults_for_old_pickles
+
+HANDSHAKE_RETRY_US = 1_000_000
+"""When a lost packet of a handshake is first repeated. The delay then doubles, as in RFC 6298."""
+MAX_HANDSHAKE_RETRIES = 6
+"""These take longer than any dial stays open."""
 
 
-@dataclass(frozen=True, slots=True)
+@with_defaults_for_old_pickles(tcp=False)
+@dataclass(frozen=True, slots=True, repr=False)
 class Link:
     """The quality of a simulated link. Raises UsageError for an invalid value.
 
@@ -31,6 +42,9 @@ class Link:
       Three or more values are measured delays, and each message takes one of them at random.
     - `loss`, `duplication`, `reordering`: probabilities per message, from 0 to 1.
     - `bandwidth`: bytes per second; None for no limit.
+    - `tcp`: whether the link behaves as a real peer's TCP connection does. A lost message is then
+      sent again with back-off, and holds up later ones. A partition, or a `loss` of 1, holds
+      messages until a retransmission gets through. It excludes `duplication` and `reordering`.
     """
 
     latency: Sequence[float] = (0.005, 0.05)
@@ -40,6 +54,7 @@ class Link:
     bandwidth: float | None = None
     _trips_us: tuple[int, ...] = field(init=False, repr=False, compare=False)
     """The latency in microseconds."""
+    tcp: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         times = _times(self.latency)
@@ -59,6 +74,23 @@ class Link:
                     "limit"
                 )
             object.__setattr__(self, "bandwidth", bandwidth)
+        if self.tcp not in (True, False):
+            raise UsageError(f"tcp={self.tcp!r}; give True or False")
+        object.__setattr__(self, "tcp", bool(self.tcp))
+        for name in ("duplication", "reordering"):
+            if self.tcp and getattr(self, name):
+                raise UsageError(
+                    f"{name}={getattr(self, name)!r} with tcp=True; TCP delivers each message once "
+                    "and in order, so leave out one of the two"
+                )
+
+    def __repr__(self) -> str:
+        """Return Python source, which releases without ``tcp`` can read unless it is set."""
+        names = "latency", "loss", "duplication", "reordering", "bandwidth"
+        arguments = [f"{name}={getattr(self, name)!r}" for name in names]
+        if self.tcp:
+            arguments.append("tcp=True")
+        return f"{type(self).__qualname__}({', '.join(arguments)})"
 
 
 Links: TypeAlias = Link | Callable[[Any, Any], Link]
@@ -137,6 +169,18 @@ def trip_us(link: Link, random: SeededRandom | RandomStream) -> int:
     return trips_us[random.between(0, len(trips_us) - 1)]
 
 
+def handshake_loss_us(link: Link, random: RandomStream) -> int:
+    """Draw the time that a packet of a handshake spends on being lost and repeated."""
+    if not link.loss:
+        return 0
+    delay_us = 0
+    for count in range(MAX_HANDSHAKE_RETRIES):
+        if random.bits(32) >= link.loss * 2**32:
+            break
+        delay_us += HANDSHAKE_RETRY_US << count
+    return delay_us
+
+
 def longest_trip_us(link: Link) -> int:
     """Return the upper bound of the link's one-way delay."""
     return max(link._trips_us)
@@ -167,6 +211,10 @@ class Partition:
                 is_receiver_in = True
         return is_sender_in or (is_receiver_in and not self.one_way)
 
+    def separates(self, first: object, second: object) -> bool:
+        """Return whether the partition cuts either direction, which stops a TCP connection."""
+        return self.cuts(first, second) or self.cuts(second, first)
+
     @property
     def members(self) -> frozenset[Any]:
         """All peers that are in a group."""
@@ -192,6 +240,11 @@ class LinkModel:
         self._duplication_parts: Final = _parts_per_65536(link.duplication)
         self._reordering_parts: Final = _parts_per_65536(link.reordering)
         self._bytes_per_s: Final = None if link.bandwidth is None else max(1, round(link.bandwidth))
+        self.is_tcp: Final = link.tcp
+        self.is_down: Final = link.tcp and link.loss == 1
+        """Whether this is a TCP link in an outage, whose messages the caller must hold."""
+        self._round_trip_us: Final = 2 * sum(trips_us) // len(trips_us)
+        self.retransmission = Retransmission(self._round_trip_us)
         self._last_arrival_us = 0
         self.busy_until_us = 0
         """The time at which the link finishes transmitting all messages sent so far. With unlimited
@@ -205,6 +258,8 @@ class LinkModel:
         model = LinkModel(link, self._random)
         model._last_arrival_us = self._last_arrival_us
         model.busy_until_us = self.busy_until_us
+        model.retransmission = self.retransmission
+        model.retransmission.round_trip_us = model._round_trip_us
         return model
 
     def arrivals(self, size_bytes: int, now_us: int) -> tuple[int, ...]:
@@ -219,7 +274,9 @@ class LinkModel:
             transmission_us = -(-size_bytes * 1_000_000 // self._bytes_per_s)
             sent_us = max(now_us, self.busy_until_us) + transmission_us
             self.busy_until_us = sent_us
-        if draw & 0xFFFF < self._loss_parts:  # a lost message still occupied the wire
+        if self.is_tcp:
+            sent_us += self.retransmission.delay_us(self._count_losses(draw), sent_us=sent_us)
+        elif draw & 0xFFFF < self._loss_parts:  # a lost message still occupied the wire
             return ()
         if self._measured_us is None:
             latency_us = self._latency_low_us + self._latency_span_us * (draw >> 48) // 0xFFFF
@@ -237,6 +294,14 @@ class LinkModel:
             copy_us = self._delay_scale_us * (duplication + 1) // self._duplication_parts
             return arrival_us, arrival_us + copy_us
         return (arrival_us,)
+
+    def _count_losses(self, draw: int) -> int:
+        """Draw how often in a row a TCP message is lost, outside an outage."""
+        count = 0
+        while draw & 0xFFFF < self._loss_parts and count < MAX_RETRIES and not self.is_down:
+            count += 1
+            draw = self._random.bits(16)
+        return count
 
 
 _LONGEST_S: Final = 1_000_000

@@ -6,7 +6,8 @@ It uses trio's clock and no threads, so ``trio.testing.MockClock`` with autojump
 
 Each direction of a connection is a pipe: a heap of frames ordered by arrival time. The unread bytes
 are bounded; beyond the limit the sender blocks. A close travels like a frame, so it can be delayed,
-lost or blocked by a partition; the other end then sees only silence.
+lost or blocked by a partition; the other end then sees only silence. On a TCP link, an outage holds
+the frames and the close in the pipe instead.
 
 A tunnel is two such connections to a relay, which forwards frames between them.
 
@@ -40,6 +41,7 @@ from gossipbook.transport.link_model import (
     Partition,
     RandomStreams,
     checked_links,
+    handshake_loss_us,
     link_between,
     trip_us,
 )
@@ -161,6 +163,13 @@ class MemoryNetwork:
         """Return whether the partition drops messages from ``sender`` to ``receiver``."""
         return self._partition.cuts(sender, receiver)
 
+    def _separates(self, first: Address, second: Address) -> bool:
+        return self.is_cut(first, second) or self.is_cut(second, first)
+
+    def _has_power(self, address: Address) -> bool:
+        """Return whether a host can still retransmit. Only the test kit cuts power."""
+        return True
+
     def _link(self, sender: Address, receiver: Address) -> Link:
         return link_between(self.link, shown(sender), shown(receiver))
 
@@ -237,8 +246,12 @@ class MemoryEndpoint:
     async def _shake_hands(self, address: Address) -> None:
         network = self._network
         link = network._link(self.address, address)
-        await trio.sleep(3 * trip_us(link, network._random_streams.of(self.address, address)) / 1e6)
-        if network.is_cut(self.address, address) or network.is_cut(address, self.address):
+        random = network._random_streams.of(self.address, address)
+        delay_us = 3 * trip_us(link, random)
+        if link.tcp:
+            delay_us += sum(handshake_loss_us(link, random) for _ in range(3))
+        await trio.sleep(delay_us / 1e6)
+        if network._separates(self.address, address):
             await trio.sleep_forever()  # as if every packet were lost
 
     async def _reach(self, address: Address) -> MemoryEndpoint:
@@ -421,7 +434,7 @@ class _Pipe:
         counters.messages += 1
         counters.message_bytes += len(frame)
         arrivals = self.model.arrivals(len(frame), now_us)
-        if self._network.is_cut(self.sender, self.receiver):
+        if self._drops_frames:
             counters.messages_cut += 1
             return True
         if self._abandoned:
@@ -436,8 +449,13 @@ class _Pipe:
             self._wake_reader(at_us, now_us)
         return True
 
+    @property
+    def _drops_frames(self) -> bool:
+        return not self.model.is_tcp and self._network.is_cut(self.sender, self.receiver)
+
     def _wake_reader(self, at_us: float, now_us: int) -> None:
-        """Have the reader run by ``at_us``."""
+        """Have the reader run by ``at_us``, or once an outage no longer holds the pipe."""
+        at_us = max(at_us, self.model.retransmission.held_until_us)
         if at_us <= now_us:
             self._reader.ring()
         elif at_us / 1e6 < self._reader.at_s:
@@ -460,13 +478,18 @@ class _Pipe:
                 self._wake_reader(next_us, _now_us())
             await self._reader.wait()  # even if frames are due: more may come meanwhile
             now_us = _now_us()
+            if self._is_held(now_us) and not self._abandoned:
+                continue
             frames = self._arrived(now_us)
             if frames or self._end_us <= now_us or self._abandoned:
                 return frames
 
     def end(self) -> None:
         """Send the end-of-stream signal, which is delayed or lost like a frame."""
-        if self._network.is_cut(self.sender, self.receiver):
+        if self._drops_frames:
+            return
+        if not self._network._has_power(self.sender):
+            self._arriving.clear()  # a TCP link would otherwise hold them until the restart
             return
         now_us = _now_us()
         for at_us in self.model.arrivals(CLOSE_BYTES, now_us)[:1]:
@@ -479,6 +502,19 @@ class _Pipe:
         self._arriving.clear()
         self._reader.ring()
         self.writers.unpark_all()
+
+    def _is_held(self, now_us: int) -> bool:
+        """Return whether an outage of a TCP link keeps what is due from arriving now."""
+        retransmission = self.model.retransmission
+        if now_us < retransmission.held_until_us:
+            return True
+        if not self.model.is_tcp or now_us < self._next_us():
+            return False
+        if self.model.is_down or self._network._separates(self.sender, self.receiver):
+            retransmission.hold(now_us)
+            return True
+        retransmission.on_delivered()
+        return False
 
     def _next_us(self) -> float:
         return min(self._arriving[0][0], self._end_us) if self._arriving else self._end_us

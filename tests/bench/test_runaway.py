@@ -43,7 +43,7 @@ def test_peak_lasts_until_an_order_is_normal_again():
 @pytest.mark.long
 @pytest.mark.parametrize(("delay_us", "is_told"), [(500_000, True), (0, False)])
 def test_loop_delays_a_guest_and_the_host_is_told_unless_that_is_off(delay_us, is_told):
-    settings = {"loop": "batches", "bots": 1, "slowness": [30, 5, 5], "disk_ms": 2}
+    settings = {"loop": "batches", "bots": 1, "slowness": [12, 3, 3], "disk_ms": 2}
     config = gb.GossipConfig(fair_share_delay_us=delay_us)
     room = Room(settings | {"link.latency_ms": [2, 2]}, 1, config)
     (guest,), began_s = room.guests, room.cluster.now

@@ -113,7 +113,7 @@ def make_cluster(
     latency: tuple[float, float],
     *,
     track_arrivals: bool = False,
-    **link: float,
+    **link: Any,
 ) -> tuple[gb.sim.Cluster, str]:
     """Return a simulated cluster with these link options, and a sentence that describes it."""
     low_ms, high_ms = latency
@@ -289,7 +289,7 @@ def trade_live(
     opens: bool,
     port: int,
     latency: tuple[float, float],
-    **link: float,
+    **link: Any,
 ) -> NoReturn:
     """Run `demo --web`, a market in which the user trades with bots, until a signal arrives."""
     peers = peers if is_given("peers") else LIVE_PEERS

@@ -159,7 +159,12 @@ def links(settings: RunSettings) -> Any:
         latency: Any = tuple(delay_ms / 1_000 for delay_ms in latency_ms)
         bandwidth = 1_000 * settings["link.kb_per_s"] or None
         duplication = settings["link.duplication"]
-        return gb.Link(latency, loss=loss, duplication=duplication, bandwidth=bandwidth)
+        link = gb.Link(latency, loss=loss, duplication=duplication, bandwidth=bandwidth)
+        if not (settings.get("link.tcp")):
+            return link
+        if not hasattr(link, "tcp"):
+            raise MissingFeature("this release has no TCP links")
+        return replace(link, tcp=True)
 
     default = make_link(settings["link.latency_ms"])
     regions = settings["regions"]

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from math import ceil, inf
-from statistics import mean
+from statistics import mean, median_low
 from time import process_time
 from typing import TYPE_CHECKING, Any
 
@@ -48,6 +48,7 @@ SETTINGS: dict[str, Any] = {
     "witnesses": 0,  # the first N peers; 0 uses the genesis default
     "warm_s": 4.0,  # time to form links and compare clocks
     "link": {"latency_ms": [5, 50], "loss": 0.0, "duplication": 0.0, "kb_per_s": 0.0},
+    "link.tcp": ...,  # true sends lost frames again, as TCP does
     "link.function": ...,
     "disk_ms": [0.5, 2.0],  # minimum and maximum duration of a write
     "markets": 1,  # the load uses only the first
@@ -148,8 +149,8 @@ def _check_ranges(settings: RunSettings) -> None:
             raise gb.UsageError(f"{name} = {value}; give a positive number")
         if isinstance(value, int | float) and value < 0 and not name.startswith(("at.", PARAMS)):
             raise gb.UsageError(f"{name} = {value}; give 0 or more")
-        if name == "repair" and type(value) is not bool:
-            raise gb.UsageError(f"repair = {value!r}; give true or false")
+        if name in ("repair", "link.tcp") and type(value) is not bool:
+            raise gb.UsageError(f"{name} = {value!r}; give true or false")
         if name == "disk_ms" and len(value) != 2:
             raise gb.UsageError(f"{name} = {value}; give [shortest, longest]")
 
@@ -189,7 +190,7 @@ def follow_orders(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     with _without_gap_warning():
         measures = deliveries.measures() | {"equal_s": waits.samples()} | _gap_measures(cluster)
     measures |= _in_gossip_rounds(measures, settings, cluster, mean(live_counts))
-    measures |= {"fanout": cluster.config.fanout, "trace": cluster.trace_hash.hex()[:16]}
+    measures |= {"fanout": _fanout(cluster), "trace": cluster.trace_hash.hex()[:16]}
     if settings.function("push"):  # which replaces the fan-out
         measures |= {"fanout": None, "push_model_s": None}
     return cluster, measures
@@ -203,12 +204,21 @@ def _in_gossip_rounds(
     if settings.function("link.function") or not any(settings["link.latency_ms"]):
         return dict.fromkeys([*(f"{name}_rounds" for name in names), "push_model_s"])
     latency_s = mean(settings["link.latency_ms"]) / 1_000
-    pushes = cluster.config.fanout * (1 - settings["link.loss"]) * live / len(cluster.peers)
+    dropped = 0 if settings.get("link.tcp") else settings["link.loss"]
+    pushes = _fanout(cluster) * (1 - dropped) * live / len(cluster.peers)
     converted: Measures = {}
     for name in names:
         converted[f"{name}_rounds"] = [time_s / latency_s for time_s in measures[f"{name}_s"]]
     converted["push_model_s"] = latency_s * push_rounds(live, pushes) if pushes else None
     return converted
+
+
+def _fanout(cluster: Any) -> int:
+    """Return the number of links to which a peer pushes: by default, all that it has."""
+    fanout: int = cluster.config.fanout
+    if type(fanout) is int:  # it is set, or the release is older than 0.9
+        return fanout
+    return median_low(len(peer.connections) for peer in live_peers(cluster))
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Submit:

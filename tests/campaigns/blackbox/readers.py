@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
+from math import inf
 
 import trio
 from campaigns.blackbox.history import Account, Delivery, History, Page, Poll, Sample, require
@@ -18,7 +19,9 @@ SAMPLE_EVERY_S = 0.7
 ARGUMENTS = ("start", "limit", "author", "after", "before", "since")
 
 NOTICE_S = 4.0
-"""The time within which a caught-up peer must detect that a newly linked peer is ahead."""
+"""The time within which a caught-up peer must detect that a newly linked peer is ahead. It begins
+anew after the link was stale: TCP can hold its frontier for longer, and the link stays open.
+"""
 
 
 async def subscribers(peer: gb.Peer, history: History, index: int) -> None:
@@ -134,6 +137,7 @@ class Recorder:
         self._peer = peer
         self._history = history
         self._seals_when_linked: dict[gb.PeerId, int] = {}
+        self._stale_s: dict[gb.PeerId, float] = {}
         self._cursors: dict[str, int] = {}
         self._aggregates: dict[tuple[str, bool], tuple[Positions, gb.Subscription]] = {}
 
@@ -186,12 +190,20 @@ class Recorder:
         if peer.caught_up and peer.finality is not None:
             for link in peer.links():
                 seal = self._seals_when_linked.get(link.peer_id, 0)
+                age_s = self._working_for_s(link) if link_age_s else link.since_s
                 require(
-                    peer.finality.seal >= seal or link.since_s <= link_age_s,
+                    peer.finality.seal >= seal or age_s <= link_age_s,
                     "caught_up is true only with the real book",
                     f"at seal {peer.finality.seal}; a link had seal {seal} when it opened, "
                     f"{link.since_s} s ago",
                 )
+
+    def _working_for_s(self, link) -> float:
+        """Return the time since a link opened, or was last seen to be stale."""
+        now_s = trio.current_time()
+        if self._peer.running.link_to(link.peer_id).is_stale:
+            self._stale_s[link.peer_id] = now_s
+        return min(link.since_s, now_s - self._stale_s.get(link.peer_id, -inf))
 
     def _check_aggregates(self) -> None:
         for (market, final), (positions, changes) in self._aggregates.items():

@@ -96,6 +96,7 @@ GOVERNED_NETWORKS = (
 GOVERNED_FAULTS = ("lost_store", "membership", "absence", "listing", "clock")
 """The rare faults that bear on the level and its rules."""
 
+TCP_SHARE = 0.25
 TRADING_AFTER_STEPS_S = 3.0
 IDLE_S = 20
 """Long enough for the links of a new network to rest."""
@@ -180,6 +181,25 @@ def cases(
     )
     case = _draw_case(draw, schedule)
     return case._replace(has_guests=True, is_open=False) if has_guests else case
+
+
+def over_tcp(case: Case) -> Case:
+    """Make all links of a case TCP links."""
+
+    def as_tcp(link: gb.Link) -> gb.Link:
+        return replace(link, duplication=0, reordering=0, tcp=True)
+
+    def convert(step: Step) -> Step:
+        if isinstance(step, testing.Begin) and isinstance(step.fault, testing.LinkQuality):
+            return testing.Begin(testing.LinkQuality(as_tcp(step.fault.link)))
+        return step
+
+    link, steps = as_tcp(case.schedule.link), tuple(map(convert, case.schedule.steps))
+    return case._replace(schedule=replace(case.schedule, link=link, steps=steps))
+
+
+def _sometimes_over_tcp(case: Case) -> Case:
+    return over_tcp(case) if Random(f"tcp {case!r}").random() < TCP_SHARE else case
 
 
 def with_rounds(case: Case) -> Case:
@@ -289,7 +309,8 @@ def _check_shares(usual, guests, size: int, seed: int, shrink: int) -> Counter[s
     counts: Counter[str] = Counter()
     for drawn, draws in ((usual, size - size // 3), (guests, size // 3)):
         if draws:
-            counts += check_cases(drawn, draws=draws, draw_seed=seed, shrinks=bool(shrink))
+            mixed = drawn.map(_sometimes_over_tcp)
+            counts += check_cases(mixed, draws=draws, draw_seed=seed, shrinks=bool(shrink))
     return counts
 
 
@@ -358,6 +379,7 @@ def check_case(case: Case) -> Counter[str]:
     endings = Endings(counts, case.seed)
     cluster_type = GuestCluster if case.has_guests else testing.LiveCluster
     counts["schedules with guests"] = int(case.has_guests)
+    counts["schedules over TCP"] = int(schedule.link.tcp)
     with (
         scratch_folder() as folder,
         patch("gossipbook.testing.cluster.open_peer", endings.open),

@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 import pytest
-from campaigns.blackbox.run import case_of, cases, check_case, check_cases
+from campaigns.blackbox.run import case_of, cases, check_case, check_cases, over_tcp
 
 import gossipbook as gb
-from gossipbook.testing import Begin, Crash, End, LinkQuality, RunFor, Undialable
+from gossipbook.testing import Begin, Crash, End, LinkQuality, Partition, RunFor, Undialable
 
 
 @pytest.mark.long
@@ -20,6 +20,16 @@ def test_guarantees_hold_behind_nat_from_start_to_end():
 def test_guarantees_hold_with_slow_links_nat_and_crashes():
     counts = check_cases(cases(("nat", "latency", "bandwidth", "crash")), draws=10, draw_seed=6)
     assert counts["Undialable"] and counts["LinkQuality"] and counts["trades"], counts
+
+
+@pytest.mark.long
+def test_guarantees_hold_over_tcp_links():
+    def has_partition(case):
+        return any(isinstance(fault, Partition) for fault in case.schedule.faults)
+
+    drawn = cases(("loss", "partition", "crash")).filter(has_partition).map(over_tcp)
+    counts = check_cases(drawn, draws=6, draw_seed=7)
+    assert counts["schedules over TCP"] and counts["Partition"] and counts["trades"], counts
 
 
 @pytest.mark.long

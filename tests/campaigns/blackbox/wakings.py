@@ -29,6 +29,7 @@ NOTICED_US = 3_500_000
 def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str]) -> Iterator[None]:
     """Record what the peers date after each sleep, and check that at the end of the block."""
     wakings: dict[Driver, list[Waking]] = {}
+    proposed: set[bytes] = set()  # TCP can deliver another witness's proposal after the sleep
     wake, execute = Host.wake, Driver._execute_uncommon
 
     def wake_and_record(host: Host) -> None:
@@ -37,7 +38,7 @@ def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str])
         wake(host)
         if was_asleep:
             at_ms = round((VIRTUAL_EPOCH_S + trio.current_time()) * 1_000)
-            seals = frozenset({*tap.seals, *driver.protocol.consensus.voting.seals})
+            seals = frozenset({*tap.seals, *proposed, *driver.protocol.consensus.voting.seals})
             waking = Waking(at_ms, driver.now().wall_us - before_us, seals)
             if waking.slept_us >= NOTICED_US and driver.protocol.is_linked:
                 is_stale = host.peer.caught_up
@@ -46,8 +47,10 @@ def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str])
             wakings.setdefault(driver, []).append(waking)
 
     def execute_and_record(driver: Driver, output) -> None:
-        if type(output) is Persist and driver in wakings:
-            wakings[driver][-1].note(output.write, driver.protocol)
+        if type(output) is Persist:
+            if driver in wakings:
+                wakings[driver][-1].note(output.write, driver.protocol)
+            proposed.update(seal.id for seal in output.write.seals)
         execute(driver, output)
 
     with (

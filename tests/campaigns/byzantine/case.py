@@ -104,6 +104,7 @@ class World(Brief):
     liar_floods: bool = False
     """Whether the liar writes as much meanwhile, even if it is asked to slow down."""
     checkpoint_every: int = CHECKPOINT_EVERY
+    has_tcp_links: bool = False
 
 
 @dataclass(frozen=True, repr=False)

@@ -1,6 +1,7 @@
 """A simulated cluster in which one peer's frames and entries pass through the ``Liar``."""
 
 from collections import Counter
+from dataclasses import replace
 from functools import partial
 
 from campaigns.byzantine.case import (
@@ -159,6 +160,10 @@ class ByzantineCluster(gb.sim.Cluster):
             self._network.dial(caller, address_of(callee.index), self.config.dial_timeout_us)
 
     def _link(self, sender, receiver):
+        link = self._datagram_link(sender, receiver)
+        return replace(link, tcp=True) if self.world.has_tcp_links else link
+
+    def _datagram_link(self, sender, receiver):
         """The liar has the fastest links, so that its messages win every race."""
         for index in {sender, receiver} & set(self._special_links):
             return self._special_links[index]

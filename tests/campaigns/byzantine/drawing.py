@@ -29,6 +29,7 @@ from campaigns.byzantine.motions import MOTIONS
 from campaigns.byzantine.mutations import FLAGS, mutations_of
 from campaigns.byzantine.sweep import FAR_FUTURE_S, STAGES, stage_of
 
+TCP_SHARE = 0.25
 HONEST = (0, 1, 2, TRADER)
 PATHS = [path for path in FIELDS if path not in EXEMPT]
 MEMBER_PATHS = [path for path in PATHS if not FIELDS[path].needs_witness]
@@ -50,6 +51,12 @@ SLOW_PONGS = Rule("Pong", "delay", since="change")
 
 def draw_case(seed):
     """Return the case of this seed. Every third has one witness and her guests."""
+    case = draw_case_without_tcp(seed)
+    has_tcp_links = Random(f"tcp {seed}").random() < TCP_SHARE
+    return replace(case, world=replace(case.world, has_tcp_links=has_tcp_links))
+
+
+def draw_case_without_tcp(seed):
     case = _with_pauses(Random(f"pauses {seed}"), draw_case_without_pauses(seed))
     return _with_flood(Random(f"floods {seed}"), case)
 

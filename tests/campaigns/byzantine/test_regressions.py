@@ -16,7 +16,7 @@ from campaigns.byzantine.acts import (
     Vanish,
 )
 from campaigns.byzantine.case import GATEWAY, Case, Rule, World
-from campaigns.byzantine.drawing import draw_case, draw_case_without_pauses
+from campaigns.byzantine.drawing import draw_case, draw_case_without_pauses, draw_case_without_tcp
 from campaigns.byzantine.scenario import play
 
 pytestmark = pytest.mark.long
@@ -93,11 +93,11 @@ def test_guarantees_hold(name):
 
 
 def test_safety_is_judged_while_a_peer_lacks_a_listing():
-    play(draw_case(191_650_870_358)).check()
+    play(draw_case_without_tcp(191_650_870_358)).check()
 
 
 def test_deep_book_lengthens_the_stored_history():
-    play(draw_case(544_293_443_466)).check()
+    play(draw_case_without_tcp(544_293_443_466)).check()
 
 
 def test_false_heads_in_replies_start_no_endless_search_for_a_fork():
@@ -105,7 +105,7 @@ def test_false_heads_in_replies_start_no_endless_search_for_a_fork():
 
 
 def test_restarted_witness_gets_the_votes_on_its_checkpoint_from_the_first_comparison():
-    play(draw_case(951_325_044_235)).check()
+    play(draw_case_without_tcp(951_325_044_235)).check()
 
 
 def test_order_that_the_only_neighbour_has_dated_ahead_is_final_once_it_is_due():
@@ -132,3 +132,13 @@ def test_guests_soon_redial_a_gateway_that_restarts_just_after_its_sleep():
     outcome = play(Case(840_118, replace(world, incidents=("sleep",), sleep_s=30)))
     outcome.check()
     assert outcome.is_complete
+
+
+def test_member_with_a_leaping_round_trip_keeps_up_with_a_flood_behind_a_relay():
+    play(draw_case_without_tcp(840_193)).check()
+
+
+def test_liar_changes_nothing_over_tcp_links():
+    case = draw_case(91)
+    assert case.world.has_tcp_links
+    play(case).check()

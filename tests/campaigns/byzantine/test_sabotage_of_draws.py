@@ -3,7 +3,7 @@
 from unittest.mock import patch
 
 import pytest
-from campaigns.byzantine.drawing import draw_case
+from campaigns.byzantine.drawing import draw_case_without_tcp
 from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import replaced, wrapped
 
@@ -96,7 +96,7 @@ SABOTAGES = {
         51,
         "double vote",
     ),
-    "guest does not wait": (await_only_proven_addresses, 91, "fork"),
+    "guest does not wait": (await_only_proven_addresses, 277, "fork"),
     "no recheck": (certify_without_recheck, 4, "ledger"),
     "advice ignores unanimity": (replaced(events, "can_recover", ignore_unanimity), 16, "advice"),
 }
@@ -108,4 +108,4 @@ def test_drawn_case_finds_removed_rule(monkeypatch, name):
     sabotage, seed, violation = SABOTAGES[name]
     sabotage(monkeypatch)
     with pytest.raises(Exception, match=f"^{violation}"):
-        play(draw_case(seed)).check()
+        play(draw_case_without_tcp(seed)).check()

@@ -92,7 +92,7 @@ SABOTAGES = (
         "            self._write_queue.save_own(write)\n",
         "            self._write_queue.save_own(write)\n"
         "            self._replica.add((batch.entry,), local_ms=self._outbox.local_ms)\n"
-        "            self._push.spread(self._own_id, PUSH_TO_ALL)\n"
+        "            self._push.spread(self._own_id, PUSH)\n"
         "            self._push.push()\n",
         killed,
         "was sent to other peers, but is lost",

@@ -24,6 +24,7 @@ CHANGES = {
     "link.loss": 0.2,
     "link.duplication": 0.5,
     "link.kb_per_s": 50.0,
+    "link.tcp": True,
     "link.function": f"{__name__}:other_link",
     "disk_ms": [5, 6],
     "markets": 2,
@@ -82,6 +83,8 @@ def outcome(base, name=None):
     change = scenario.flat({name: CHANGES[name]}) if name else {}
     if name == "regions":  # regions that are 0 ms apart are the same network
         change["apart_ms"] = 30.0
+    if name == "link.tcp":  # it shows only under loss
+        change["link.loss"] = CHANGES["link.loss"]
     settings = scenario.defaults("simulated") | {"peers": 3, "warm_s": 1.5} | BASES[base] | change
     result = execute({"world": "simulated", "settings": settings, "seed": 1})
     assert "measures" in result, result
@@ -93,6 +96,10 @@ def test_every_setting_is_tried():
     known = {name for name in scenario.known_settings("simulated") if "gossip." not in name}
     for_programs = {"load.programs", "load.rest", "genesis"}
     assert known - CHANGES.keys() == {"case", "closed", "params.NAME", *for_programs}
+
+
+def test_tcp_links_run_differently_under_the_same_loss():
+    assert outcome("follow", "link.tcp") != outcome("follow", "link.loss")
 
 
 def test_closed_markets_stop_trading():

@@ -98,7 +98,7 @@ def test_partition_yields_two_books_that_converge_after_healing() -> None:
 def test_traffic_measures_are_consistent_with_each_other() -> None:
     found = measured(peers=3, load={"lead_s": 1.0, "seconds": 3.0})
     assert 0.97 < found["first_bytes"] / found["entry_bytes"] < 1.1  # some are in flight
-    assert found["copies_again"] < 0.1  # the two receivers only announce it to each other
+    assert found["copies_again"] < 0.6  # one receiver backs a single order up to the other
     deliveries, peer_seconds = 2 * found["orders"], 3 * 3.0
     sent_bytes = found["peer_bytes_per_s"] * peer_seconds
     assert found["bytes_per_delivery"] * deliveries == pytest.approx(sent_bytes)

@@ -7,6 +7,7 @@ from support.protocol_driver import Peer, key, outputs_of, sent_messages
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Send, Verified, Verify
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.push import SAVED_ROUNDS
 from gossipbook.log.entry import decode_run, encode_run
 
 SOURCE, TARGET = 1, 2
@@ -46,7 +47,9 @@ def test_run_that_would_overfill_the_frame_is_only_announced(spare_bytes, runs_a
 
 def test_own_entry_overtakes_entries_that_wait_for_the_next_gossip_round():
     peer, other = forwarder(frame_gap_us=10_000), TestAuthor(9)
-    assert pushed_authors(deliver(peer, other.write())) == [other.author]
+    peer.wait(30_000)
+    for _ in range(1 + SAVED_ROUNDS):
+        assert pushed_authors(deliver(peer, other.write())) == [other.author]
     assert not pushed_authors(deliver(peer, other.write()))
     assert pushed_authors(peer.submit(5) + peer.wait(9_999)) == [key(1).peer_id]
     assert pushed_authors(peer.wait(1)) == [other.author]

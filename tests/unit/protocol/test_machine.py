@@ -27,6 +27,7 @@ from gossipbook.framework.interface import (
     Verified,
     Verify,
 )
+from gossipbook.gossip.push import SAVED_ROUNDS
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import (
     MAX_SEQ,
@@ -187,7 +188,7 @@ def test_relayed_entries_are_batched_to_keep_a_minimum_gap_between_frames() -> N
         assert isinstance(verify, Verify)
         outputs = peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
         frames += len(sent_messages(outputs + peer.wait(2_000), News, link=2))
-    assert frames <= 40_000 // CONFIG.frame_gap_us + 1
+    assert frames <= 40_000 // CONFIG.frame_gap_us + 1 + SAVED_ROUNDS
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,211 @@
+"""The default gossip: each link carries an entry once, and the dialler backs it up."""
+
+import pickle
+from collections import Counter
+from dataclasses import replace
+from statistics import median
+
+import pytest
+from reference.authors import GENESIS, TestAuthor, buy
+from support.protocol_driver import CONFIG, Peer, outputs_of, sent_messages
+from support.scenario import limit
+
+import gossipbook as gb
+from gossipbook.framework.config import GossipConfig, UnsetFanout
+from gossipbook.framework.interface import Verified, Verify
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.turns import FEW_LINKS, WAIT_US
+from gossipbook.log.entry import decode_run, encode_run
+from gossipbook.protocol.messages import decode_message
+
+SOURCE, DIALLED, ACCEPTED = 1, 2, 3
+HOP_S = 0.025
+
+
+def forwarder(links=FEW_LINKS + 1, **settings):
+    peer = Peer(config=GossipConfig(**settings))
+    peer.link(SOURCE, 2, b"two", dialled=False)
+    peer.link(DIALLED, 3, b"three", dialled=True)
+    peer.link(ACCEPTED, 4, b"four", dialled=False)
+    for link in range(ACCEPTED + 1, links + 1):
+        peer.link(link, link + 1, bytes([link]), dialled=False)
+    return peer
+
+
+def deliver(peer, *entries, link=SOURCE, **flags):
+    outputs = peer.receive(link, News((encode_run(entries),), **flags))
+    for verify in outputs_of(outputs, Verify):
+        outputs += peer.handle(Verified(verify.token, list(verify.entries)))
+    return outputs
+
+
+def pushed_links(outputs):
+    links = SOURCE, DIALLED, ACCEPTED
+    return [link for link in links if any(news.runs for news in sent_messages(outputs, News, link))]
+
+
+def after_duplicates(author, **settings):
+    """Return a forwarder to which both targets have pushed an entry that it had."""
+    peer, entry = forwarder(**settings), author.write()
+    assert pushed_links(deliver(peer, entry)) == [DIALLED, ACCEPTED]
+    for link in DIALLED, ACCEPTED:
+        deliver(peer, entry, link=link)
+    peer.wait(3 * WAIT_US)
+    return peer
+
+
+def test_dialler_sends_nothing_if_the_acceptor_sends_in_time():
+    author = TestAuthor(9)
+    peer, entry = after_duplicates(author), author.write()
+    assert pushed_links(deliver(peer, entry) + peer.wait(WAIT_US - 1_000)) == [ACCEPTED]
+    assert not sent_messages(deliver(peer, entry, link=DIALLED) + peer.wait(WAIT_US), News)
+
+
+def test_dialler_that_has_waited_in_vain_sends_and_waits_no_more():
+    author = TestAuthor(9)
+    peer = after_duplicates(author)
+    assert pushed_links(deliver(peer, author.write()) + peer.wait(WAIT_US - 1_000)) == [ACCEPTED]
+    assert pushed_links(peer.wait(1_000)) == [DIALLED]
+    peer.wait(WAIT_US)
+    assert pushed_links(deliver(peer, author.write())) == [DIALLED, ACCEPTED]
+
+
+def test_peer_with_few_links_never_waits():
+    author = TestAuthor(9)
+    peer = after_duplicates(author, links=FEW_LINKS)
+    assert pushed_links(deliver(peer, author.write())) == [DIALLED, ACCEPTED]
+
+
+def test_set_fanout_keeps_the_gap_between_gossip_rounds():
+    peer, author = forwarder(fanout=9, frame_gap_us=500_000), TestAuthor(9)
+    peer.wait(2_000_000)
+    assert pushed_links(deliver(peer, author.write()))
+    assert not pushed_links(deliver(peer, author.write()) + peer.wait(499_000))
+
+
+def test_fanout_stays_unset_through_copies_and_equals_five():
+    config = GossipConfig(ping_us=2_000)
+    copies = pickle.loads(pickle.dumps(config)), replace(config), eval(repr(config))
+    assert all(type(copy.fanout) is UnsetFanout and copy.fanout == 5 for copy in copies)
+    assert type(eval(repr(GossipConfig(fanout=5))).fanout) is int
+
+
+def test_author_never_waits():
+    assert pushed_links(after_duplicates(TestAuthor(9)).submit(5)) == [SOURCE, DIALLED, ACCEPTED]
+
+
+@pytest.mark.parametrize(("fanout", "pushes"), [(0, 0), (1, 1), (2, 2), (5, 2), (1_000, 2)])
+def test_set_fanout_pushes_to_that_many_links_at_once(fanout, pushes):
+    author, peer = TestAuthor(9), forwarder(links=3, fanout=fanout)
+    first = author.write()
+    for link in SOURCE, DIALLED, ACCEPTED:
+        deliver(peer, first, link=link)
+    peer.wait(3 * WAIT_US)
+    outputs = deliver(peer, author.write())
+    assert len(pushed_links(outputs)) == pushes
+    assert sum(len(news.heads) for news in sent_messages(outputs, News)) == 2 - pushes
+
+
+def large_entry(author):
+    return author.write(*[buy(price) for price in range(1, 60)])
+
+
+def test_push_that_is_marked_as_a_response_is_still_pushed_on():
+    outputs = deliver(forwarder(), large_entry(TestAuthor(9)), reply=True)
+    assert pushed_links(outputs) == [DIALLED, ACCEPTED]
+
+
+@pytest.mark.parametrize("is_small", [True, False])
+def test_fetched_entry_is_backed_up_by_itself_only_if_it_is_small(is_small):
+    peer, author = forwarder(), TestAuthor(9)
+    entry = author.write() if is_small else large_entry(author)
+    head = peer.protocol.replica.head(author.author)._replace(length=1, head_id=entry.id)
+    peer.receive(SOURCE, News((), (head,)))
+    assert sent_messages(peer.wait(WAIT_US), GetEntries, SOURCE)
+    (news,) = sent_messages(deliver(peer, entry, reply=True), News, ACCEPTED)
+    runs = [decode_run(run, GENESIS.network_id)[0].id for run in news.runs]
+    assert (runs, news.heads) == (([entry.id], ()) if is_small else ([], (head,)))
+
+
+# ------------------------------------------------------------------ whole networks
+
+
+def warm_cluster(peers, **options):
+    genesis = gb.Genesis("turns", [gb.Market("TEA")])
+    link = gb.Link((HOP_S, HOP_S))
+    cluster = gb.sim.Cluster(
+        genesis, peers=peers, seed=1, link=link, track_arrivals=True, **options
+    )
+    cluster.run_for(6)
+    return cluster
+
+
+def delay_s(cluster, author):
+    receipt = cluster.submit(author, limit(market="TEA"))
+    cluster.run_for(0.5)
+    arrivals = cluster.arrivals(receipt)
+    assert len(arrivals) == len(cluster.peers)
+    return arrivals[-1].at_s - arrivals[0].at_s
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("peers", "hosts"), [(13, [0]), (6, [0, 1])])
+def test_guests_that_only_dial_are_two_hops_apart(peers, hosts):
+    cluster = warm_cluster(peers, dialable=hosts, advertise=False)
+    assert max(delay_s(cluster, author) for author in range(2, 6)) < 2.1 * HOP_S
+
+
+@pytest.mark.long
+def test_order_goes_round_a_slow_link_of_a_full_mesh():
+    cluster, slow, fast = warm_cluster(8), gb.Link((0.4, 0.4)), gb.Link((HOP_S, HOP_S))
+    cluster.set_link(lambda *ends: slow if {*ends} == {3, 4} else fast)
+    assert median(delay_s(cluster, 3 + turn % 2) for turn in range(6)) < 2.1 * HOP_S
+
+
+@pytest.mark.long
+def test_member_that_only_sends_its_own_orders_delays_nobody_in_a_line():
+    line, spokes = [(at, at + 1) for at in range(5)], [(at, 6) for at in range(6)]
+    cluster = warm_cluster(7, topology=line + spokes)
+    for author in 0, 5, 0, 5:
+        cluster.peers[6].running._push._is_forwarding = True
+        delay_s(cluster, 6)  # which causes duplicates on the line
+        cluster.peers[6].running._push.stop_forwarding()
+        assert delay_s(cluster, author) < 5.1 * HOP_S
+
+
+@pytest.mark.long
+def test_no_link_of_a_full_mesh_carries_an_order_twice():
+    cluster, crossings = warm_cluster(8), Counter()
+    for author in range(8):
+        delay_s(cluster, author)
+
+    def count(message):
+        if message.kind == "News":
+            crossings[frozenset((message.sender, message.receiver))] += 1
+
+    cluster.on_message(count)
+    delay_s(cluster, 0)
+    assert set(crossings.values()) == {1}
+
+
+@pytest.mark.long
+def test_hub_that_serves_only_the_authors_neighbours_rarely_delays_an_order():
+    cluster = warm_cluster(13, witnesses=1, dialable=[0])
+    for guest in range(1, 13):
+        cluster.set_dialable(guest, True)
+    cluster.run_for(5)
+    for guest in range(1, 13):
+        delay_s(cluster, guest)
+    transmit, hub, served = cluster._transmit, cluster.peers[0], set()
+
+    def serve_only_some(peer, send):
+        is_news = isinstance(decode_message(send.data, max_size=CONFIG.max_frame_bytes), News)
+        if not (peer is hub and is_news and dict(cluster.links_of(0)).get(send.link) not in served):
+            transmit(peer, send)
+
+    cluster._transmit = serve_only_some
+    delays_s = []
+    for author in range(1, 13):
+        served = {other for _, other in cluster.links_of(author)}
+        delays_s.append(delay_s(cluster, author))
+    assert sum(delay > 3.1 * HOP_S for delay in delays_s) <= 1
