@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from inspect import signature
 from math import log
 from typing import Any
 
 import gossipbook as gb
-from bench.worlds import Measures, percentile
+from bench.worlds import Measures, MissingFeature, percentile
 from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds._cluster import member_keypairs
 from gossipbook.experiments.worlds._flow import SYMBOL, random_order
@@ -24,7 +25,7 @@ SETTINGS: dict[str, Any] = {
     "case": "",
     "guests": 12,
     "shape": "listen",  # or "nat": they listen behind routers; or "dial": they have no address
-    "link": {"latency_ms": [1, 1], "loss": 0.0},
+    "link": {"latency_ms": [1, 1], "loss": 0.0, "tcp": False},
     "disk_ms": [2.0, 2.0],
     "uplink_kb_per_s": 0.0,  # shared by all links of the founder; 0 is unlimited
     "crashed": [],  # the peers that are down during the third second; 0 is the founder
@@ -104,6 +105,10 @@ def _open_class(settings: dict[str, Any], seed: int) -> Any:
     latency = [delay_ms / 1_000 for delay_ms in settings["link.latency_ms"]]
     uplink = 1_000 * settings["uplink_kb_per_s"] or None
     links = [gb.Link(latency, settings["link.loss"], bandwidth=limit) for limit in (uplink, None)]
+    if settings["link.tcp"]:
+        if not hasattr(gb.Link(), "tcp"):
+            raise MissingFeature("this release has no TCP links")
+        links = [replace(link, tcp=True) for link in links]
     cluster = gb.sim.Cluster(
         gb.Genesis("class", [market], members=ids, witnesses=ids[:1]),
         peers=len(keys),
