@@ -6,7 +6,7 @@ from typing import TypeAlias
 
 from gossipbook.errors import UsageError
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.push import ChooseTargets
+from gossipbook.gossip.targets import ChooseTargets
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.simulated_peer import SimulatedPeer
