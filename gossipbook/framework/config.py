@@ -71,8 +71,8 @@ class GossipConfig:
     fanout: int = UnsetFanout(5)
     """If you set it, the number of random links to which an entry is pushed at once. The others
     receive an announcement, and fetch the entry. Otherwise a peer pushes to all its links, whose
-    ends take turns, which is faster and costs fewer bytes. In both cases, a sole witness serves
-    this many of the links that do not rely on her.
+    ends take turns. In both cases, a sole witness serves this many of the links that do not rely on
+    her. The unset value equals 5, so leave it out of settings that you save as JSON.
     """
     coalesce_us: int = 2_000
     """The peer's own entries are batched for this long before they are sent. The first entry after
@@ -83,7 +83,7 @@ class GossipConfig:
     """The maximum time for which a busy peer batches its own entries into one frame. Below this
     limit, the batching time is ``gather_factor`` times the delay with which the peer's timers fire.
     """
-    frame_gap_us: int = 40_000
+    frame_gap_us: int = 55_000
     """The interval under load between gossip rounds that forward other authors' entries, which
     batches entries into fewer frames. The peer's own entries do not wait for it. Unless ``fanout``
     is set, two unused rounds are saved up, so that a light load is not delayed.
