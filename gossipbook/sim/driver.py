@@ -241,7 +241,7 @@ class Driver:
             if peer.protocol is not None:  # avoids the property `alive` on the hot path
                 self._execute_output(peer, output)
         if self.hosts and peer.alive:
-            self.hosts[peer.index].on_outputs(outputs)
+            self.hosts[peer.index].follow_links()
 
     def _execute_output(self, peer: SimulatedPeer, output: interface.Output) -> None:
         match output:  # the most frequent first

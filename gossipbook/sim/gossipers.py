@@ -17,12 +17,12 @@ import traceback
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipbook.errors import UsageError
-from gossipbook.framework.events import PeerDown, PeerUp
-from gossipbook.framework.interface import Emit, Output, Send
+from gossipbook.framework.interface import Send
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, EntryId, encode_run
 from gossipbook.protocol.messages import encode_message
@@ -109,6 +109,13 @@ class Gossipers:
         return EntryRef(self._authors.setdefault(entry.author, ~len(self._authors)), entry.seq)
 
 
+class _Neighbour(NamedTuple):
+    """One life of a linked peer."""
+
+    peer_id: PeerId
+    process: bytes
+
+
 class Host:
     """Connects one gossiper to one incarnation of its peer."""
 
@@ -122,7 +129,8 @@ class Host:
         self.random = random
         logs = peer.running.replica.logs.values()
         self.entries = {gossipers.ref(entry): entry for log in logs for entry in log.entries}
-        self.linked: dict[int, PeerId] = {}
+        self.linked: dict[int, _Neighbour] = {}
+        self._open_links: list[Link] = []
         self._ever_linked: set[int] = set()
         self._verifying: dict[EntryId, list[int]] = {}  # the senders, in order of arrival
 
@@ -170,7 +178,8 @@ class Host:
         peer = self._peer
         now = peer.now(self._gossipers.scheduler.now_us)
         for target in self._targets(to):
-            link = peer.running.link_to(self.linked[target]) if target in self.linked else None
+            key = self.linked[target].peer_id if target in self.linked else None
+            link = None if key is None else peer.running.link_to(key)
             if link is not None:  # a closed link loses the frame
                 peer.running.on_experiment_sent(link, label, len(frame), now)
                 self._gossipers.transmit(peer, Send(link.id, frame, droppable=True))
@@ -188,24 +197,23 @@ class Host:
 
     # ---------------------------------------------------------------- the driver's reports
 
-    def on_outputs(self, outputs: list[Output]) -> None:
-        """Report the links that a step of the protocol has opened or closed."""
-        for output in outputs:
-            if type(output) is Emit and isinstance(output.event, PeerUp | PeerDown):
-                self._follow_links()
-                return
-
-    def _follow_links(self) -> None:
+    def follow_links(self) -> None:
+        """Report the neighbours that a step of the protocol has linked or lost. One that has
+        restarted is both, even if its new link has opened before the old one closed.
+        """
         peer = self._peer
+        links = peer.running.links
+        if links == self._open_links:
+            return
+        self._open_links = links
         # A peer that is back with a new key may have two links. The newer one counts.
-        links = sorted(peer.running.links, key=lambda link: link.id)
         current = {
-            peer.connections[link.id].linked_to(self.index): link.peer_id
-            for link in links
+            peer.connections[link.id].linked_to(self.index): _Neighbour(link.peer_id, link.process)
+            for link in sorted(links, key=lambda link: link.id)
             if link.id in peer.connections
         }
-        for index, key in sorted(self.linked.items()):
-            if current.get(index) != key:
+        for index, neighbour in sorted(self.linked.items()):
+            if current.get(index) != neighbour:
                 del self.linked[index]
                 self._call(self.gossiper.on_link_down, index)
         for index in sorted(current.keys() - self.linked.keys()):

@@ -283,6 +283,20 @@ def test_links_follow_the_peer_and_a_closed_one_drops_frames() -> None:
     assert (gossiper.links, cluster.report().messages) == ([0], before)
 
 
+@pytest.mark.parametrize("down_s", [0, 0.5, 2])
+@pytest.mark.parametrize("restarted", [0, 2])
+def test_quick_restart_of_a_neighbour_gives_down_and_up(restarted: int, down_s: float) -> None:
+    cluster = linked()
+    cluster.crash(restarted)
+    cluster.run_for(down_s)
+    cluster.restart(restarted)
+    cluster.run_for(2)
+    assert cluster.gossiper_of(1).changes[2:] == [
+        ("down", restarted, False),
+        ("up", restarted, True),
+    ]
+
+
 def test_run_depends_only_on_the_seed_and_the_transcript_repeats_it() -> None:
     class Random(Quiet):
         def on_entry(self, entry: EntryRef, sender: int | None, hops: int) -> None:
