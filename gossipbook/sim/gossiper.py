@@ -56,8 +56,11 @@ class Gossiper:
         """This peer's own seeded generator."""
         return self._host.random
 
-    def push(self, to: int | Iterable[int], entry: EntryRef) -> None:
-        """Send an entry now to one linked peer or several, even if they have it already."""
+    def push(self, to: int | Iterable[int], entry: EntryRef | Iterable[EntryRef]) -> None:
+        """Send an entry now to one linked peer or several, even if they have it already.
+
+        A list or set of entries travels in one frame, and an empty one sends nothing.
+        """
         self._host.push(to, entry)
 
     def send(self, to: int | Iterable[int], kind: str, value: Any = None) -> None:
@@ -120,7 +123,7 @@ class HostInterface(Protocol):
     @property
     def now_s(self) -> float: ...
 
-    def push(self, to: int | Iterable[int], ref: EntryRef) -> None: ...
+    def push(self, to: int | Iterable[int], refs: EntryRef | Iterable[EntryRef]) -> None: ...
 
     def send(self, to: int | Iterable[int], kind: str, value: Any) -> None: ...
 

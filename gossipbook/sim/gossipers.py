@@ -24,7 +24,7 @@ from gossipbook.framework.interface import Send
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
-from gossipbook.log.entry import Entry, EntryId, encode_run
+from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, EntryId, encode_run
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.arrivals import entries_in
@@ -55,6 +55,7 @@ class Gossipers:
             )
         self.scheduler = scheduler
         self.transmit = transmit
+        self.max_frame_bytes = max_frame_bytes
         self.encoder = ControlEncoder(max_frame_bytes=max_frame_bytes)
         self.hosts: dict[int, Host] = {}
         """The latest host of each peer."""
@@ -140,12 +141,20 @@ class Host:
 
     # ---------------------------------------------------------------- the gossiper's actions
 
-    def push(self, to: int | Iterable[int], ref: EntryRef) -> None:
+    def push(self, to: int | Iterable[int], refs: EntryRef | Iterable[EntryRef]) -> None:
         self._check_may_act()
-        entry = self.entries.get(ref) if isinstance(ref, tuple) else None
-        if entry is None:
-            raise UsageError(f"cannot push {ref!r}; write push(to, entry), with one of `entries`")
-        self._transmit(to, "News", encode_message(News((encode_run([entry]),))))
+        entries = self._named_entries(refs)
+        if not entries:
+            self._targets(to)
+            return
+        frame = encode_message(News(tuple(map(encode_run, _into_runs(entries)))))
+        limit = self._gossipers.max_frame_bytes
+        if len(entries) > 1 and len(frame) > limit:
+            raise UsageError(
+                f"these {len(entries):,} entries have {len(frame):,} bytes, and a frame at most "
+                f"{limit:,}; push them in parts"
+            )
+        self._transmit(to, "News", frame)
 
     def send(self, to: int | Iterable[int], kind: str, value: Any) -> None:
         self._check_may_act()
@@ -173,6 +182,17 @@ class Host:
         if self._gossipers.caller not in (None, self):
             raise UsageError(f"cannot act for peer {self.index}; send it a message")
         self._peer._require_awake()
+
+    def _named_entries(self, refs: Any) -> list[Entry]:
+        """Return the entries of one name or of several, each once, by author and number."""
+        is_single = isinstance(refs, tuple) and refs and not isinstance(refs[0], tuple)
+        names = [refs] if is_single or not isinstance(refs, Iterable) else list(refs)
+        for name in names:
+            if not isinstance(name, tuple) or name not in self.entries:
+                raise UsageError(
+                    f"cannot push {name!r}; write push(to, entry), with one or more of `entries`"
+                )
+        return [self.entries[name] for name in sorted(set(names))]
 
     def _transmit(self, to: int | Iterable[int], label: str, frame: bytes) -> None:
         peer = self._peer
@@ -266,6 +286,17 @@ class Host:
 
     def _call(self, action: Callable[..., object], *arguments: Any) -> None:
         self._gossipers.call(self, action, *arguments)
+
+
+def _into_runs(entries: list[Entry]) -> list[list[Entry]]:
+    """Group consecutive entries of a log, which share fields as in the default protocol."""
+    runs: list[list[Entry]] = []
+    for entry in entries:
+        if runs and entry.prev == runs[-1][-1].id and len(runs[-1]) < MAX_RUN_ENTRIES:
+            runs[-1].append(entry)
+        else:
+            runs.append([entry])
+    return runs
 
 
 def _check_new(gossiper: object) -> None:

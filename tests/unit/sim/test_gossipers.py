@@ -237,6 +237,63 @@ def test_subclass_of_a_plain_value_arrives_without_its_attributes() -> None:
     assert [*map(type, calls(cluster)[1][0][1])] == [int, float, str, bytes, tuple]
 
 
+# -------------------------------------------------------------------- batches
+
+
+def with_entries(count: int, **options: Any) -> tuple[gb.sim.Cluster, list[gb.sim.SentMessage]]:
+    """Return a line whose peer 0 has written this many entries, and a list of the later pushes."""
+    cluster, pushes = linked(**options), []
+    for _ in range(count):
+        cluster.submit(0, limit())
+    cluster.on_message(lambda message: message.kind == "News" and pushes.append(message))
+    return cluster, pushes
+
+
+@pytest.mark.parametrize("verify_s", [0, 0.05])
+@pytest.mark.parametrize("several", [list, set, tuple, iter, dict.fromkeys])
+def test_several_entries_travel_in_one_frame_with_a_callback_each(several, verify_s) -> None:
+    cluster, pushes = with_entries(4, verify_delay=(verify_s, verify_s))
+    cluster.gossiper_of(0).push(1, FIRST)
+    cluster.gossiper_of(0).push(1, several([EntryRef(0, 3), SECOND, FIRST, SECOND]))
+    cluster.run_for(1)
+    assert len(pushes) == 2
+    assert sorted(calls(cluster)[1]) == [
+        ("duplicate", FIRST, 0, 1),
+        *[("entry", EntryRef(0, seq), 0, 1) for seq in (0, 1, 3)],
+    ]
+    assert [peer.entries for peer in cluster.report().peers] == [4, 2, 0]
+
+
+def test_batch_of_two_authors_is_forwarded_and_consecutive_entries_share_bytes() -> None:
+    cluster, pushes = with_entries(2)
+    for entries in FIRST, SECOND, [FIRST, SECOND]:
+        cluster.gossiper_of(0).push(1, entries)
+    cluster.submit(1, limit())
+    cluster.run_for(0.1)
+    middle = cluster.gossiper_of(1)
+    middle.push(2, middle.entries)
+    cluster.run_for(0.1)
+    first, second, both, _ = (push.size_bytes for push in pushes)
+    assert both < first + second - 64  # the author and the previous entry's id stand once
+    assert calls(cluster)[2] == [
+        ("entry", FIRST, 1, 2),
+        ("entry", SECOND, 1, 2),
+        ("entry", EntryRef(1, 0), 1, 1),
+    ]
+
+
+def test_empty_batch_sends_nothing_and_a_bad_one_sends_no_part() -> None:
+    cluster, pushes = with_entries(40, config=gb.GossipConfig(max_frame_bytes=2_000))
+    gossiper = cluster.gossiper_of(0)
+    gossiper.push(1, [])
+    gossiper.push(1, ())
+    with pytest.raises(gb.UsageError, match=r"cannot push EntryRef.author=0, seq=40"):
+        gossiper.push(1, [FIRST, EntryRef(0, 40)])
+    with pytest.raises(gb.UsageError, match=r"these 40 entries .* at most 2,000; push them in"):
+        gossiper.push(1, gossiper.entries)
+    assert not pushes
+
+
 # -------------------------------------------------------------------- timers, links and lives
 
 
