@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import inspect
 import traceback
+import warnings
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -35,6 +36,9 @@ from gossipbook.sim.scheduler import GOSSIPER, Scheduler
 from gossipbook.sim.shared_state import SharedState, is_library
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.util.plain import plain
+
+MAX_RENEWALS = 1_000
+"""A chain of this many timers without delay gets a warning. It has simulated a millisecond."""
 
 
 class Gossipers:
@@ -66,6 +70,7 @@ class Gossipers:
         self._factory = factory
         self._authors: dict[PeerId, int] = {}
         self._shared = SharedState()
+        self._looping: set[str] = set()
 
     def start(self, peer: SimulatedPeer, random: SeededRandom) -> None:
         """Create and start the gossiper of a peer whose protocol has just been created."""
@@ -105,6 +110,18 @@ class Gossipers:
             self.caller = earlier
         return result
 
+    def warn_of_loop(self, host: Host, action: Callable[..., object]) -> None:
+        """Warn, once for each function, that its timer keeps renewing itself without delay."""
+        name = _name_of(action)
+        if name not in self._looping:
+            self._looping.add(name)
+            warnings.warn(
+                f"the timer {name} of peer {host.index} has renewed itself {MAX_RENEWALS:,} times "
+                "without delay, so simulated time hardly advances; give after() a period, such as "
+                "0.01",
+                stacklevel=4,  # the call of Gossiper.after
+            )
+
     def ref(self, entry: Entry) -> EntryRef:
         """Return an entry's name. It consists of integers, so sets of names iterate repeatably."""
         return EntryRef(self._authors.setdefault(entry.author, ~len(self._authors)), entry.seq)
@@ -133,6 +150,7 @@ class Host:
         self.linked: dict[int, _Neighbour] = {}
         self._open_links: list[Link] = []
         self._ever_linked: set[int] = set()
+        self._renewals = 0  # the timers without delay that have led to the one that fires now
         self._verifying: dict[EntryId, list[int]] = {}  # the senders, in order of arrival
 
     @property
@@ -169,9 +187,20 @@ class Host:
                 f"after({seconds!r}, {action!r}); give seconds from 0 to 1e9, and a function "
                 "without calling it, as in after(0.1, self.tick)"
             )
+        delay_us = max(1, round(seconds * 1_000_000))  # a loop must advance time
+        renewals = self._renewals + 1 if delay_us == 1 else 0
+        if renewals == MAX_RENEWALS:
+            self._gossipers.warn_of_loop(self, action)
         scheduler = self._gossipers.scheduler
-        at_us = scheduler.now_us + max(1, round(seconds * 1_000_000))  # a loop must advance time
-        scheduler.schedule(at_us, GOSSIPER, self._peer, partial(self._call, action, *arguments))
+        fire = partial(self._fire, renewals, action, arguments)
+        scheduler.schedule(scheduler.now_us + delay_us, GOSSIPER, self._peer, fire)
+
+    def _fire(self, renewals: int, action: Callable[..., object], arguments: Any) -> None:
+        self._renewals = renewals
+        try:
+            self._call(action, *arguments)
+        finally:
+            self._renewals = 0
 
     def _check_may_act(self) -> None:
         if self._peer.incarnation != self._incarnation:

@@ -329,6 +329,33 @@ def test_timer_waits_for_a_sleeping_peer() -> None:
     assert gossiper.calls == [1.5]
 
 
+class Ticking(Quiet):
+    def tick(self, period_s: float, count: int) -> None:
+        self.calls.append(count)
+        if count > 1:
+            self.after(period_s, self.tick, period_s, count - 1)
+
+
+@pytest.mark.parametrize("period_s", [0, 1e-9])
+def test_timer_that_renews_itself_without_delay_is_named_once(period_s: float) -> None:
+    cluster = linked(Ticking)
+    with pytest.warns(UserWarning, match="Ticking.tick of peer 0 has renewed itself") as caught:
+        for index in 0, 1:
+            cluster.gossiper_of(index).tick(period_s, 1_010)
+        cluster.run_for(0.01)
+    assert [warning.filename for warning in caught] == [__file__]
+    assert [len(ticks) for ticks in calls(cluster)] == [1_010, 1_010, 0]
+
+
+@pytest.mark.filterwarnings("error")
+def test_short_chains_and_periodic_timers_get_no_warning() -> None:
+    cluster = linked(Ticking)
+    for period_s, count in (0, 600), (0, 600), (1e-5, 1_010):
+        cluster.gossiper_of(0).tick(period_s, count)
+        cluster.run_for(0.02)
+    assert len(calls(cluster)[0]) == 2_210
+
+
 def test_links_follow_the_peer_and_a_closed_one_drops_frames() -> None:
     cluster = linked()
     cluster.leave(2)
