@@ -5,8 +5,10 @@ microseconds. Timeouts are base values for a fast link, and grow with a link's r
 (``flow_control``).
 """
 
+from copy import copy
 from dataclasses import dataclass, fields
 from numbers import Real
+from typing import Self
 
 from gossipbook.errors import UsageError
 from gossipbook.framework.decoding import MAX_HEADS
@@ -22,6 +24,10 @@ class UnsetFanout(int):
     """The default ``fanout``. It is a number, because programs compute with it."""
 
     __slots__ = ()
+
+    def __deepcopy__(self, memo: object) -> int:
+        """Give ``dataclasses.asdict`` a plain number, which YAML's safe dumper requires."""
+        return int(self)
 
 
 @with_defaults_for_old_pickles(fair_share_delay_us=500_000)
@@ -72,7 +78,7 @@ class GossipConfig:
     """If you set it, the number of random links to which an entry is pushed at once. The others
     receive an announcement, and fetch the entry. Otherwise a peer pushes to all its links, whose
     ends take turns. In both cases, a sole witness serves this many of the links that do not rely on
-    her. The unset value equals 5, so leave it out of settings that you save as JSON.
+    her. The unset value equals 5, and ``asdict`` or JSON makes it a set one.
     """
     coalesce_us: int = 2_000
     """The peer's own entries are batched for this long before they are sent. The first entry after
@@ -288,6 +294,10 @@ class GossipConfig:
             if not isinstance(given, UnsetFanout):
                 object.__setattr__(self, name, value)
         object.__setattr__(self, "whole_frontier_limit", min(self.whole_frontier_limit, MAX_HEADS))
+
+    def __deepcopy__(self, memo: object) -> Self:
+        """Return a copy whose unset ``fanout`` stays unset."""
+        return copy(self)
 
     def __repr__(self) -> str:
         """Return Python source, which leaves an unset ``fanout`` unset."""

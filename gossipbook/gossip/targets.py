@@ -133,7 +133,7 @@ class Targets(Component):
                 if link.id in covered:
                     self._fetching.record_sent(link, wait.head.author, wait.head.length)
                 else:
-                    self.turns.stop_waiting(link)
+                    self.turns.stop_waiting(link, wait.head)
             if len(covered) < len(lacking):
                 yield wait
 
@@ -161,13 +161,13 @@ class Targets(Component):
 
     def _take_turns(self, lacking: list[Link], head: Head, mode: int) -> list[Link]:
         """Wait on the links whose other end sends first, and return the rest. An author and the hub
-        never wait, and a peer with few links does only with a backup.
+        never wait, and a peer in a sparse network does only with a backup.
         """
         if not self.is_flooding or self._own_id in (head.author, self._hub):
             return lacking
-        if mode == PUSH and len(self._peering.links) <= FEW_LINKS:
+        if mode == PUSH and self._is_sparse():
             return lacking
-        awaited = {link.id: link for link in lacking if self.turns.sends_first(link)}
+        awaited = {link.id: link for link in lacking if self.turns.sends_first(link, head.author)}
         if any(link.peer_id == self._hub for link in awaited.values()):
             # Her copy will cover her guests. A few get ours now, in case she serves only some.
             others = [link for link in lacking if link.id not in awaited]
@@ -178,6 +178,15 @@ class Targets(Component):
             wait_us = self._pings.liveness.stretched(WAIT_US)
             self.turns.add(Wait(self._outbox.now_us + wait_us, head, mode, [*awaited.values()]))
         return [link for link in lacking if link.id not in awaited]
+
+    def _is_sparse(self) -> bool:
+        """Return whether a link may well be the only short path to its peer. That is not so for a
+        guest whose links all lead to witnesses, since those are linked among themselves.
+        """
+        links, witnesses = self._peering.links.values(), self._replica.sealed.membership.witnesses
+        if len(links) > FEW_LINKS:
+            return False
+        return self._own_id in witnesses or any(link.peer_id not in witnesses for link in links)
 
     def _back_up(self, links: list[Link], head: Head) -> list[Link]:
         """Return the links whose backup carries the entry: those that lack a single small one.

@@ -20,6 +20,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from gossipbook.gossip.link import Link, PerLink
+from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head
 
 WAIT_US = 100_000
@@ -51,19 +52,26 @@ class Turns:
     def __init__(self) -> None:
         self._is_redundant = PerLink(lambda _: False)
         """Whether the link has pushed a duplicate, since we last waited for it in vain."""
+        self._missed = PerLink(lambda _: dict[PeerId, int]())
+        """For each author, the log length for which we have waited in vain. Only a duplicate of
+        that log lets us wait for it again, so one member's entries cannot keep delaying another's.
+        """
         self._waits: deque[Wait] = deque()
 
-    def on_duplicate(self, link: Link) -> None:
-        """Record that the link has pushed entries that we already had."""
+    def on_duplicate(self, link: Link, author: PeerId, length: int) -> None:
+        """Record that the link has pushed entries up to this length, which we already had."""
         self._is_redundant[link] = True
+        if length >= self._missed[link].get(author, 0):
+            self._missed[link].pop(author, None)
 
-    def sends_first(self, link: Link) -> bool:
+    def sends_first(self, link: Link, author: PeerId) -> bool:
         """Return whether we wait for the other end of this link before we forward an entry."""
-        return link.dialled and self._is_redundant[link]
+        return link.dialled and self._is_redundant[link] and author not in self._missed[link]
 
-    def stop_waiting(self, link: Link) -> None:
+    def stop_waiting(self, link: Link, head: Head) -> None:
         """Send at once on a link for which we waited in vain, until it pushes another duplicate."""
         self._is_redundant[link] = False
+        self._missed[link][head.author] = head.length
 
     def add(self, wait: Wait) -> None:
         self._waits.append(wait)

@@ -2,7 +2,8 @@
 
 import pickle
 from collections import Counter
-from dataclasses import replace
+from copy import deepcopy
+from dataclasses import asdict, replace
 from statistics import median
 
 import pytest
@@ -70,6 +71,34 @@ def test_dialler_that_has_waited_in_vain_sends_and_waits_no_more():
     assert pushed_links(deliver(peer, author.write())) == [DIALLED, ACCEPTED]
 
 
+def test_duplicates_of_one_author_delay_another_only_once():
+    noisy, honest = TestAuthor(9), TestAuthor(10)
+    peer, waited = after_duplicates(noisy), []
+    for _ in range(3):
+        waited.append(DIALLED not in pushed_links(deliver(peer, honest.write())))
+        peer.wait(2 * WAIT_US)
+        entry = noisy.write()
+        deliver(peer, entry)
+        deliver(peer, entry, link=DIALLED)
+        peer.wait(2 * WAIT_US)
+    assert waited == [True, False, False]
+
+
+def test_old_duplicates_cannot_renew_a_wait_but_a_current_one_starts_the_next():
+    author = TestAuthor(9)
+    peer, old = after_duplicates(author), author.write()
+    for link in SOURCE, DIALLED:
+        deliver(peer, old, link=link)
+    deliver(peer, author.write())
+    assert pushed_links(peer.wait(2 * WAIT_US)) == [DIALLED]
+    deliver(peer, old, link=DIALLED)
+    current = author.write()
+    assert pushed_links(deliver(peer, current)) == [DIALLED, ACCEPTED]
+    deliver(peer, current, link=DIALLED)
+    peer.wait(2 * WAIT_US)
+    assert pushed_links(deliver(peer, author.write())) == [ACCEPTED]
+
+
 def test_peer_with_few_links_never_waits():
     author = TestAuthor(9)
     peer = after_duplicates(author, links=FEW_LINKS)
@@ -85,9 +114,18 @@ def test_set_fanout_keeps_the_gap_between_gossip_rounds():
 
 def test_fanout_stays_unset_through_copies_and_equals_five():
     config = GossipConfig(ping_us=2_000)
-    copies = pickle.loads(pickle.dumps(config)), replace(config), eval(repr(config))
+    copies = (
+        pickle.loads(pickle.dumps(config)),
+        replace(config),
+        eval(repr(config)),
+        deepcopy(config),
+    )
     assert all(type(copy.fanout) is UnsetFanout and copy.fanout == 5 for copy in copies)
     assert type(eval(repr(GossipConfig(fanout=5))).fanout) is int
+
+
+def test_settings_as_a_dict_hold_only_plain_integers():
+    assert {*map(type, asdict(GossipConfig()).values())} == {int}
 
 
 def test_author_never_waits():
@@ -113,6 +151,19 @@ def large_entry(author):
 def test_push_that_is_marked_as_a_response_is_still_pushed_on():
     outputs = deliver(forwarder(), large_entry(TestAuthor(9)), reply=True)
     assert pushed_links(outputs) == [DIALLED, ACCEPTED]
+
+
+def test_entry_that_is_slipped_into_a_response_is_still_pushed_on():
+    peer, liar = forwarder(), TestAuthor(9)
+    asked, slipped = liar.write(), encode_run([large_entry(TestAuthor(10))])
+    head = peer.protocol.replica.head(liar.author)._replace(length=1, head_id=asked.id)
+    peer.receive(SOURCE, News((), (head,)))
+    assert sent_messages(peer.wait(WAIT_US), GetEntries, SOURCE)
+    outputs = peer.receive(SOURCE, News((encode_run([asked]), slipped), reply=True))
+    for verify in outputs_of(outputs, Verify):
+        outputs += peer.handle(Verified(verify.token, list(verify.entries)))
+    pushes = sent_messages(outputs + peer.wait(WAIT_US), News, ACCEPTED)
+    assert any(slipped in news.runs for news in pushes)
 
 
 @pytest.mark.parametrize("is_small", [True, False])
@@ -153,6 +204,17 @@ def delay_s(cluster, author):
 def test_guests_that_only_dial_are_two_hops_apart(peers, hosts):
     cluster = warm_cluster(peers, dialable=hosts, advertise=False)
     assert max(delay_s(cluster, author) for author in range(2, 6)) < 2.1 * HOP_S
+
+
+@pytest.mark.long
+def test_guests_of_several_witnesses_do_not_echo_orders():
+    hosts = [0, 1, 2]
+    cluster, senders = warm_cluster(8, witnesses=3, dialable=hosts, advertise=False), set()
+    for author in range(3, 8):
+        delay_s(cluster, author)
+    cluster.on_message(lambda message: message.kind == "News" and senders.add(message.sender))
+    delay_s(cluster, 3)
+    assert senders == {*hosts, 3}
 
 
 @pytest.mark.long
