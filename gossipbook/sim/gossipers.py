@@ -29,6 +29,7 @@ from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, EntryId, encode_run
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.arrivals import entries_in
+from gossipbook.sim.authors import Authors
 from gossipbook.sim.callbacks import check_callbacks
 from gossipbook.sim.control_frames import ControlEncoder, ControlFrame
 from gossipbook.sim.gossiper import HOST, EntryRef, Gossiper
@@ -48,6 +49,7 @@ class Gossipers:
         self,
         factory: Callable[[], Gossiper],
         *,
+        authors: Authors,
         scheduler: Scheduler,
         transmit: Callable[[SimulatedPeer, Send], None],
         max_frame_bytes: int,
@@ -68,14 +70,12 @@ class Gossipers:
         self.caller: Host | None = None
         """The host whose gossiper is executing now."""
         self._factory = factory
-        self._authors: dict[PeerId, int] = {}
+        self._authors = authors
         self._shared = SharedState()
         self._looping: set[str] = set()
 
     def start(self, peer: SimulatedPeer, random: SeededRandom) -> None:
         """Create and start the gossiper of a peer whose protocol has just been created."""
-        if not peer.incarnation:
-            self._authors.setdefault(peer.peer_id, peer.index)
         host = Host(self, peer, random)
         gossiper = self.call(host, self._factory)
         _check_new(gossiper)
@@ -123,8 +123,8 @@ class Gossipers:
             )
 
     def ref(self, entry: Entry) -> EntryRef:
-        """Return an entry's name. It consists of integers, so sets of names iterate repeatably."""
-        return EntryRef(self._authors.setdefault(entry.author, ~len(self._authors)), entry.seq)
+        """Return an entry's name."""
+        return self._authors.ref(entry.author, entry.seq)
 
 
 class _Neighbour(NamedTuple):

@@ -12,6 +12,7 @@ from weakref import WeakValueDictionary
 
 from gossipbook.framework import interface
 from gossipbook.framework.interface import Address, LinkId
+from gossipbook.sim.authors import Authors
 from gossipbook.sim.connection import Connection, End
 from gossipbook.sim.counters import ClusterCounters
 from gossipbook.sim.scheduler import (
@@ -66,6 +67,7 @@ class Network:
         deliver: Callable[[SimulatedPeer, interface.Input], None],
     ) -> None:
         self.links = links
+        self.authors = Authors()
         self.partition = NO_PARTITION
         self.advertise = True  # whether peers behind NAT give an address when they dial
         self.message_hooks: list[Callable[[SentMessage], object]] = []

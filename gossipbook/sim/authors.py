@@ -1,0 +1,34 @@
+"""The names of a simulated cluster's authors: a number for each key, as an ``EntryRef`` has it.
+
+Reading a name changes nothing, so a hook that prints messages cannot affect a gossiper's names.
+"""
+
+from __future__ import annotations
+
+from gossipbook.identity import PeerId
+from gossipbook.sim.gossiper import EntryRef
+
+STRANGER_BYTES = 6
+"""The part of a key that numbers it if no peer has it. Two such numbers practically never match."""
+
+
+class Authors:
+    """Numbers the keys of a cluster. A peer's first key has its index; all others are negative."""
+
+    def __init__(self) -> None:
+        self._numbers: dict[PeerId, int] = {}
+        self._peers: dict[PeerId, int] = {}
+
+    def add(self, key: PeerId, *, peer: int) -> None:
+        """Record the key with which a peer starts."""
+        if key not in self._peers:
+            is_first = peer not in self._peers.values()
+            self._numbers[key] = peer if is_first else ~len(self._numbers)
+            self._peers[key] = peer
+
+    def ref(self, author: PeerId, seq: int) -> EntryRef:
+        """Return an entry's name. It consists of integers, so sets of names iterate repeatably."""
+        number = self._numbers.get(author)
+        if number is None:  # an adversary has invented the key
+            number = ~int.from_bytes(b"\x01" + author[:STRANGER_BYTES])
+        return EntryRef(number, seq)
