@@ -5,7 +5,9 @@ Reading a name changes nothing, so a hook that prints messages cannot affect a g
 
 from __future__ import annotations
 
-from gossipbook.identity import PeerId
+import re
+
+from gossipbook.identity import PeerId, short
 from gossipbook.sim.gossiper import EntryRef
 
 STRANGER_BYTES = 6
@@ -19,10 +21,9 @@ class Authors:
         self._numbers: dict[PeerId, int] = {}
         self._peers: dict[PeerId, int] = {}
 
-    def add(self, key: PeerId, *, peer: int) -> None:
+    def add(self, key: PeerId, *, peer: int, is_first: bool) -> None:
         """Record the key with which a peer starts."""
         if key not in self._peers:
-            is_first = peer not in self._peers.values()
             self._numbers[key] = peer if is_first else ~len(self._numbers)
             self._peers[key] = peer
 
@@ -32,3 +33,8 @@ class Authors:
         if number is None:  # an adversary has invented the key
             number = ~int.from_bytes(b"\x01" + author[:STRANGER_BYTES])
         return EntryRef(number, seq)
+
+    def with_indices(self, text: str) -> str:
+        """Return a text in which each abbreviated key of a peer is followed by the peer's index."""
+        names = {short(key): f"{short(key)} (peer {index})" for key, index in self._peers.items()}
+        return re.sub(r"\w+", lambda word: names.get(word[0], word[0]), text)

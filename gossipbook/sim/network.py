@@ -15,6 +15,7 @@ from gossipbook.framework.interface import Address, LinkId
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.connection import Connection, End
 from gossipbook.sim.counters import ClusterCounters
+from gossipbook.sim.message_content import with_authors
 from gossipbook.sim.scheduler import (
     CLOSED,
     CONNECTED,
@@ -149,7 +150,8 @@ class Network:
                 self._scheduler.push(at_us, FRAME, other.peer, other.incarnation, frame)
         if self.message_hooks:
             arrives_s = tuple([at_us / 1_000_000 for at_us in arrive_us])
-            message = SentMessage(peer.index, other.peer, now_us / 1_000_000, arrives_s, send.data)
+            data = with_authors(send.data, self.authors)
+            message = SentMessage(peer.index, other.peer, now_us / 1_000_000, arrives_s, data)
             for hook in self.message_hooks:
                 hook(message)
 

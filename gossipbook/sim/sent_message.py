@@ -1,9 +1,12 @@
 """The record of a simulated message that ``Cluster.on_message`` passes to its hooks."""
 
 from dataclasses import dataclass, field
+from typing import Any
 
 from gossipbook.protocol.messages import KINDS
 from gossipbook.sim.control_frames import ControlFrame
+from gossipbook.sim.gossiper import EntryRef
+from gossipbook.sim.message_content import content_of, describe
 
 _ARRAY_HEAD_BYTES = {b"\x98": 2, b"\x99": 3, b"\x9a": 5, b"\x9b": 9}
 """Maps the first byte of a CBOR array to the size of its header. Arrays of fewer than 24 items are
@@ -13,8 +16,8 @@ not listed: their header is one byte.
 
 @dataclass(frozen=True, slots=True)
 class SentMessage:
-    """A message, reported when it is sent. Times are simulated seconds. A message in a tunnel is
-    reported once per hop: to the relay, and from it.
+    """A message, reported when it is sent, which prints as one line. Times are simulated seconds.
+    A message in a tunnel is reported once per hop: to the relay, and from it.
     """
 
     sender: int
@@ -56,3 +59,21 @@ class SentMessage:
         number = second if first == 0x18 else first
         kind = KINDS[number] if number < len(KINDS) else None
         return "" if kind is None else str(kind.__name__)
+
+    @property
+    def entries(self) -> tuple[EntryRef, ...]:
+        """The entries that a push or the response to a fetch carries; none for other messages.
+        An entry that is only announced, requested or named in a ``value`` is not among them.
+        """
+        return content_of(self.data).entries
+
+    @property
+    def value(self) -> Any:
+        """The value of a gossiper's message, as its ``on_message`` gets it; otherwise None."""
+        return self.data.value if isinstance(self.data, ControlFrame) else None
+
+    def __str__(self) -> str:
+        what = f"{self.kind} {describe(self.data)}".strip()
+        times = " and ".join(f"{at_s:.3f}" for at_s in self.arrives_s)
+        fate = "lost" if self.lost else f"arrives at {times} s"
+        return f"{self.sent_s:.3f} s  {self.sender} -> {self.receiver}  {what}; {fate}"

@@ -132,8 +132,9 @@ def test_recent_seal_does_not_make_a_crashed_witness_look_online():
     cluster = cluster_of(3, witnesses=3, settled_s=3)
     cluster.peers[0].place(limit())
     cluster.crash(2)
-    with pytest.raises(gb.NotConverged, match=r"too few witnesses are online.*Start the"):
+    with pytest.raises(gb.NotConverged, match=r"too few witnesses are online.*Start the") as raised:
         cluster.peers[0].place(limit(), deadline=8)
+    assert f"{cluster.peers[2].peer_id.hex()[:8]} (peer 2)" in str(raised.value)
 
 
 @pytest.mark.long

@@ -234,6 +234,7 @@ def test_not_converged_lists_the_differences() -> None:
     assert "partition is in force: [2]" in text
     assert "1 entries" in text and "nothing at [0, 1]" in text
     assert "market ONE" in text
+    assert f"author {cluster.peers[2].peer_id.hex()[:8]} (peer 2): " in text
 
 
 def test_report_lists_every_running_peer() -> None:
