@@ -18,6 +18,8 @@ import pytest
 import trio
 from compatibility.released.surface import MODULES, PRIVATE_CONSTRUCTORS
 from hypothesis import Phase, find, settings
+from support.messages import message, news
+from support.messages import run as run_of
 
 import gossipbook as gb
 from gossipbook import experiments, market_data, testing
@@ -286,6 +288,7 @@ def studies(call):
     call(found.summary, "all_s")
     call(found.summary, "all_s", x="hops")
     call(found.figure, "all.svg", y="all_s")
+    call(experiments.diagram, [message(news(run_of(0, 0)))], "run.svg", entry=(0, 0))
 
 
 SCRIPTS = (
