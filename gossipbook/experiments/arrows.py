@@ -15,8 +15,8 @@ from gossipbook.errors import UsageError
 from gossipbook.protocol.routine import ROUTINE_MESSAGES
 from gossipbook.sim.control_frames import ControlFrame
 from gossipbook.sim.gossiper import EntryRef
-from gossipbook.sim.message_content import ANNOUNCEMENT, Content, content_of
-from gossipbook.sim.sent_message import SentMessage
+from gossipbook.sim.message_content import ANNOUNCEMENT, Content
+from gossipbook.sim.sent_message import SentMessage, content_of
 
 MAX_MESSAGES = 600
 """More arrows cannot be told apart. A flood of one entry among 64 peers has fewer."""
@@ -56,7 +56,7 @@ class _Message(NamedTuple):
 
 def chart_of(sent: Sequence[SentMessage], *, entry: EntryRef | None, upkeep: bool) -> Chart:
     """Return the chart of these messages. Raises UsageError if it is empty or too full."""
-    messages = [_Message(message, content_of(message.data)) for message in sent]
+    messages = [_Message(message, content_of(message)) for message in sent]
     holdings = _Holdings(messages)
     shown = _select(messages, holdings, entry=entry, upkeep=upkeep)
     _check_count(shown, entry=entry, upkeep=upkeep)

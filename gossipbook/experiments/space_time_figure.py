@@ -134,7 +134,9 @@ def _draw_peers(panel: Any, chart: Chart, *, start_s: float, end_s: float) -> No
 
 def _add_legend(figure: Any, chart: Chart, kinds: dict[str, Style]) -> None:
     """List the kinds with their numbers of messages, and the marks that the diagram has."""
-    keys = {f"{kind} ({chart.counts[kind]})": {"linewidth": 1.6} | kinds[kind] for kind in kinds}
+    keys: dict[str, Style] = {
+        f"{kind} ({chart.counts[kind]})": {"linewidth": 1.6} | kinds[kind] for kind in kinds
+    }
     if duplicates := [arrow for arrow in chart.arrows if arrow.is_duplicate]:
         colours = {kinds[arrow.kind]["color"] for arrow in duplicates}
         colour = colours.pop() if len(colours) == 1 else "black"
@@ -144,7 +146,7 @@ def _add_legend(figure: Any, chart: Chart, kinds: dict[str, Style]) -> None:
         keys[f"lost ({lost_count})"] = {"color": "black", "linestyle": ""} | cross
     if chart.entry is not None:
         keys[f"has the entry ({len(chart.informed_s)} of {len(chart.peers)})"] = LINE | DOT
-    handles = [Line2D([], [], **{"marker": ""} | style) for style in keys.values()]
+    handles = [Line2D([], [], **style) for style in keys.values()]
     labels = [axes.literal(label) for label in keys]
     look = {"fontsize": 8, "handlelength": 1.4, "handletextpad": 0.5, "columnspacing": 1.2}
     for columns in range(len(keys), 0, -1):

@@ -27,12 +27,6 @@ ANY_NETWORK = bytes(32)
 """The network only determines the ids of entries, which their names omit."""
 
 
-class ProtocolFrame(bytes):
-    """An encoded message of the protocol, together with the names of its cluster's authors."""
-
-    authors: Authors
-
-
 class Span(NamedTuple):
     """The names of consecutive entries of one author."""
 
@@ -64,39 +58,29 @@ class Content(NamedTuple):
     """The entries that a fetch requests, or that occur in a gossiper's value."""
 
 
-def with_authors(data: bytes, authors: Authors) -> bytes:
-    """Return an equal frame, whose entries ``content_of`` names as the cluster does."""
-    if isinstance(data, ControlFrame):
-        return data
-    frame = ProtocolFrame(data)
-    frame.authors = authors
-    return frame
-
-
-def content_of(data: bytes) -> Content:
+def read_content(data: bytes, authors: Authors) -> Content:
     """Return what a frame says about entries: nothing, if it is malformed."""
     if isinstance(data, ControlFrame):
         return Content(named=tuple([Span(entry, 1) for entry in _entries_in(data.value)]))
     try:
-        return _decode(data)
+        return _decode(data, authors)
     except RemoteError:
         return Content()
 
 
-def describe(data: bytes) -> str:
+def describe(data: bytes, authors: Authors) -> str:
     """Return the text that follows a message's kind. A long list or text is cut short."""
     if isinstance(data, ControlFrame):
         return "" if data.value is None else _format(data.value)
     try:
-        role, entries, heads, named = _decode(data)
+        role, entries, heads, named = _decode(data, authors)
     except RemoteError:
         return f"malformed, {len(data)} bytes"
-    lists = [_list(_spans(entries) or named), f"heads {_list(heads)}" if heads else ""]
-    return f"{role} {' with '.join(filter(None, lists))}".strip()
+    lists = _list(_spans(entries) or named), _list(heads)
+    return f"{role} {' with heads '.join(filter(None, lists))}".strip()
 
 
-def _decode(data: bytes) -> Content:
-    authors = data.authors if isinstance(data, ProtocolFrame) else Authors()
+def _decode(data: bytes, authors: Authors) -> Content:
     match decode_message(bytes(data), max_size=len(data)):
         case News(runs, heads, reply):
             # This bypasses the cache, which belongs to the peers.

@@ -15,7 +15,6 @@ from gossipbook.framework.interface import Address, LinkId
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.connection import Connection, End
 from gossipbook.sim.counters import ClusterCounters
-from gossipbook.sim.message_content import with_authors
 from gossipbook.sim.scheduler import (
     CLOSED,
     CONNECTED,
@@ -24,7 +23,7 @@ from gossipbook.sim.scheduler import (
     FRAME,
     Scheduler,
 )
-from gossipbook.sim.sent_message import SentMessage
+from gossipbook.sim.sent_message import SentMessage, reported
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.sim.tcp_stream import TcpStream
 from gossipbook.transport.link_model import (
@@ -150,8 +149,8 @@ class Network:
                 self._scheduler.push(at_us, FRAME, other.peer, other.incarnation, frame)
         if self.message_hooks:
             arrives_s = tuple([at_us / 1_000_000 for at_us in arrive_us])
-            data = with_authors(send.data, self.authors)
-            message = SentMessage(peer.index, other.peer, now_us / 1_000_000, arrives_s, data)
+            sent_s = now_us / 1_000_000
+            message = reported(self.authors, peer.index, other.peer, sent_s, arrives_s, send.data)
             for hook in self.message_hooks:
                 hook(message)
 

@@ -4,9 +4,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gossipbook.protocol.messages import KINDS
+from gossipbook.sim.authors import Authors
 from gossipbook.sim.control_frames import ControlFrame
 from gossipbook.sim.gossiper import EntryRef
-from gossipbook.sim.message_content import content_of, describe
+from gossipbook.sim.message_content import Content, describe, read_content
 
 _ARRAY_HEAD_BYTES = {b"\x98": 2, b"\x99": 3, b"\x9a": 5, b"\x9b": 9}
 """Maps the first byte of a CBOR array to the size of its header. Arrays of fewer than 24 items are
@@ -14,8 +15,14 @@ not listed: their header is one byte.
 """
 
 
+class _WithAuthors:
+    """A slot that is no field, so that a message's fields, equality and constructor omit it."""
+
+    __slots__ = ("_authors",)
+
+
 @dataclass(frozen=True, slots=True)
-class SentMessage:
+class SentMessage(_WithAuthors):
     """A message, reported when it is sent, which prints as one line. Times are simulated seconds.
     A message in a tunnel is reported once per hop: to the relay, and from it.
     """
@@ -65,7 +72,7 @@ class SentMessage:
         """The entries that a push or the response to a fetch carries; none for other messages.
         An entry that is only announced, requested or named in a ``value`` is not among them.
         """
-        return content_of(self.data).entries
+        return content_of(self).entries
 
     @property
     def value(self) -> Any:
@@ -73,7 +80,27 @@ class SentMessage:
         return self.data.value if isinstance(self.data, ControlFrame) else None
 
     def __str__(self) -> str:
-        what = f"{self.kind} {describe(self.data)}".strip()
+        what = f"{self.kind} {describe(self.data, _authors_of(self))}".strip()
         times = " and ".join(f"{at_s:.3f}" for at_s in self.arrives_s)
         fate = "lost" if self.lost else f"arrives at {times} s"
         return f"{self.sent_s:.3f} s  {self.sender} -> {self.receiver}  {what}; {fate}"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        fields = self.sender, self.receiver, self.sent_s, self.arrives_s, self.data
+        return reported, (_authors_of(self), *fields)
+
+
+def reported(authors: Authors, *fields: Any) -> SentMessage:
+    """Return a message whose entries have the names that they have in its cluster."""
+    message = SentMessage(*fields)
+    object.__setattr__(message, "_authors", authors)
+    return message
+
+
+def content_of(message: SentMessage) -> Content:
+    """Return the entries that a message carries or mentions."""
+    return read_content(message.data, _authors_of(message))
+
+
+def _authors_of(message: SentMessage) -> Authors:
+    return getattr(message, "_authors", None) or Authors()  # one made by hand has no cluster

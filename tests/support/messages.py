@@ -8,7 +8,7 @@ from gossipbook.protocol.messages import encode_message
 from gossipbook.sim import SentMessage
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.control_frames import ControlEncoder
-from gossipbook.sim.message_content import with_authors
+from gossipbook.sim.sent_message import reported
 
 KEYS = [gb.Keypair.from_seed(bytes([index]) * 32) for index in range(4)]
 SOME_ID = EntryId(b"x" * 32)
@@ -21,7 +21,7 @@ def message(
     authors = Authors()
     for index, key in enumerate(KEYS):
         authors.add(key.peer_id, peer=index, is_first=True)
-    return SentMessage(sender, receiver, sent_s, arrives_s, with_authors(data, authors))
+    return reported(authors, sender, receiver, sent_s, arrives_s, data)
 
 
 def run(author: int, seq: int, *, count: int = 1) -> bytes:

@@ -46,7 +46,7 @@ def test_line_has_time_peers_kind_and_fate(arrives_s: tuple[float, ...], fate: s
 def test_push_announcement_and_response_print_differently() -> None:
     assert text(news(run(0, 0))) == f"News push {FIRST}"
     assert text(news(run(0, 0), reply=True)) == f"News response {FIRST}"
-    assert text(news(heads={0: 1})) == f"News announcement heads {FIRST}"
+    assert text(news(heads={0: 1})) == f"News announcement {FIRST}"
     both = news(run(1, 4), heads={0: 1})
     assert text(both) == f"News push EntryRef(author=1, seq=4) with heads {FIRST}"
     assert message(both).entries == (EntryRef(1, 4),)
@@ -63,7 +63,7 @@ def test_request_and_heads_name_entries_but_carry_none() -> None:
     request = encode_message(GetEntries(((KEYS[1].peer_id, 3, 2),)))
     assert text(request) == "GetEntries EntryRef(author=1, seq=3..4)"
     heads = Head(KEYS[0].peer_id, 1, b"x" * 32), Head(KEYS[1].peer_id, 0, NO_ENTRY, 0)
-    assert text(encode_message(AllHeads(heads))) == f"AllHeads heads {FIRST}"
+    assert text(encode_message(AllHeads(heads))) == f"AllHeads {FIRST}"
     assert (message(request).entries, message(request).value) == ((), None)
 
 
@@ -105,6 +105,7 @@ def test_default_protocol_names_pushed_and_fetched_entries() -> None:
     push, response = [item for item in sent if item.entries]
     assert str(push) == "2.000 s  1 -> 0  News push EntryRef(author=1, seq=0); lost"
     assert "1 -> 0  News response EntryRef(author=1, seq=0); arrives" in str(response)
+    assert type(push.data) is bytes  # a peer decodes nothing else, if a program replays it
     assert push.entries == response.entries == (EntryRef(1, 0),)
 
 
@@ -113,10 +114,20 @@ def test_message_keeps_its_fields_and_equality_and_survives_copies() -> None:
     by_hand = SentMessage(0, 1, 1.0, (), bytes(sent.data))
     assert (sent, hash(sent), repr(sent)) == (by_hand, hash(by_hand), repr(by_hand))
     assert dataclasses.astuple(sent) == (0, 1, 1.0, (), bytes(sent.data))
-    copies = pickle.loads(pickle.dumps(sent)), copy.deepcopy(sent), dataclasses.replace(sent)
+    copies = pickle.loads(pickle.dumps(sent)), copy.deepcopy(sent), copy.copy(sent)
     assert [item.entries for item in copies] == [((2, 7),)] * 3
     ((author, seq),) = by_hand.entries  # no cluster names its author
     assert author < 0 and seq == 7
+
+
+def test_pickle_of_the_last_release_loads_and_prints() -> None:
+    pickled = bytes.fromhex(
+        "8004954a000000000000008c1b676f73736970626f6f6b2e73696d2e73656e745f6d657373616765948c0b53"
+        "656e744d6573736167659493942981945d94284b004b01473ff000000000000029430281089465622e"
+    )
+    loaded = pickle.loads(pickled)
+    assert loaded == SentMessage(0, 1, 1.0, (), b"\x81\x08")
+    assert (str(loaded)[:17], loaded.entries) == ("1.000 s  0 -> 1  ", ())
 
 
 def test_reading_messages_does_not_change_the_run() -> None:
