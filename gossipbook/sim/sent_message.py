@@ -1,7 +1,7 @@
 """The record of a simulated message that ``Cluster.on_message`` passes to its hooks."""
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, SupportsIndex
 
 from gossipbook.protocol.messages import KINDS
 from gossipbook.sim.authors import Authors
@@ -85,7 +85,9 @@ class SentMessage(_WithAuthors):
         fate = "lost" if self.lost else f"arrives at {times} s"
         return f"{self.sent_s:.3f} s  {self.sender} -> {self.receiver}  {what}; {fate}"
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
+        if not hasattr(self, "_authors"):
+            return object.__reduce_ex__(self, protocol)
         fields = self.sender, self.receiver, self.sent_s, self.arrives_s, self.data
         return reported, (_authors_of(self), *fields)
 

@@ -127,6 +127,7 @@ def test_pickle_of_the_last_release_loads_and_prints() -> None:
     )
     loaded = pickle.loads(pickled)
     assert loaded == SentMessage(0, 1, 1.0, (), b"\x81\x08")
+    assert pickle.dumps(loaded, protocol=4) == pickled
     assert (str(loaded)[:17], loaded.entries) == ("1.000 s  0 -> 1  ", ())
 
 
