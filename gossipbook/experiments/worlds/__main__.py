@@ -13,14 +13,13 @@ import traceback
 from bdb import BdbQuit
 from contextlib import suppress
 from importlib import import_module
-from math import isnan
 from threading import Thread
-from typing import Any, SupportsFloat
+from typing import Any
 
 from gossipbook.errors import UsageError
 from gossipbook.experiments.worlds import MissingFeature, Unsupported, module_of
 from gossipbook.experiments.worlds._reads import Reads
-from gossipbook.experiments.worlds._settings import InvalidMeasures, RunSettings
+from gossipbook.experiments.worlds._settings import InvalidMeasures, RunSettings, plain_measures
 
 
 def main() -> None:
@@ -100,7 +99,7 @@ def execute(request: dict[str, Any]) -> dict[str, Any]:
             return _check_any(harness, request["check_any"], pickled)
         measures = harness.run(settings, request["seed"])
         return {
-            "measures": {str(name): _plain(name, value) for name, value in measures.items()},
+            "measures": plain_measures(measures),
             "unused": sorted(settings.unused),
             "unarchived": sorted(settings.unpickled),
         }
@@ -119,24 +118,6 @@ def _check_any(harness: Any, combinations: list[dict[str, Any]], pickled: str) -
         else:
             return {}
     return failure
-
-
-def _plain(name: str, value: Any, *, is_sample: bool = False) -> Any:
-    """Convert a measure for JSON. NaN marks an unavailable measure, and becomes None."""
-    if hasattr(value, "tolist"):  # NumPy
-        value = value.tolist()
-    if value is None or isinstance(value, int) or (isinstance(value, str) and not is_sample):
-        return value
-    if isinstance(value, SupportsFloat):
-        return None if isnan(value) else float(value)
-    if isinstance(value, list | tuple) and not is_sample:
-        return [_plain(name, sample, is_sample=True) for sample in value]
-    if isinstance(value, dict) and not is_sample:
-        return {str(key): _plain(name, item) for key, item in value.items()}
-    raise InvalidMeasures(
-        f"the measure {name!r} contains a {type(value).__name__}; "
-        "return a number, a list of numbers, or text"
-    )
 
 
 def _failure(error: BaseException) -> dict[str, Any]:

@@ -11,7 +11,8 @@ from difflib import get_close_matches
 from functools import cached_property, partial, wraps
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any
+from math import isnan
+from typing import Any, SupportsFloat
 
 from gossipbook.errors import UsageError
 
@@ -244,3 +245,26 @@ def checked_measures(key: str, result: object) -> dict[str, Any]:
             f"{key} returned a {type(result).__name__}; return a dict of measures"
         )
     return dict(result)
+
+
+def plain_measures(measures: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of the measures that has only the types of JSON."""
+    return {str(name): _plain(name, value) for name, value in measures.items()}
+
+
+def _plain(name: str, value: Any, *, is_sample: bool = False) -> Any:
+    """Convert a measure for JSON. NaN marks an unavailable measure, and becomes None."""
+    if hasattr(value, "tolist"):  # NumPy
+        value = value.tolist()
+    if value is None or isinstance(value, int) or (isinstance(value, str) and not is_sample):
+        return value
+    if isinstance(value, SupportsFloat):
+        return None if isnan(value) else float(value)
+    if isinstance(value, list | tuple) and not is_sample:
+        return [_plain(name, sample, is_sample=True) for sample in value]
+    if isinstance(value, dict) and not is_sample:
+        return {str(key): _plain(name, item) for key, item in value.items()}
+    raise InvalidMeasures(
+        f"the measure {name!r} contains a {type(value).__name__}; "
+        "return a number, a list of numbers, or text"
+    )
