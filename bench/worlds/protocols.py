@@ -33,7 +33,7 @@ def run(settings: RunSettings, seed: int) -> Measures:
     flow, deliveries = Flow(cluster, random, settings), Deliveries(cluster, [], 0.0)
     flow.start()
     cluster.run_for(lead_s)
-    flow.count_from_now()
+    flow.traffic.start()
     lead_count = len(flow.submits)
     cluster.run_for(seconds)
     flow.stop()
@@ -44,7 +44,7 @@ def run(settings: RunSettings, seed: int) -> Measures:
     delays_s = times["delivery_s"]
     informed = [sum(delay_s <= since_s for delay_s in delays_s) for since_s in SINCE_S]
     return {
-        "bytes_per_delivery": flow.traffic.get("bytes_per_delivery"),
+        "bytes_per_delivery": flow.traffic.finish().get("bytes_per_delivery"),
         "all_s": times["all_s"],
         "since_s": SINCE_S,
         "informed": [count / len(delays_s) if delays_s else None for count in informed],

@@ -82,6 +82,25 @@ def gap_warnings(rows: Sequence[Row]) -> list[str]:
     ]
 
 
+def traffic_warnings(rows: Sequence[Row]) -> list[str]:
+    """Return a warning for each reason why finished runs do not know what a delivery costs."""
+    unknown = [
+        row for row in rows if row.get("orders") and row.get("bytes_per_delivery", 0) is None
+    ]
+    endless = sum(row.get("messages") is None for row in unknown)
+    counts = {
+        "entries kept arriving long after the load, so the traffic measures are unavailable; let "
+        "the protocol stop sending, or set load.lead_s to more than the time to all peers": endless,
+        "no order reached another peer, so the measures per delivery are unavailable; see "
+        "peer_bytes_per_s for the traffic": len(unknown) - endless,
+    }
+    return [
+        f"warning: in {count} of {len(rows)} runs, {text}"
+        for text, count in counts.items()
+        if count
+    ]
+
+
 def _check_peers(settings: Settings) -> None:
     peers = max(settings["peers"], settings["witnesses"])
     for name, value in settings.items():

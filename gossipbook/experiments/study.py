@@ -18,6 +18,7 @@ from gossipbook.experiments.preflight import (
     check_functions,
     check_values,
     gap_warnings,
+    traffic_warnings,
     unused_settings,
 )
 from gossipbook.experiments.rows import NAMESAKES, UNARCHIVED, UNUSED, Rows, Run
@@ -235,7 +236,8 @@ def complete(
             f"{count} {'run is' if count == 1 else 'runs are'} missing: {failure}"
             for failure, count in failures.items()
         ]
-    for warning in gap_warnings([rows.by_run[run_id] for run_id in distinct]):
+    finished = [rows.by_run[run_id] for run_id in distinct]
+    for warning in gap_warnings(finished) + traffic_warnings(finished):
         _report(warning)
     unarchived = sorted({name for item in runs for name in rows.details[item.id][UNARCHIVED]})
     _report_unarchived(unarchived)

@@ -1,27 +1,17 @@
-"""The load of a simulated scenario: random orders, and the traffic that they cause."""
+"""The load of a simulated scenario: random orders at random times."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from statistics import mean
 from typing import Any, Literal
 
 import gossipbook as gb
-from gossipbook.experiments.worlds import Measures
-from gossipbook.experiments.worlds._watching import Submit, live_peers
-from gossipbook.log.entry import encode_run
+from gossipbook.experiments.worlds._traffic import Traffic
+from gossipbook.experiments.worlds._watching import Submit
 from gossipbook.randomness import SeededRandom
 
 SYMBOL = "BTC-USD"
 POISSON_SUBMITS = 20
-PURPOSES = {
-    "heads": ("News",),
-    "requests": ("GetEntries", "Control"),  # a gossiper's messages are "Control KIND"
-    "consensus": ("Votes", "Seals", "GetSeals", "CannotVote", "StateVotes"),
-    "anti_entropy": ("Compare", "AllHeads", "GetHeads", "GetIds", "Ids"),
-}
-"""The message kinds of each traffic category; all other kinds count as "upkeep"."""
-PURPOSE_OF = {kind: purpose for purpose, kinds in PURPOSES.items() for kind in kinds}
 
 
 class Flow:
@@ -40,13 +30,12 @@ class Flow:
         if settings["load.poisson"]:
             self._pauses_us = self._poisson_pauses_us()
         self._latest: dict[int, Any] = {}  # each author's pending submit
-        self.traffic: Measures = {}
-        """The traffic between ``count_from_now`` and ``stop``."""
+        self._has_stopped = False
+        self.traffic = Traffic(cluster, self.submits, self._batch)
 
     def start(self) -> None:
         """Submit a batch of orders now, and schedule the next batch."""
-        has_stopped = bool(self.traffic)
-        if has_stopped or not self._per_s:
+        if self._has_stopped or not self._per_s:
             return
         author = self._random.below(self._authors)
         has_pending_submit = author in self._latest and not self._latest[author].done
@@ -76,64 +65,10 @@ class Flow:
                 latest_us = at_us
             latest_us -= period_us
 
-    def count_from_now(self) -> None:
-        """Start counting traffic."""
-        self._counts_before = self._count()
-        self._submits_before = len(self.submits)
-        self._began_us = self._cluster.now_us
-
     def stop(self) -> None:
-        """Stop the load, and compute the traffic measures."""
-        counted = {name: count - self._counts_before[name] for name, count in self._count().items()}
-        sent_bytes = counted.pop("sent")
-        peers = len(self._cluster.peers)
-        orders = (len(self.submits) - self._submits_before) * self._batch
-        passed_s = (self._cluster.now_us - self._began_us) / 1_000_000
-        self.traffic = {
-            "orders": orders,
-            "messages": counted.pop("messages"),
-            "seals": counted.pop("seals"),
-            "peer_bytes_per_s": sent_bytes / (peers * passed_s),
-            "order_bytes": sent_bytes / (peers * orders) if orders else None,
-        }
-        restarts = counted.pop("restarts")
-        if not orders or peers == 1:  # nothing is delivered
-            return
-        if restarts:  # a restart resets a peer's counters
-            self.traffic["bytes_per_delivery"] = sent_bytes / (orders * (peers - 1))
-        else:
-            again = counted.pop("duplicate_entries") / max(1, counted.pop("novel_entries"))
-            parts = {name: count / (orders * (peers - 1)) for name, count in counted.items()}
-            entries = live_peers(self._cluster)[0].replica.merged_entries()
-            sizes = [len(encode_run([entry])) for entry in entries]
-            self.traffic |= {f"{name}_bytes": size for name, size in parts.items()}
-            self.traffic["bytes_per_delivery"] = sum(parts.values())
-            self.traffic["copies_again"] = again
-            self.traffic["entry_bytes"] = mean(sizes) if sizes else None
-
-    def _count(self) -> dict[str, int]:
-        """Return the bytes sent so far by category, and the numbers of new and duplicate entries
-        received.
-
-        The bytes of ``News`` messages are split between two categories: entries, and log heads with
-        framing. The split uses the receivers' counters. Entries lost in transit therefore count as
-        log heads, but the total is correct.
-        """
-        names = "first", "again", *PURPOSES, "upkeep"
-        total = dict.fromkeys((*names, "novel_entries", "duplicate_entries"), 0)
-        alive = [peer for peer in self._cluster.peers if peer.alive]
-        for statistics in (peer.running.statistics for peer in alive):
-            for kind, size_bytes in statistics.sent_bytes.items():
-                total[PURPOSE_OF.get(kind.partition(" ")[0], "upkeep")] += size_bytes
-            total["first"] += statistics.novel_bytes
-            total["again"] += statistics.duplicate_bytes
-            total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes
-            total["novel_entries"] += statistics.novel_entries
-            total["duplicate_entries"] += statistics.duplicate_entries
-        counters = self._cluster.counters
-        total |= {"messages": counters.messages, "sent": counters.message_bytes}
-        total["seals"] = max([peer.replica.sealed.number for peer in alive], default=0)
-        return total | {"restarts": sum(peer.incarnation for peer in self._cluster.peers)}
+        """Stop the load."""
+        self._has_stopped = True
+        self.traffic.stop()
 
 
 def random_order(random: SeededRandom, prices: int = 20) -> gb.LimitOrder:

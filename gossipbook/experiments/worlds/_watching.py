@@ -433,7 +433,9 @@ class Work(Watcher):
 
     def __post_init__(self) -> None:
         self._vote_checks: Counter[bytes] = Counter()  # by signature
+        self._votes_checked = 0  # until the load has stopped
         self._found: Measures = {}
+        self._statistics = self._correct_statistics()
         self._entry_checks = self._entries_received()
         self._began_s = process_time()
 
@@ -455,22 +457,28 @@ class Work(Watcher):
         if self._found or second < self.stopped_s:
             return
         spent_s = process_time() - self._began_s
-        peers = len(self.cluster.correct_peers)
-        checks = self._vote_checks.total() + self._entries_received() - self._entry_checks
-        shared = max(0, checks - len(self._vote_checks) - len(self.submits))
+        self._statistics = self._correct_statistics()
+        peers = len(self._statistics)
+        self._votes_checked = self._vote_checks.total()
+        shared = max(0, self._checks() - len(self._vote_checks) - len(self.submits))
         spent_s += shared * signature_check_us() / 1e6
-        self._found = {
-            "checks_per_order": share(checks, peers * len(self.submits)),
-            "cpu_ms_per_s": 1_000 * spent_s / peers / second,
-        }
+        self._found = {"cpu_ms_per_s": 1_000 * spent_s / peers / second}
         if any(peer.incarnation for peer in self.cluster.peers):  # a stop loses the peer's counters
-            self._found = dict.fromkeys(self._found)
+            self._found = {"checks_per_order": None, "cpu_ms_per_s": None}
 
     def measures(self) -> Measures:
-        return self._found
+        orders = len(self._statistics) * len(self.submits)
+        return {"checks_per_order": share(self._checks(), orders)} | self._found
+
+    def _checks(self) -> int:
+        """Return the checks of the load's votes, and of all entries that have arrived so far."""
+        return self._votes_checked + self._entries_received() - self._entry_checks
+
+    def _correct_statistics(self) -> list[Any]:
+        return [peer.running.statistics for peer in self.cluster.correct_peers]
 
     def _entries_received(self) -> int:
-        return sum(peer.running.statistics.novel_entries for peer in self.cluster.correct_peers)
+        return sum(statistics.novel_entries for statistics in self._statistics)
 
 
 class Pauses(Watcher):

@@ -21,9 +21,16 @@ from gossipbook.experiments.worlds._cluster import DEADLINE_S, make_cluster
 from gossipbook.experiments.worlds._events import Moment, timed_actions
 from gossipbook.experiments.worlds._flow import Flow, random_order
 from gossipbook.experiments.worlds._platform import resident_bytes
-from gossipbook.experiments.worlds._settings import ARGUMENTS, PARAMS, RunSettings, checked_measures
+from gossipbook.experiments.worlds._settings import (
+    ARGUMENTS,
+    PARAMS,
+    RunSettings,
+    checked_measures,
+    plain_measures,
+)
 from gossipbook.experiments.worlds._theory import push_rounds
 from gossipbook.experiments.worlds._topologies import TOPOLOGIES
+from gossipbook.experiments.worlds._traffic import Traffic
 from gossipbook.experiments.worlds._waits import Waits
 from gossipbook.experiments.worlds._watching import (
     WATCHERS,
@@ -94,13 +101,14 @@ def run(settings: RunSettings, seed: int) -> Measures:
     _require_work(settings)
     if settings.function("load.programs"):
         return _program_load(settings, seed).run()
+    traffic = None
     if play := settings.function("play"):
         cluster, random = make_cluster(settings, seed, tracked=True)
         with events_scheduled(settings, cluster, random):
             measures = checked_measures("play", play(cluster, random))
         measures |= _gap_measures(cluster)
     elif settings["load.seconds"]:
-        cluster, measures = run_load(settings, seed)
+        cluster, measures, traffic = run_load(settings, seed)
         if settings["follow"]:
             _, followed = follow_orders(settings, seed)
             if GAPS in followed:
@@ -112,6 +120,9 @@ def run(settings: RunSettings, seed: int) -> Measures:
         cluster, measures = follow_orders(settings, seed)
     if own := settings.function("measures"):
         measures |= checked_measures("measures", own(cluster))
+    if traffic is not None:  # last, because the cluster runs on, which must change no other measure
+        measures = plain_measures(measures)
+        measures = traffic.finish() | measures
     return measures
 
 
@@ -283,8 +294,10 @@ def _is_waiting_for(command: gb.OrderId, peer: Any, incarnation: int) -> bool:
     return stayed_up and peer.replica.head(command.author).length <= command.seq
 
 
-def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
-    """Run the load and the scenario's events; measure the cost and the time to converge."""
+def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures, Traffic]:
+    """Run the load and the scenario's events; measure the cost and the time to converge. The caller
+    finishes the count of the traffic.
+    """
     empty_bytes = resident_bytes()
     created_s = process_time()
     names = settings["watch"]
@@ -310,7 +323,7 @@ def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
             cluster.on_step(watcher.after_step)
 
     # Moments with equal times happen in the order of this list.
-    moments = [Moment(lead_s, flow.count_from_now), Moment(0.0, flow.start)]
+    moments = [Moment(lead_s, flow.traffic.start), Moment(0.0, flow.start)]
     for event in events:
         moments.append(event)
         moments += [Moment(event.at_s, watcher.after_event) for watcher in watchers]
@@ -325,7 +338,8 @@ def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
             cluster.run_for((began_us - cluster.now_us) / 1_000_000 + at_s)
             action()
         cluster.run_for((began_us - cluster.now_us) / 1_000_000 + end_s)
-    measures = converge(cluster) | flow.traffic
+    measures = converge(cluster)
+    flow.traffic.pause()
     grown_bytes = resident_bytes() - warm_bytes
     entries = max(1, len(flow.submits))
     measures |= {
@@ -338,7 +352,7 @@ def run_load(settings: RunSettings, seed: int) -> tuple[Any, Measures]:
     with _without_gap_warning():
         for watcher in watchers:
             measures |= watcher.measures()
-    return cluster, measures | _gap_measures(cluster)
+    return cluster, measures | _gap_measures(cluster), flow.traffic
 
 
 def _sample_times_s(every_s: float, end_s: float) -> list[float]:

@@ -16,8 +16,9 @@ from gossipbook.experiments import scenario
 from gossipbook.experiments.summary import pooled
 from gossipbook.experiments.worlds import Measures, simulated
 from gossipbook.experiments.worlds._events import churn
-from gossipbook.experiments.worlds._flow import PURPOSE_OF, SYMBOL
+from gossipbook.experiments.worlds._flow import SYMBOL
 from gossipbook.experiments.worlds._settings import RunSettings
+from gossipbook.experiments.worlds._traffic import PURPOSE_OF
 from gossipbook.experiments.worlds._waits import Waits
 from gossipbook.experiments.worlds._watching import time_to_stabilize_s
 from gossipbook.log.seal import Vote
@@ -101,7 +102,8 @@ def test_traffic_measures_are_consistent_with_each_other() -> None:
     assert found["copies_again"] < 0.6  # one receiver backs a single order up to the other
     deliveries, peer_seconds = 2 * found["orders"], 3 * 3.0
     sent_bytes = found["peer_bytes_per_s"] * peer_seconds
-    assert found["bytes_per_delivery"] * deliveries == pytest.approx(sent_bytes)
+    one_order = 1 / found["orders"]  # which may be in flight at either end
+    assert found["bytes_per_delivery"] * deliveries == pytest.approx(sent_bytes, rel=one_order)
 
 
 @pytest.mark.parametrize(("witnesses", "expected"), [(0, 4), (1, 1)])

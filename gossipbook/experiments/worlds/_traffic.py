@@ -1,0 +1,202 @@
+"""The traffic of a simulated load, counted together with the deliveries that it pays for.
+
+A delivery comes later than its order, so the count outlasts the load::
+
+    load        |------ load.seconds ------|
+    deliveries     |-------------------------------|
+    duplicates        |--------------------------------|
+    counted     |--------------------------------------|
+
+After ``load.lead_s``, the count opens with late deliveries of the lead's orders. They stand in for
+as many at the end, so it closes as soon as it has the deliveries that its own orders need.
+Maintenance grows with time and not with orders, so only that of ``load.seconds`` counts.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from statistics import mean
+from typing import Any
+
+from gossipbook.experiments.worlds import Measures
+from gossipbook.experiments.worlds._uptimes import Uptimes
+from gossipbook.experiments.worlds._watching import Submit, live_peers, share
+from gossipbook.log.entry import encode_run
+
+PURPOSES = {
+    "heads": ("News",),
+    "requests": ("GetEntries", "Control"),  # a gossiper's messages are "Control KIND"
+    "consensus": ("Votes", "Seals", "GetSeals", "CannotVote", "StateVotes"),
+    "anti_entropy": ("Compare", "AllHeads", "GetHeads", "GetIds", "Ids"),
+}
+"""The message kinds of each traffic category; all other kinds count as "upkeep"."""
+PURPOSE_OF = {kind: purpose for purpose, kinds in PURPOSES.items() for kind in kinds}
+PARTS = "first", "again", *PURPOSES, "upkeep"
+
+SAMPLE_US = 10_000
+"""The resolution of the count's end. Reading every peer after every step would be slow."""
+QUIET_US = 1_000_000
+"""No further copy is expected after a silence this much longer than the last deliveries took."""
+OVERTIME_US = 10_000_000
+"""The longest that a cluster runs on after the end of its run, for the count alone. A silence
+of half as long then suffices.
+"""
+
+
+class Traffic:
+    """Counts traffic. Call ``start`` and ``stop`` around ``load.seconds``, ``pause`` at the end of
+    the run, and ``finish`` once nothing else will read the cluster.
+    """
+
+    def __init__(self, cluster: Any, submits: Sequence[Submit], batch: int) -> None:
+        self._cluster = cluster
+        self._submits = submits
+        self._batch = batch
+        self._statistics: list[Any] = []  # kept here, since a peer that stops loses them
+        self._uptimes = Uptimes(cluster, self._keep_statistics)
+        for peer in cluster.peers:
+            self._keep_statistics(peer)
+
+    def start(self) -> None:
+        """Start counting."""
+        self._before = self._count()
+        self._lead_count = len(self._submits)
+        self._seals_before = self._seals()
+        self._began_us = self._cluster.now_us
+
+    def stop(self) -> None:
+        """Note that the load has stopped, and follow its deliveries while the cluster runs."""
+        submits = self._submits[self._lead_count :]
+        self._needed = sum(len(self._uptimes.stops_us(submit.at_us)) - 1 for submit in submits)
+        self._in_load = self._counted = self._count_since_start()
+        self._seen_copies = self._copies()
+        self._sampled_us: int = self._cluster.now_us
+        self._last_copy_us = self._last_delivery_us = self._sampled_us
+        self._is_closed = not self._needed or self._has_enough_deliveries()
+        self._is_paused = False
+        if not self._is_closed:
+            self._cluster.on_step(self._after_step)
+        peers = len(self._cluster.peers)
+        passed_s = (self._cluster.now_us - self._began_us) / 1_000_000
+        self._of_load: Measures = {
+            "orders": len(submits) * self._batch,
+            "seals": self._seals() - self._seals_before,
+            "peer_bytes_per_s": self._in_load["sent"] / (peers * passed_s),
+        }
+        if submits and peers > 1:
+            entries = live_peers(self._cluster)[0].replica.merged_entries()
+            sizes = [len(encode_run([entry])) for entry in entries]
+            self._of_load["entry_bytes"] = mean(sizes) if sizes else None
+
+    def pause(self) -> None:
+        """Note that the run has ended. What a user's ``measures`` then causes does not count."""
+        self._sample()
+        self._is_paused = True
+
+    def finish(self) -> Measures:
+        """Run the cluster until the count is complete, and return the measures. Those that need the
+        complete count are unavailable if entries keep arriving.
+        """
+        has_run_meanwhile = self._is_paused and self._cluster.now_us != self._sampled_us
+        is_known = has_run_meanwhile or self._run_until_quiet()
+        return (self._costs() if is_known else dict.fromkeys(self._costs())) | self._of_load
+
+    def _run_until_quiet(self) -> bool:
+        """Count while further copies are expected. Return False if they do not cease."""
+        self._sample()
+        deadline_us: int = self._cluster.now_us + OVERTIME_US
+        while self._expects_copies():
+            if self._cluster.now_us >= deadline_us:
+                return deadline_us - self._last_copy_us > OVERTIME_US / 2
+            self._cluster.run_for(SAMPLE_US / 1_000_000)
+            self._sample()
+        return True
+
+    def _costs(self) -> Measures:
+        """Return the measures of the traffic that has been counted."""
+        counted = self._counted.copy()
+        later_upkeep = counted["upkeep"] - self._in_load["upkeep"]
+        counted.subtract(
+            upkeep=later_upkeep,
+            sent=later_upkeep,
+            messages=counted["upkeep_messages"] - self._in_load["upkeep_messages"],
+        )
+        peers, orders = len(self._cluster.peers), self._of_load["orders"]
+        costs = {
+            "messages": counted["messages"],
+            "order_bytes": share(counted["sent"], peers * orders),
+        }
+        if "entry_bytes" not in self._of_load:  # there was nothing to deliver
+            return costs
+        deliveries = counted["novel_entries"] * self._batch
+        return costs | {
+            **{f"{part}_bytes": share(counted[part], deliveries) for part in PARTS},
+            "bytes_per_delivery": share(sum(counted[part] for part in PARTS), deliveries),
+            "copies_again": share(counted["duplicate_entries"], counted["novel_entries"]),
+        }
+
+    def _after_step(self, cluster: Any) -> None:
+        if cluster.now_us >= self._sampled_us + SAMPLE_US and not self._is_paused:
+            self._sample()
+
+    def _sample(self) -> None:
+        """Extend the count to this moment, if a copy of an entry has arrived since the last."""
+        self._sampled_us = self._cluster.now_us
+        if self._is_closed or self._copies() == self._seen_copies:
+            return
+        counted = self._count_since_start()
+        if counted["novel_entries"] > self._counted["novel_entries"]:
+            self._last_delivery_us = self._sampled_us
+        self._last_copy_us = self._sampled_us
+        self._seen_copies = self._copies()
+        self._counted = counted
+        self._is_closed = self._has_enough_deliveries()
+
+    def _has_enough_deliveries(self) -> bool:
+        return self._lead_count > 0 and self._counted["novel_entries"] >= self._needed
+
+    def _expects_copies(self) -> bool:
+        if self._is_closed:
+            return False
+        took_us = self._last_delivery_us - self._submits[-1].at_us
+        return bool(self._cluster.now_us < self._last_copy_us + took_us + QUIET_US)
+
+    def _keep_statistics(self, peer: Any) -> None:
+        if peer.alive:
+            self._statistics.append(peer.running.statistics)
+
+    def _copies(self) -> int:
+        return sum(item.novel_entries + item.duplicate_entries for item in self._statistics)
+
+    def _seals(self) -> int:
+        alive = [peer for peer in self._cluster.peers if peer.alive]
+        return max([peer.replica.sealed.number for peer in alive], default=0)
+
+    def _count_since_start(self) -> Counter[str]:
+        counts = self._count()
+        counts.subtract(self._before)
+        return counts
+
+    def _count(self) -> Counter[str]:
+        """Return the bytes sent so far by category, the numbers of messages, and the numbers of new
+        and duplicate entries received.
+
+        The bytes of ``News`` messages are split between two categories: entries, and log heads with
+        framing. The split uses the receivers' counters. Entries lost in transit therefore count as
+        log heads, but the total is correct.
+        """
+        counters = self._cluster.counters
+        total = Counter(messages=counters.messages, sent=counters.message_bytes)
+        for statistics in self._statistics:
+            for kind, size_bytes in statistics.sent_bytes.items():
+                purpose = PURPOSE_OF.get(kind.partition(" ")[0], "upkeep")
+                total[purpose] += size_bytes
+                if purpose == "upkeep":
+                    total["upkeep_messages"] += statistics.sent_count[kind]
+            total["first"] += statistics.novel_bytes
+            total["again"] += statistics.duplicate_bytes
+            total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes
+            total["novel_entries"] += statistics.novel_entries
+            total["duplicate_entries"] += statistics.duplicate_entries
+        return total
