@@ -105,10 +105,10 @@ class Traffic:
     def _run_until_quiet(self) -> bool:
         """Count while further copies are expected. Return False if they do not cease."""
         self._sample()
-        deadline_us: int = self._cluster.now_us + OVERTIME_US
+        deadline_us = self._cluster.now_us + OVERTIME_US
         while self._expects_copies():
             if self._cluster.now_us >= deadline_us:
-                return deadline_us - self._last_copy_us > OVERTIME_US / 2
+                return bool(deadline_us - self._last_copy_us > OVERTIME_US / 2)
             self._cluster.run_for(SAMPLE_US / 1_000_000)
             self._sample()
         return True
@@ -116,12 +116,10 @@ class Traffic:
     def _costs(self) -> Measures:
         """Return the measures of the traffic that has been counted."""
         counted = self._counted.copy()
-        later_upkeep = counted["upkeep"] - self._in_load["upkeep"]
-        counted.subtract(
-            upkeep=later_upkeep,
-            sent=later_upkeep,
-            messages=counted["upkeep_messages"] - self._in_load["upkeep_messages"],
-        )
+        later = self._counted - self._in_load
+        counted["upkeep"] -= later["upkeep"]
+        counted["sent"] -= later["upkeep"]
+        counted["messages"] -= later["upkeep_messages"]
         peers, orders = len(self._cluster.peers), self._of_load["orders"]
         costs = {
             "messages": counted["messages"],
