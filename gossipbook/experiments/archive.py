@@ -72,6 +72,7 @@ def import_path(scenario: Scenario) -> list[str]:
 
 def _harnesses() -> Files:
     files = _files(ROOT, f"{RUNNER}worlds")
+    files |= _files(ROOT, "gossipbook/util/annotations.py")  # which an older package lacks
     files[f"{RUNNER}__init__.py"] = b"run = Results = diagram = None"  # a user may import these
     if WORLDS.is_dir():
         files |= _files(ROOT, "bench/worlds")

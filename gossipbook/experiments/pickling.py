@@ -13,11 +13,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from types import CellType, FunctionType, ModuleType
-from typing import Any
+from typing import Any, ForwardRef, TypeVar
 
 import cloudpickle
 
 from gossipbook.experiments.worlds._reads import LIBRARY_FOLDERS
+from gossipbook.util.annotations import has_unknown_bound, without_annotations
 
 _NOT_THE_USERS = {"__main__", "__mp_main__", "gossipbook", *sys.stdlib_module_names}
 _STATELESS = str, bytes, tuple, frozenset, type, FunctionType, ModuleType
@@ -45,7 +46,18 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         self._cells: dict[int, CellType] = {}  # empty stand-ins, by the identity of the original
 
     def reducer_override(self, value: Any) -> Any:
-        reduced = super().reducer_override(value)
+        if isinstance(
+            value, ForwardRef
+        ):  # a field's unknown type holds all variables of its script
+            return ForwardRef, (value.__forward_arg__,)
+        if isinstance(value, TypeVar) and has_unknown_bound(value):
+            return TypeVar, (value.__name__,)
+        try:
+            reduced = super().reducer_override(value)
+        except Exception:  # cloudpickle evaluates a function's annotations, which no run needs
+            if not isinstance(value, FunctionType):
+                raise
+            reduced = super().reducer_override(without_annotations(value))
         if reduced is NotImplemented or not (isinstance(value, FunctionType) and value.__closure__):
             return reduced
         make, (*arguments, _), *state = reduced  # as for FunctionType, the closure is last

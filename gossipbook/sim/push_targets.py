@@ -1,6 +1,5 @@
 """Adapts a user's choice of push targets, made in peer indices, to the protocol's links."""
 
-import inspect
 from collections.abc import Callable, Iterable
 from typing import TypeAlias
 
@@ -10,6 +9,7 @@ from gossipbook.gossip.targets import ChooseTargets
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.util.annotations import signature_of
 
 PushTargets: TypeAlias = Callable[[int, int | None, list[int], SeededRandom], Iterable[int]]
 """A function of (sender, author, candidates, random) that returns some of the candidates."""
@@ -20,7 +20,7 @@ class TargetChooser:
 
     def __init__(self, push_targets: PushTargets) -> None:
         try:
-            inspect.signature(push_targets).bind("sender", "author", "candidates", "random")
+            signature_of(push_targets).bind("sender", "author", "candidates", "random")
         except (TypeError, ValueError):
             raise UsageError(
                 f"push_targets={push_targets!r}; give a function that takes (sender, author, "

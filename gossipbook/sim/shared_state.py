@@ -379,7 +379,7 @@ def _ordinary(attributes: dict[str, Any]) -> dict[str, Any]:
     return {
         name: value
         for name, value in attributes.items()
-        if type(value) is FunctionType or not _is_special(name)
+        if (type(value) is FunctionType and name != "__annotate_func__") or not _is_special(name)
     }
 
 

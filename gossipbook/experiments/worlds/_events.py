@@ -20,6 +20,7 @@ import gossipbook as gb
 from gossipbook.experiments.worlds import tables
 from gossipbook.experiments.worlds._settings import Function, RunSettings
 from gossipbook.randomness import SeededRandom
+from gossipbook.util.annotations import signature_of
 
 
 def split(
@@ -220,7 +221,7 @@ def _bind(
     function: Function, event: dict[str, Any], cluster: Any, random: SeededRandom
 ) -> Callable[[], object]:
     options = {name: value for name, value in event.items() if name not in ("s", "every_s", "do")}
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     try:
         signature.bind(cluster, random, **options)
     except TypeError as error:

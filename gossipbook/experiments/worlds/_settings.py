@@ -15,6 +15,7 @@ from math import isnan
 from typing import Any, SupportsFloat
 
 from gossipbook.errors import UsageError
+from gossipbook.util.annotations import signature_of
 
 Function = Callable[..., Any]
 
@@ -92,7 +93,7 @@ class RunSettings(dict[str, Any]):
             return result
 
         if params:  # the simulator checks that it can supply all arguments
-            vars(call)["__signature__"] = inspect.signature(bound)
+            vars(call)["__signature__"] = signature_of(bound)
         return call
 
     def check_call(self, key: str, built_in: Mapping[str, Function] = {}) -> None:
@@ -106,7 +107,7 @@ class RunSettings(dict[str, Any]):
         self._checked[key] = function
         params, arguments = self._params_of(key, function), _arguments_of(key, function)
         try:
-            inspect.signature(function, follow_wrapped=False).bind(*arguments, **params)
+            signature_of(function, follow_wrapped=False).bind(*arguments, **params)
         except TypeError as error:
             raise UsageError(
                 f"{key} = {self.get(key, UNASKED.get(key))!r}: {error}; the function gets "
@@ -209,7 +210,7 @@ def _arguments_of(key: str, function: Function) -> tuple[str, ...]:
 def _further_names(key: str, function: Function) -> list[str]:
     """Return the names that the function of a setting takes after its usual arguments."""
     names, usual_count = [], len(_arguments_of(key, function))
-    for place, item in enumerate(inspect.signature(function).parameters.values()):
+    for place, item in enumerate(signature_of(function).parameters.values()):
         is_further = item.kind is item.POSITIONAL_OR_KEYWORD and place >= usual_count
         if is_further or item.kind is item.KEYWORD_ONLY:
             names.append(item.name)
