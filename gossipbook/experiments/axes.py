@@ -159,7 +159,7 @@ def keep_ticks_whole(panel: Any, values: Sequence[float]) -> None:
 
 def _format_tick(value: float, _: int, *, factor: int) -> str:
     """Keep the digits that tell close ticks apart, but not the errors of rounding."""
-    return f"{factor * value:,.12g}"
+    return f"{factor * value:z,.12g}"
 
 
 def include_zero(panel: Any, names: Sequence[str]) -> None:

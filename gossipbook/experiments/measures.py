@@ -26,7 +26,7 @@ class Caption(NamedTuple):
         if isinf(value):
             return "never" if value > 0 else str(value)
         if self.unit == "%":
-            return f"{100 * value:.3g}"
+            return f"{100 * value:z.3g}"
         if value == int(value):
             return f"{int(value):,}"
         return f"{value:,.0f}" if abs(value) >= 1_000 else f"{value:.3g}"
@@ -40,7 +40,7 @@ class Caption(NamedTuple):
         scaled = 100 * value if self.unit == "%" else value
         if isinstance(scaled, int):
             return f"{scaled:,}"
-        return f"{scaled:.4g}" if abs(scaled) < 1 else f"{round(scaled, 3):,.15g}"
+        return f"{scaled:z.4g}" if abs(scaled) < 1 else f"{round(scaled, 3):,.15g}"
 
 
 MEASURES = {

@@ -414,7 +414,7 @@ def _ratio(
     if not ratios:
         return "x-"
     ratio = median(ratios)
-    return f"x{ratio:.2g}" if 0 < ratio < 0.1 else f"x{ratio:.2f}"
+    return f"x{ratio:.2g}" if 0 < ratio < 0.1 else f"x{ratio:z.2f}"
 
 
 def _quotient(value: float, other: float) -> float:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from support.bench_rows import ROWS, row
 
+from gossipbook.experiments.measures import Caption
 from gossipbook.experiments.rows import Row
 from gossipbook.experiments.scenario import ScenarioError
 from gossipbook.experiments.show import grouped, overridden, print_table, varied_settings, view_of
@@ -207,3 +208,10 @@ def test_settings_keep_their_digits_and_an_infinite_one_is_no_time(capsys) -> No
 )
 def test_unit_of_a_label_is_only_its_separate_last_bracket(text, parts) -> None:
     assert view_of(ROWS, {"labels": {"hops": text}}).caption("hops") == parts
+
+
+def test_zero_is_printed_without_a_sign() -> None:
+    for unit in ("", "%"):
+        caption = Caption("change", unit)
+        assert caption.format_value(-0.0) == caption.format_setting(-0.0) == "0"
+    assert Caption("change").format_value(-0.001) == "-0.001"
