@@ -19,7 +19,7 @@ def signature_of(
     """Return the signature of a callable, without annotations if they cannot be evaluated."""
     try:
         return inspect.signature(function, follow_wrapped=follow_wrapped)
-    except Exception:  # no format of `annotationlib` accepts all, such as `"Name" | None`
+    except Exception:  # asking for them as text would still raise for "Name" | None
         return inspect.signature(_stand_in(function, follow_wrapped), follow_wrapped=False)
 
 
