@@ -2,8 +2,8 @@
 waits for convergence. Users import it from ``gossipbook.sim.strategies``.
 """
 
-from collections.abc import Sequence
-from typing import ClassVar
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar
 
 from gossipbook.book.commands import OrderId
 from gossipbook.errors import (
@@ -18,6 +18,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.sim.cluster import Cluster
 from gossipbook.sim.faults import Fault
+from gossipbook.sim.gossiper import Gossiper
 from gossipbook.sim.schedule import (
     Begin,
     Downtime,
@@ -144,7 +145,14 @@ class ScheduleRun(StepPlayer):
     cluster_type: ClassVar[type[Cluster]] = Cluster
 
     def __init__(
-        self, schedule: Schedule, genesis: Genesis, seed: int, *, witnesses: int = 0
+        self,
+        schedule: Schedule,
+        genesis: Genesis,
+        seed: int,
+        *,
+        witnesses: int = 0,
+        gossiper: Callable[[], Gossiper] | None = None,
+        repair: bool = True,
     ) -> None:
         self.schedule = schedule
         super().__init__(
@@ -157,6 +165,7 @@ class ScheduleRun(StepPlayer):
                 verify_delay=schedule.verify_delay,
                 witnesses=witnesses or schedule.witnesses,
                 dialable=schedule.dialable,
+                **gossip_options(gossiper, repair),
             )
         )
 
@@ -274,10 +283,30 @@ class ScheduleRun(StepPlayer):
         )
 
 
-def run_schedule(schedule: Schedule, genesis: Genesis, seed: int = 0) -> Cluster:
+def run_schedule(
+    schedule: Schedule,
+    genesis: Genesis,
+    seed: int = 0,
+    *,
+    gossiper: Callable[[], Gossiper] | None = None,
+    repair: bool = True,
+) -> Cluster:
     """Play a schedule, end its faults, and wait until all correct peers have converged.
 
-    ``genesis`` must have the markets for which the schedule was drawn. Returns the converged
-    cluster. Raises NotConverged, with the differences and the cluster's transcript.
+    ``genesis`` must have the markets for which the schedule was drawn. ``gossiper`` and ``repair``
+    are as for `Cluster`. Returns the converged cluster. Raises NotConverged, with the differences
+    and the cluster's transcript.
     """
-    return ScheduleRun(schedule, genesis, seed).play()
+    return ScheduleRun(schedule, genesis, seed, gossiper=gossiper, repair=repair).play()
+
+
+def gossip_options(gossiper: object, repair: object) -> dict[str, Any]:
+    """Return those of the two arguments that are not the default. A user's ``cluster_type`` may
+    not take them, or set them itself.
+    """
+    options: dict[str, Any] = {}
+    if gossiper is not None:
+        options["gossiper"] = gossiper
+    if repair is not True:
+        options["repair"] = repair
+    return options

@@ -10,10 +10,12 @@ steps, and its repr can be pasted into a test. Faults overlap: no fault ends bef
 faults have begun. In this package, only this module needs Hypothesis (extra ``testing``).
 """
 
+import inspect
 import sys
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import Any, ClassVar
 
 try:
@@ -53,7 +55,7 @@ from gossipbook.sim.faults import (
     Sleep,
     Undialable,
 )
-from gossipbook.sim.runner import ScheduleRun, StepPlayer, run_schedule
+from gossipbook.sim.runner import ScheduleRun, StepPlayer, gossip_options, run_schedule
 from gossipbook.sim.schedule import (
     Begin,
     Calm,
@@ -474,6 +476,10 @@ class ClusterMachine(RuleBasedStateMachine):
     """The number of peers, from index 0, that are witnesses; 0 uses the genesis's witnesses."""
     deadline: ClassVar[float] = 120.0
     """The time limit, in simulated seconds, for the cluster to converge once all faults end."""
+    gossiper: ClassVar[Any] = None
+    """A subclass of `Gossiper`, or a function or method that returns a new object of one."""
+    repair: ClassVar[bool | Any] = True
+    """False turns the built-in repair off, so that only pushes deliver entries."""
     cluster_type: ClassVar[type[Cluster]] = Cluster
 
     def __init__(self) -> None:
@@ -485,6 +491,7 @@ class ClusterMachine(RuleBasedStateMachine):
             link=self.link,
             witnesses=self.witnesses,
             watched=True,
+            **self._gossip_options(),
         )
         self.cluster.run_for(0.5)
         self._player = StepPlayer(self.cluster)
@@ -492,6 +499,14 @@ class ClusterMachine(RuleBasedStateMachine):
         self._bot_calls: list[str] = []
         self._error_before = sys.exc_info()[1]
         self._intents = intents(self.genesis, self.ticks, self.lots)
+
+    def _gossip_options(self) -> dict[str, Any]:
+        gossiper = inspect.getattr_static(self, "gossiper")
+        takes_no_self = inspect.isfunction(gossiper) and not gossiper.__code__.co_argcount
+        if not (takes_no_self or isinstance(gossiper, partial)):
+            gossiper = self.gossiper
+        is_own_method = callable(self.repair)  # a subclass may have a rule of that name
+        return gossip_options(gossiper, True if is_own_method else self.repair)
 
     def must_hold(self) -> object:
         """Override this to assert your invariants on ``self.cluster``, or to return a verdict.
