@@ -5,18 +5,21 @@ rumours may all have no residue.
 """
 
 import sys
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from math import sqrt
-from statistics import fmean, variance
+from statistics import fmean, median, variance
 
 import pytest
+from hypothesis import given, settings
 from reference import rumours
 from support.programs import ROOT, run_python
-from support.repetition import soak_except
+from support.repetition import repeated, soak_except
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
+from gossipbook.sim.checkers import check_all
+from gossipbook.sim.strategies import fault_schedules, make_genesis, run_schedule
 
 pytestmark = pytest.mark.long
 
@@ -44,6 +47,10 @@ PLUMTREE = {"Flood": (39_984, 0), "Plumtree": (9_999, 29_987)}
 """The payload and control messages of a broadcast, with five links per node, in table 1 of Leitão,
 Pereira and Rodrigues, "Epidemic Broadcast Trees" (SRDS 2007).
 """
+MAELSTROM = {"grid": (56, 0.791), "line": (24, 0.224), "tree": (24, 0.505)}
+"""A flood's messages per broadcast and worst latency, in the tutorial of jepsen-io/maelstrom."""
+CHALLENGES = {"3d": (30, 0.4, 0.6), "3e": (20, 1, 2)}
+"""The limits on messages per operation, median latency and worst latency at fly.io/dist-sys."""
 
 
 @pytest.fixture(scope="module")
@@ -119,6 +126,36 @@ def test_flood_and_plumtree_have_the_published_redundancy(example, name, peers):
     published = example("published")
     redundancy, control, _ = published.broadcast(getattr(published, name), peers=peers, senders=2)
     assert ((1 + redundancy) * (peers - 1), control * peers) == pytest.approx(messages(peers))
+
+
+@pytest.mark.parametrize("name", MAELSTROM)
+def test_flood_has_maelstroms_published_figures(example, name):
+    maelstrom, (messages, worst_s) = example("maelstrom"), MAELSTROM[name]
+    found = maelstrom.flood(*maelstrom.FLOODS[name])
+    assert found == (messages, pytest.approx(worst_s, rel=0.08))
+
+
+@pytest.mark.parametrize("name", CHALLENGES)
+def test_batches_meet_the_challenge_and_survive_a_partition(example, name):
+    maelstrom = example("maelstrom")
+    period_s = maelstrom.CHALLENGES[name]
+    messages, latencies_s = maelstrom.challenge(period_s, seconds=1)
+    found = messages, median(latencies_s), max(latencies_s)
+    assert all(ours < limit for ours, limit in zip(found, CHALLENGES[name], strict=True)), found
+    _, latencies_s = maelstrom.challenge(period_s, seconds=1, partitioned=True)
+    assert len(latencies_s) == 50 and max(latencies_s) > 1
+
+
+@pytest.mark.parametrize("examples", repeated([6, 200], in_ci=1))
+def test_batches_converge_under_generated_faults_without_repair(example, examples):
+    genesis, protocol = make_genesis(), partial(example("batched").Batched, period_s=0.2)
+
+    @settings(max_examples=examples, deadline=None, derandomize=True)
+    @given(fault_schedules(genesis, min_orders=8, min_faults=2))
+    def converges(schedule):
+        check_all(run_schedule(schedule, genesis, gossiper=protocol, repair=False))
+
+    converges()
 
 
 @pytest.mark.parametrize("name", PROTOCOLS)
