@@ -66,6 +66,23 @@ def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) 
         offset = found + len(expected)
 
 
+@pytest.mark.long
+def test_protocol_guides_property_test_finds_the_bug_and_passes_its_mend(tmp_path: Path) -> None:
+    code = code_of("guides/protocols.md").partition("order = gb.LimitOrder")[0]
+    script = """
+def settings(phases, usual=settings, **options):
+    return usual(phases=[Phase.generate], derandomize=True, max_examples=15, **options)
+check(Reminding)
+try:
+    check(Lazy)
+except gb.NotConverged as error:
+    print(*error.__notes__)
+"""
+    (tmp_path / "guide.py").write_text(code + script)
+    done = run_python("guide.py", cwd=tmp_path)
+    assert re.search(r"Begin\(fault=(Crash|Partition)", done.stdout), done.stdout + done.stderr
+
+
 @pytest.mark.parametrize("page", ALL_PAGES)
 def test_links_resolve_to_existing_files_and_headings(page: str) -> None:
     source = ROOT / page
