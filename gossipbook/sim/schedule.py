@@ -34,6 +34,7 @@ from gossipbook.sim.faults import (
 )
 from gossipbook.sim.filler import never_placed
 from gossipbook.transport.link_model import Link
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 from gossipbook.util.plain import plain_arguments
 
 # ---------------------------------------------------------------- orders
@@ -136,6 +137,7 @@ class SubmitAtCounterparty(_Step):
 
 
 @plain_arguments
+@with_defaults_for_old_pickles(rival_percent=0)
 @dataclass(frozen=True, slots=True)
 class TradeWithProgram(_Step):
     """Have a counterparty trade ``percent`` of a program's order, at that order's price.
@@ -143,16 +145,23 @@ class TradeWithProgram(_Step):
     The counterparty takes one of the programs' resting orders that it sees, or places a resting
     order for the repeat of an immediate one. ``nth`` selects the order, best prices first, and
     wraps around. The step stays pending until there is such an order.
+
+    With ``rival_percent``, a second counterparty gets ahead of the resting order: its own is one
+    tick better, has an earlier timestamp, and takes that share of the taker's quantity. If the
+    program's peer learns of the rival last, it rolls its fill back. Where no rival is possible, as
+    with a single counterparty, the program gets the whole trade. So that a loss lasts, such a step
+    spares an order that has lost a fill, or has a tentative one.
     """
 
     counterparty: int = 0
     nth: int = 0
     percent: int = 100
+    rival_percent: int = 0
 
     def __post_init__(self) -> None:
         _check_at_least(0, counterparty=self.counterparty, nth=self.nth)
-        if type(self.percent) is not int or not 1 <= self.percent <= 100:
-            raise UsageError(f"percent={self.percent!r}; give a whole number from 1 to 100")
+        _check_percent(1, percent=self.percent)
+        _check_percent(0, rival_percent=self.rival_percent)
 
 
 @plain_arguments
@@ -178,6 +187,12 @@ def _check_at_least(least: int, **numbers: int) -> None:
     for name, number in numbers.items():
         if type(number) is not int or number < least:
             raise UsageError(f"{name}={number!r}; give a whole number, {least} or more")
+
+
+def _check_percent(least: int, **numbers: int) -> None:
+    for name, number in numbers.items():
+        if type(number) is not int or not least <= number <= 100:
+            raise UsageError(f"{name}={number!r}; give a whole number from {least} to 100")
 
 
 @plain_arguments

@@ -8,6 +8,11 @@ A race produces a coincidence that chance rarely would. When a program submits a
 counterparty signs an order that takes the quote. Its clock lags meanwhile, so that its entry sorts
 first, as if it had been in transit. The program's call is not delayed, since that could reorder the
 calls of its tasks.
+
+A rival does the same to a trade: while one counterparty takes a program's resting order, another
+signs a better one that sorts first. Whether the program sees its fill before it loses it is left to
+the network. Such trades spare an order that has lost a fill or may still lose one, because they
+would otherwise make up for the loss before a check could see it.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import wraps
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import trio
 
@@ -44,7 +49,7 @@ from gossipbook.sim.schedule import (
 )
 from gossipbook.testing.cluster import POLL_S, LiveCluster
 from gossipbook.testing.host import Host
-from gossipbook.testing.opposing import Target, opposing_commands, resting_orders
+from gossipbook.testing.opposing import Target, opposing_commands, resting_orders, rival_order
 
 HEAD_START_S = 0.05
 """How far a counterparty backdates its order in a race. That is more than the clocks of
@@ -79,7 +84,8 @@ class Counterparties:
         self._races: list[RaceProgram] = []
         self._pending: list[SubmitAtCounterparty | TradeWithProgram] = []
         self._immediate_orders: dict[tuple[str, Side], LimitOrder | MarketOrder] = {}
-        self._searched: dict[Peer, object] = {}  # the versions of books without a program's order
+        self._searched: dict[Peer, tuple[object, set[OrderId]]] = {}
+        """The version of each book that had no order of a program, but for the spared ones."""
 
     async def submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
         """Submit at the peer with this index, unless it is down, asleep or runs a program."""
@@ -149,9 +155,7 @@ class Counterparties:
         race = self._races[0]
         for peer in _rotated(self._counterparties, race.counterparty):
             if self._is_ready(peer) and self._oppose(peer, targets, race.nth):
-                host = self._host_of(peer)
-                host.head_start_s = HEAD_START_S
-                self._cluster.timeline.add("races a command of a program", host.index)
+                self._give_head_start(peer, "races a command of a program")
                 if race.times > 1:
                     self._races[0] = replace(race, times=race.times - 1)
                 else:
@@ -163,55 +167,96 @@ class Counterparties:
         while self._pending:
             await self._cluster._pause(POLL_S)
             self._play_pending()
-            if rest.has_begun and not any(map(self._may_trade, self._counterparties)):
+            if rest.has_begun and not any(map(self._takers, self._pending)):
                 await rest.wait_until_ended()  # any new order ends it
 
     def _play_pending(self) -> None:
         """Try the pending steps, oldest first. A step tries every counterparty and target, so once
         it has failed, the others of its kind would fail too.
         """
-        failed: set[type] = set()
+        failed: set[tuple[type, bool]] = set()
         for step in list(self._pending):
-            if type(step) not in failed and self._try(step):
+            kind = type(step), _has_rival(step)
+            if kind not in failed and self._try(step):
                 self._pending.remove(step)
             else:
-                failed.add(type(step))
+                failed.add(kind)
 
     def _try(self, step: SubmitAtCounterparty | TradeWithProgram) -> bool:
         """Play a step at the first counterparty that can, and return whether there was one."""
-        peers = _rotated(self._counterparties, step.counterparty)
         if isinstance(step, SubmitAtCounterparty):
+            peers = _rotated(self._counterparties, step.counterparty)
             peer = next(filter(self._is_ready, peers), None)
             if peer is not None:
                 self._start_submit(self._submit_intents, peer, step.intents)
             return peer is not None
+        if step.rival_percent and self._busy:  # a busy counterparty may be the only possible rival
+            return False
         return any(
-            self._oppose(peer, self._targets(peer), step.nth, step.percent)
-            for peer in peers
-            if self._may_trade(peer)
+            self._oppose(
+                peer, self._targets(peer, step), step.nth, step.percent, step.rival_percent
+            )
+            for peer in self._takers(step)
         )
 
-    def _targets(self, peer: Peer) -> list[Target]:
+    def _targets(self, peer: Peer, step: TradeWithProgram) -> list[Target]:
         """Return the programs' orders with which a counterparty could trade."""
-        resting = resting_orders(peer, {program.peer_id for program in self._program_peers})
+        authors, spared = {program.peer_id for program in self._program_peers}, self._spared(step)
+        resting = [order for order in resting_orders(peer, authors) if order not in spared]
         if not resting and not peer.replica.has_pending_work:
-            self._searched[peer] = _version(peer)
+            self._searched[peer] = _version(peer), spared
         return [*resting, *self._immediate_orders.values()]
 
-    def _may_trade(self, peer: Peer) -> bool:
-        """Return whether a counterparty is ready, and may find an order of a program."""
-        is_searched = not self._immediate_orders and self._searched.get(peer) == _version(peer)
-        return not is_searched and self._is_ready(peer)
+    def _takers(self, step: SubmitAtCounterparty | TradeWithProgram) -> list[Peer]:
+        """Return the counterparties that are ready, and may find an order of a program."""
+        peers, spared = _rotated(self._counterparties, step.counterparty), self._spared(step)
+        return [peer for peer in peers if self._may_find(peer, spared) and self._is_ready(peer)]
 
-    def _oppose(self, peer: Peer, targets: Sequence[Target], nth: int, percent: int = 100) -> bool:
+    def _may_find(self, peer: Peer, spared: set[OrderId]) -> bool:
+        version, spared_then = self._searched.get(peer, (None, spared))
+        return bool(self._immediate_orders or version != _version(peer) or spared_then - spared)
+
+    def _spared(self, step: SubmitAtCounterparty | TradeWithProgram) -> set[OrderId]:
+        """Return the programs' orders that a step leaves alone."""
+        if not _has_rival(step):
+            return set()
+        traces = [host.order_trace for host in self._cluster._hosts if host.order_trace]
+        return {order for trace in traces for order in trace.orders_in_doubt}
+
+    def _oppose(
+        self,
+        peer: Peer,
+        targets: Sequence[Target],
+        nth: int,
+        percent: int = 100,
+        rival_percent: int = 0,
+    ) -> bool:
         """Trade with the first possible target from the n-th on. Return whether there was one."""
         for target in _rotated(targets, nth):
             if commands := opposing_commands(peer, target, percent):
+                self._start_submit(_submit_commands, peer, commands)
                 if isinstance(target, LimitOrder | MarketOrder):
                     self._immediate_orders.pop((target.market, target.side), None)
-                self._start_submit(_submit_commands, peer, commands)
+                elif rival_percent:
+                    self._start_rival(cast(LimitOrder, commands[-1]), rival_percent)
                 return True
         return False
+
+    def _start_rival(self, taker: LimitOrder, percent: int) -> None:
+        """Have the first counterparty that can offer a taker a better price do so. The taker's own
+        peer is busy.
+        """
+        for peer in filter(self._is_ready, self._counterparties):
+            if order := rival_order(peer, taker, percent):
+                self._start_submit(_submit_commands, peer, [order])
+                self._give_head_start(peer, "gets ahead of an order of a program")
+                return
+
+    def _give_head_start(self, peer: Peer, text: str) -> None:
+        """Backdate the submit that a counterparty has just started, and say why in the timeline."""
+        host = self._host_of(peer)
+        host.head_start_s = HEAD_START_S
+        self._cluster.timeline.add(text, host.index)
 
     @property
     def _program_peers(self) -> list[Peer]:
@@ -266,6 +311,10 @@ class Counterparties:
 async def _submit_commands(peer: Peer, commands: Sequence[Command]) -> None:
     with suppress(GossipbookError):  # caused by an injected fault; the timeline records the error
         await peer.submit(commands)
+
+
+def _has_rival(step: SubmitAtCounterparty | TradeWithProgram) -> bool:
+    return isinstance(step, TradeWithProgram) and step.rival_percent > 0
 
 
 def _version(peer: Peer) -> object:

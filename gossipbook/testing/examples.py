@@ -24,7 +24,7 @@ SKIPS_EXPLAIN_FROM = (6, 175)
 @contextmanager
 def as_example(timeline: Timeline) -> Iterator[bool]:
     """Wrap a run, and yield whether it is an example. If so, it shares its test's ``Activity``, and
-    reports each program's fills and rollbacks as events.
+    reports each program's fills, rollbacks and lost fills as events.
     """
     if sys.modules.get("hypothesis") is None:  # it may not even be installed
         yield False
@@ -42,7 +42,12 @@ def as_example(timeline: Timeline) -> Iterator[bool]:
     with _suspend_tracer(), _own_log():
         yield True
     for index, counts in sorted(timeline.counts.items()):
-        for name, count in (("fills", counts.fills), ("rollbacks", counts.rollbacks)):
+        named = {
+            "fills": counts.fills,
+            "rollbacks": counts.rollbacks,
+            "lost fills": counts.lost_fills,
+        }
+        for name, count in named.items():
             event(f"{name} of the program at peer {index}", _describe_count(count))
 
 

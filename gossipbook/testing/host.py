@@ -65,7 +65,7 @@ class Host:
         self.start_count = 0
         self.is_up = False
         self._timeline = timeline
-        self._order_trace = None if program is None else OrderTrace(timeline, index)
+        self.order_trace = None if program is None else OrderTrace(timeline, index)
         self._test_failed = test_failed  # shared by all hosts, and set when a program raises
         self._process: _Process
         self._exited = trio.Event()
@@ -147,8 +147,8 @@ class Host:
         self.wake()
         self.is_up = False
         self._process.is_killed = True
-        if self._order_trace is not None:
-            self._order_trace.detach(self.peer)
+        if self.order_trace is not None:
+            self.order_trace.detach(self.peer)
         self.disk.cut_power()
         self.peer._driver.cut_off()
         self._process.nursery.cancel_scope.cancel()
@@ -226,8 +226,8 @@ class Host:
 
     def _trace_trading(self, peer: Peer) -> None:
         trace_submits(peer, self._timeline, self.index, runs_program=self.program is not None)
-        if self._order_trace is not None:
-            self._order_trace.attach(peer)
+        if self.order_trace is not None:
+            self.order_trace.attach(peer)
 
     async def _trace_events(self, peer: Peer) -> None:
         with suppress(PeerClosed, SubscriberLagged):

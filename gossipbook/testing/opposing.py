@@ -1,4 +1,5 @@
-"""Opposing orders: the commands with which a counterparty trades against a program's order.
+"""Opposing orders: the commands with which a counterparty trades against a program's order,
+or gets ahead of it.
 
 Everything is computed from the counterparty's own view, which may be stale, and in the units and
 within the funds that it has there.
@@ -6,6 +7,7 @@ within the funds that it has there.
 
 from collections.abc import Container
 from datetime import UTC, datetime
+from decimal import Decimal
 from fractions import Fraction
 from itertools import takewhile, zip_longest
 from math import ceil
@@ -49,6 +51,28 @@ def opposing_commands(peer: PeerView, target: Target, percent: int) -> list[Comm
         return []
 
 
+def rival_order(peer: PeerView, taker: LimitOrder, percent: int) -> LimitOrder | None:
+    """Return the order with which a peer takes ``percent`` of a taker's quantity away from the
+    orders at the taker's limit price, rounded up to a lot; None if it cannot.
+
+    The order is one tick better. It is post-only, because a narrow spread would otherwise make it
+    trade with the other side.
+    """
+    side = _opposite(taker.side)
+    try:
+        market = peer.genesis.market(taker.market)
+        ticks = market.price_to_ticks(taker.price) + (1 if side == "buy" else -1)
+        price = market.ticks_to_price(ticks)
+        market.price_to_ticks(price)  # raises InvalidCommand
+        lots = _covered(peer, market, side, price, _share(market, taker, percent))
+    except (InvalidCommand, UnknownMarket):  # no better price, or a listing that the peer lacks
+        return None
+    if lots <= 0:
+        return None
+    quantity = market.lots_to_quantity(lots)
+    return LimitOrder(market.symbol, side, price=price, quantity=quantity, post_only=True)
+
+
 def _take(peer: PeerView, market: Market, order_id: OrderId, percent: int) -> list[Command]:
     for side in SIDES:
         queue = _queue(peer, market, side)
@@ -85,14 +109,10 @@ def _oppose(
     itself are cancelled instead, since a self-trade could end the order early.
     """
     market = peer.genesis.market(wanted.market)
-    side: Side = "sell" if wanted.side == "buy" else "buy"
+    side = _opposite(wanted.side)
     own = [order for order in ahead if order.order_id.author == peer.peer_id]
     lots_ahead = sum(market.quantity_to_lots(order.quantity) for order in ahead if order not in own)
-    lots = lots_ahead + ceil(market.quantity_to_lots(wanted.quantity) * Fraction(percent, 100))
-    if (funds := peer.available(market.symbol)) is not None:
-        affordable = Fraction(funds.cash) / Fraction(wanted.price)
-        covered = affordable if side == "buy" else Fraction(funds.quantity)
-        lots = min(lots, covered // Fraction(market.lot_size))
+    lots = _covered(peer, market, side, wanted.price, lots_ahead + _share(market, wanted, percent))
     if lots <= lots_ahead:
         return []
     opposing = LimitOrder(
@@ -103,6 +123,24 @@ def _oppose(
         time_in_force="gtc" if rests else "ioc",
     )
     return [*(CancelOrder(order.order_id) for order in own), opposing]
+
+
+def _opposite(side: Side) -> Side:
+    return "sell" if side == "buy" else "buy"
+
+
+def _share(market: Market, order: LimitOrder, percent: int) -> int:
+    """Return ``percent`` of an order's quantity in lots, rounded up."""
+    return ceil(market.quantity_to_lots(order.quantity) * Fraction(percent, 100))
+
+
+def _covered(peer: PeerView, market: Market, side: Side, price: Decimal, lots: int) -> int:
+    """Return how many of these lots a peer's funds cover."""
+    funds = peer.available(market.symbol)
+    if funds is None:
+        return lots
+    quantity = Fraction(funds.cash) / Fraction(price) if side == "buy" else Fraction(funds.quantity)
+    return min(lots, quantity // Fraction(market.lot_size))
 
 
 def _queue(peer: PeerView, market: Market, side: Side) -> list[BookOrder]:

@@ -83,9 +83,9 @@ def run_programs(
 
     Returns the timeline. Raises the exception of a program or of the check, or NotConverged; the
     exception's notes hold the timeline and the schedule as Python source. Call ``run_programs``
-    from a synchronous test. Under ``@given``, it reports each program's fills and rollbacks as
-    Hypothesis events. Warns once for a test whose programs never had an order accepted, and
-    interrupts a program that keeps virtual time from passing.
+    from a synchronous test. Under ``@given``, it reports each program's fills, rollbacks and lost
+    fills as Hypothesis events. Warns once for a test whose programs never had an order accepted,
+    and interrupts a program that keeps virtual time from passing.
     """
     _check_arguments(schedule, grace, deadline, rest, options)
     if trio.lowlevel.in_trio_task():

@@ -13,7 +13,7 @@ are combined with the other faults.
 Some schedules open with a brief fault at peer 0 or at all peers, to hit programs that end soon.
 
 The pause after each fault gives programs time to react. Counterparties trade at the start of the
-schedule, of each pause, and after each episode.
+schedule, of each pause, and after each episode. In some schedules, a rival contests these trades.
 
 Episodes, faults and trades are optional and drawn independently, so Hypothesis can delete any of
 them when shrinking. It deletes them in the order of the draws, in which a whole precedes its parts.
@@ -119,6 +119,12 @@ _OPENING_DELAYS_MS = (0, 1, 20, 300)
 _OPENING_MS = 600
 _MAX_INNER_FAULTS = 4
 _PERCENTS = (100, 100, 100, 50, 25)
+_RIVAL_PERCENT = 75
+"""Enough that later trades do not fill the order after all. A large order still gets some fills."""
+_RIVAL_ATTEMPTS = 4
+"""How often a contested schedule plays its first trade. In about half of them, the program learns
+of the rival first, and sees no fill that it could lose.
+"""
 _RACE_COUNTS = (3, 1, 8)
 """The possible numbers of consecutive races. A program may need to lose several before it exceeds a
 limit.
@@ -179,8 +185,9 @@ def schedules(
     - ``max_episodes``: the maximum number of consecutive episodes. An episode is a fault during
       which other faults begin and end.
     - ``orders``: whether the peers without a program trade. They trade with the programs at the
-      programs' prices, and race their cancels. They also place, cancel and replace orders of their
-      own, with prices in the range ``ticks`` and quantities in the range ``lots``.
+      programs' prices, race their cancels, and get ahead of their resting orders. They also place,
+      cancel and replace orders of their own, with prices in the range ``ticks`` and quantities in
+      the range ``lots``.
     - ``dialable``: the peers that can be dialled, by default all. The other peers stay behind NAT.
       The first dialable peer never loses its key, since the witnesses may need that peer as their
       relay while they replace a key.
@@ -202,6 +209,7 @@ def schedules(
     extras = _pick([_races(peers), _submits(peers, intents(genesis, ticks, lots))])
     trading = _some_of(trades, extras) if orders else st.just(())
     episode = _episodes(network, kinds, trading)
+    rivalry = _maybe(st.just(_RIVAL_PERCENT), chances=1, out_of=3)
     brief = [fault for kind, fault in _OPENING_FAULTS if kind in kinds]
     openings = list(product((1, peers, peers), brief, _OPENING_DELAYS_MS))
 
@@ -209,9 +217,10 @@ def schedules(
     def schedule(draw: st.DrawFn) -> Schedule:
         count = 1 + draw(st.integers(0, max_episodes - 1))
         episodes = [draw(episode) for _ in range(count)]
-        builder = _Builder(network)
+        rival_percent = draw(rivalry) if orders else None
+        builder = _Builder(network, rival_percent=rival_percent or 0)
         if orders:  # not optional, so that even the simplest schedule trades
-            builder.add_trading([draw(trades)])
+            builder.add_trading([draw(trades)] * (_RIVAL_ATTEMPTS if rival_percent else 1))
         if openings:
             opening = draw(_maybe(st.sampled_from(openings), chances=1, out_of=5))
             if opening:
@@ -449,10 +458,14 @@ def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
 class _Builder:
     """Converts drawn faults to steps, omitting those that are impossible or outside the fault
     model.
+
+    ``rival_percent`` applies to all trades. Otherwise a later one would soon make up for a lost
+    fill, and a check at the end would miss the loss.
     """
 
-    def __init__(self, network: _Network) -> None:
+    def __init__(self, network: _Network, *, rival_percent: int) -> None:
         self.steps: list[Step] = []
+        self._rival_percent = rival_percent
         self._network = network
         self._state = FaultState(network.peers)
         self._wiped_witnesses: set[int] = set()
@@ -483,6 +496,8 @@ class _Builder:
         for step in trading:
             if isinstance(step, SubmitAtCounterparty):
                 self._add_submit(step)
+            elif isinstance(step, TradeWithProgram):
+                self.steps.append(replace(step, rival_percent=self._rival_percent))
             elif step is not None:
                 self.steps.append(step)
 

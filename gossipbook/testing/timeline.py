@@ -30,12 +30,15 @@ class ProgramCounts:
     """What one program's orders have met so far, as its peer saw it.
 
     ``fills`` are those that stand, final or tentative. ``rollbacks`` are the fills that were
-    undone. Trades that state sync skipped are not counted.
+    undone. ``lost_fills`` counts the times that the program was left with less bought or sold,
+    which it is not if the same lots go to another taker. Trades that state sync skipped are not
+    counted.
     """
 
     fills: int = 0
     final_fills: int = 0
     rollbacks: int = 0
+    lost_fills: int = 0
 
 
 class Timeline:

@@ -13,12 +13,14 @@ no task and starts no matching, so it reports each event when the peer computes 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from decimal import Decimal
 from functools import wraps
 from typing import Any
 
-from gossipbook.book.commands import CancelOrder, CommandId, ReplaceOrder
+from gossipbook.book.commands import SIDES, CancelOrder, CommandId, OrderId, ReplaceOrder
 from gossipbook.book.events import Accepted, Cancelled, Event, Fill, Rejected, Trade
+from gossipbook.genesis import Side
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
 from gossipbook.replica.market import Update
@@ -68,6 +70,12 @@ class OrderTrace:
         self._final: set[Event] = set()  # a restarted peer computes these again
         self._positions: defaultdict[str, Decimal] = defaultdict(Decimal)
         self._markets_with_gaps: set[str] = set()
+        self._losers: set[OrderId] = set()  # the orders that have lost a fill
+
+    @property
+    def orders_in_doubt(self) -> set[OrderId]:
+        """The orders that have lost a fill, or have a tentative one that they may still lose."""
+        return self._losers | {fill.order_id for fill in self._own_fills(self._tentative)}
 
     def attach(self, peer: Peer) -> None:
         """Start to follow a peer that has just opened, beginning with the history in its store."""
@@ -85,6 +93,9 @@ class OrderTrace:
         peer._driver.updates.tap = None
 
     def _on_update(self, update: Update) -> None:
+        if self._loses_fill(update):
+            self._counts.lost_fills += 1
+            self._losers.update(fill.order_id for fill in self._own_fills(update.undone))
         for event in update.undone:
             if event in self._tentative:
                 self._roll_back(event, update)
@@ -97,6 +108,26 @@ class OrderTrace:
                 self._index,
             )
         self._add_events(update)
+
+    def _loses_fill(self, update: Update) -> bool:
+        """Return whether an update leaves the program with less bought, or less sold. That is
+        unknown if state sync skips trades, since those may include the undone ones.
+        """
+        undone = self._tentative.intersection(update.undone)
+        if not undone or (update.forgotten is not None and update.forgotten.trades):
+            return False
+        news = set(filter(self._is_news, (*update.final, *update.events)))
+        added = news - (self._tentative - undone)
+        return any(self._filled(added, side) < self._filled(undone, side) for side in SIDES)
+
+    def _filled(self, events: Iterable[Event], side: Side) -> Decimal:
+        """Return the quantity that the program has traded on one side in these events."""
+        fills = self._own_fills(events)
+        return sum((fill.quantity for fill in fills if fill.side == side), Decimal())
+
+    def _own_fills(self, events: Iterable[Event]) -> list[Fill]:
+        fills = [fill for event in events if isinstance(event, Trade) for fill in event.fills]
+        return [fill for fill in fills if fill.order_id.author == self._author]
 
     def _roll_back(self, event: Event, update: Update) -> None:
         self._tentative.remove(event)

@@ -1,5 +1,6 @@
 """Counterparties trade with programs at the programs' prices, and race their commands."""
 
+import pickle
 from datetime import timedelta
 from decimal import Decimal
 
@@ -43,6 +44,18 @@ def placing(*orders, after_s=0):
     async def program(peer):
         await trio.sleep(after_s)
         await peer.submit(orders)
+
+    return program
+
+
+def subscribed(order):
+    """Return a program whose peer matches each entry at once."""
+
+    async def program(peer):
+        await peer.submit(order)
+        async with peer.subscribe(order.market) as updates:
+            async for _ in updates:
+                pass
 
     return program
 
@@ -160,6 +173,106 @@ def test_race_fills_an_immediate_order_that_seemed_to_miss_after_a_restart():
     assert seen == [0] and fills(peers[0]) == [("buy", 7, 2)]
 
 
+@pytest.mark.parametrize(("side", "price"), [("sell", "64000.09"), ("buy", "64000.11")])
+@pytest.mark.parametrize(
+    ("percent", "kept", "taken"), [(25, "0.007", "0.003"), (100, "0", "0.010")]
+)
+def test_rival_takes_its_share_at_a_price_one_tick_better(side, price, percent, kept, taken):
+    order = gb.LimitOrder("COIN", side, price="64000.10", quantity="0.010")
+    step = TradeWithProgram(rival_percent=percent)
+    peers = run(placing(order), step, genesis=GENESIS.changed(markets=[COIN]))
+    assert abs(peers[0].position("COIN").quantity) == Decimal(kept)
+    assert fills(peers[2], "COIN") == [(side, Decimal(price), Decimal(taken))]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("side", ["sell", "buy"])
+@pytest.mark.parametrize("witnesses", [0, 1, 4])
+def test_rival_takes_away_a_fill_that_the_program_has_seen(side, witnesses):
+    def loses_its_fill(seed):
+        peers, steps = [], (TradeWithProgram(rival_percent=100), RunFor(300))
+        timeline = testing.run_programs(
+            testing.Schedule(4, steps=steps, witnesses=witnesses),
+            GENESIS,
+            {0: subscribed(limit(side))},
+            check=peers.extend,
+            seed=seed,
+            grace=0,
+        )
+        assert "peer 2: gets ahead of an order of a program" in timeline
+        return "peer 0: ROLLBACK (late-order)" in timeline and not fills(peers[0])
+
+    assert any(map(loses_its_fill, range(10)))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("rival_percent", "sold"), [(50, 2), (0, 4)])
+def test_only_a_trade_without_a_rival_makes_up_for_a_lost_fill(rival_percent, sold):
+    """The program is cut off with the taker, so it sees the fill before the rival."""
+    again = TradeWithProgram(rival_percent=rival_percent)
+    loss = Begin(Partition((0, 1))), TradeWithProgram(rival_percent=50), RunFor(300), End(0)
+    peers, steps = [], (RunFor(300), *loss, RunFor(3_000), again, RunFor(500))
+    timeline = testing.run_programs(
+        testing.Schedule(3, steps=steps),
+        GENESIS,
+        {0: subscribed(limit("sell", 100, 4))},
+        check=peers.extend,
+        grace=0,
+    )
+    assert "ROLLBACK" in timeline and peers[0].position("ONE").quantity == -sold
+
+
+@pytest.mark.long
+def test_contested_trade_waits_until_a_tentative_fill_is_final():
+    trades = TradeWithProgram(percent=25), RunFor(300), TradeWithProgram(rival_percent=50)
+    steps = RunFor(300), Begin(Crash(3)), Begin(Crash(2)), *trades, RunFor(500), End(0), End(1)
+    schedule = testing.Schedule(5, steps=steps, witnesses=4)
+    timeline = testing.run_programs(schedule, GENESIS, {0: subscribed(limit("sell", 100, 4))})
+    assert timeline.index("final fill") < timeline.index("gets ahead")
+
+
+def test_contested_trade_waits_for_its_busy_rival():
+    busy = SubmitAtCounterparty(1, (limit(market="TWO"),))
+    peers = run(placing(limit("sell")), RunFor(200), busy, TradeWithProgram(rival_percent=100))
+    assert fills(peers[0]) == [] and fills(peers[2]) == [("sell", 99, 1)]
+
+
+@pytest.mark.parametrize(("side", "price", "taken"), [("sell", 99, 2), ("buy", 101, 1)])
+def test_rival_stays_within_its_funds(side, price, taken):
+    rich = gb.Funds(quantity=9, cash=900)
+    funds = {peer_key(0): rich, peer_key(1): rich, peer_key(2): gb.Funds(quantity=2, cash=200)}
+    genesis = GENESIS.changed(markets=[gb.Market("ONE", funds=funds)])
+    peers = run(placing(limit(side, 100, 5)), TradeWithProgram(rival_percent=100), genesis=genesis)
+    assert fills(peers[2]) == [(side, price, taken)] and fills(peers[0]) == [(side, 100, 5 - taken)]
+
+
+RICH = gb.Funds(quantity=9, cash=900)
+OBSTACLES_TO_A_RIVAL = {
+    "lowest price": ([limit("sell", 1)], {}, ()),
+    "highest price": ([limit("buy", 2**63 - 1)], {}, ()),
+    "spread of one tick": ([limit("buy", 7), limit("sell", 8)], {}, ()),
+    "no funds": ([limit()], {"funds": {peer_key(0): RICH, peer_key(1): RICH}}, ()),
+    "too many orders": ([limit()], {"max_open_orders": 1}, (Submit(2, (limit("buy", 1),)),)),
+    "single counterparty": ([limit()], {}, (Begin(Crash(2)), RunFor(200))),
+}
+
+
+@pytest.mark.parametrize("obstacle", OBSTACLES_TO_A_RIVAL)
+def test_program_gets_the_whole_trade_if_no_rival_is_possible(obstacle):
+    orders, terms, before = OBSTACLES_TO_A_RIVAL[obstacle]
+    genesis = GENESIS.changed(markets=[gb.Market("ONE", **terms)])
+    steps = *before, TradeWithProgram(rival_percent=100), RunFor(300)
+    peers = run(placing(*orders), *steps, genesis=genesis)
+    assert fills(peers[0]) == [(orders[0].side, orders[0].price, 1)] and fills(peers[2]) == []
+
+
+def test_trade_that_an_older_release_has_pickled_has_no_rival():
+    older = (
+        b"\x80\x02cgossipbook.sim.schedule\nTradeWithProgram\nq\x00)\x81q\x01]q\x02(K\x01K\x02K2eb."
+    )
+    assert pickle.loads(older) == TradeWithProgram(1, 2, 50, rival_percent=0)
+
+
 def test_partitioned_counterparty_trades_on_its_stale_book():
     async def maker(peer):
         receipt = await peer.submit(limit("sell", 7))
@@ -226,6 +339,8 @@ def test_simulator_plays_submits_at_counterparties_and_has_no_program_to_trade_w
         (TradeWithProgram, {"percent": 0}),
         (TradeWithProgram, {"percent": 0.5}),
         (TradeWithProgram, {"nth": "buy"}),
+        (TradeWithProgram, {"rival_percent": 101}),
+        (TradeWithProgram, {"rival_percent": True}),
         (RaceProgram, {"times": 0}),
         (RaceProgram, {"counterparty": -1}),
     ],

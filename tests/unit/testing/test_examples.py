@@ -11,7 +11,7 @@ from support.scenario import GENESIS
 
 from gossipbook import testing
 from gossipbook.testing import examples
-from gossipbook.testing.timeline import Timeline
+from gossipbook.testing.timeline import ProgramCounts, Timeline
 
 
 def test_failure_has_only_its_own_log(caplog):
@@ -33,6 +33,24 @@ def test_failure_has_only_its_own_log(caplog):
     assert notes.count("fails: ") == notes.count("fails: True") == 1
     assert "fails" not in report.getvalue() and "afterwards" in report.getvalue()
     assert "fails: False" in caplog.text
+
+
+def test_statistics_have_each_programs_fills_rollbacks_and_lost_fills(monkeypatch):
+    events = []
+    monkeypatch.setattr("hypothesis.event", lambda *event: events.append(event))
+
+    @given(st.none())
+    def holds(_):
+        timeline = Timeline()
+        with examples.as_example(timeline):
+            timeline.counts[2] = ProgramCounts(fills=0, rollbacks=10, lost_fills=1)
+
+    holds()
+    assert events == [
+        ("fills of the program at peer 2", "none"),
+        ("rollbacks of the program at peer 2", "10 or more"),
+        ("lost fills of the program at peer 2", "1 to 9"),
+    ]
 
 
 @pytest.mark.long

@@ -279,6 +279,8 @@ def test_fills_and_rollbacks_are_reported_as_hypothesis_events():
     assert sorted(reports[0]["generate-phase"]["test-cases"][0]["events"]) == [
         "fills of the program at peer 0: 1 to 9",
         "fills of the program at peer 1: none",
+        "lost fills of the program at peer 0: none",
+        "lost fills of the program at peer 1: none",
         "rollbacks of the program at peer 0: none",
         "rollbacks of the program at peer 1: none",
     ]

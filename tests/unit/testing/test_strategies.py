@@ -159,6 +159,16 @@ def test_counterparties_trade_before_during_and_after_faults():
 
 
 @pytest.mark.long
+def test_rival_contests_all_trades_of_a_minority_of_the_schedules():
+    counts = Counter()
+    for schedule in drawn(60, faults=[]):
+        trades = [step for step in schedule.steps if isinstance(step, testing.TradeWithProgram)]
+        (percent,) = {trade.rival_percent for trade in trades}
+        counts[percent] += 1
+    assert set(counts) == {0, 75} and counts[0] > counts[75]
+
+
+@pytest.mark.long
 def test_some_schedules_open_with_a_full_disk_at_all_peers():
     full = {Begin(testing.DiskFull(index)) for index in range(4)}
     assert any(full <= set(schedule.steps[:5]) for schedule in drawn(100, orders=False))

@@ -76,7 +76,35 @@ async def test_timeline_shows_a_rollback_with_its_reason(witnesses):
         "tentative fill of #0.0: buy 1 at 7 in ONE",
         "ROLLBACK (late-cancel) of the fill of #0.0: buy 1 at 7 in ONE",
     ]
-    assert cluster.timeline.counts[1] == ProgramCounts(rollbacks=1)
+    assert cluster.timeline.counts[1] == ProgramCounts(rollbacks=1, lost_fills=1)
+
+
+@virtual_time
+@pytest.mark.parametrize(
+    ("late", "lost_fills"),
+    [
+        ([order("buy", 7, 2)], 0),
+        ([order("buy", 7), order("buy", 7)], 0),
+        ([order("sell", 6)], 1),
+        ([order("sell", 6, 2), order("sell", 5, 2)], 1),
+    ],
+    ids=["another taker", "two other takers", "one lot less", "a purchase instead"],
+)
+async def test_rollback_counts_as_a_lost_fill_only_if_less_is_left(late, lost_fills):
+    async with testing.open_cluster(GENESIS, 3, programs={0: idle}) as cluster:
+        maker, taker, latecomer = cluster.peers
+        await maker.submit([order("sell", 7, 2), order("buy", 5, 2)])
+        await cluster.wait_until_converged()
+        cluster.partition({2})
+        await latecomer.submit(late)
+        await trio.sleep(0.1)
+        await taker.submit(order("buy", 7, 2))
+        await trio.sleep(0.5)
+        assert maker.position("ONE").quantity == -2
+        cluster.heal()
+        await cluster.wait_until_converged()
+    counts = cluster.timeline.counts[0]
+    assert (counts.rollbacks, counts.lost_fills) == (1, lost_fills)
 
 
 @virtual_time
