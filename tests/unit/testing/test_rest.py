@@ -97,6 +97,16 @@ def test_fault_during_a_rest_is_noticed(fault):
     in_cluster(test)
 
 
+def test_failure_after_a_rest_is_detected_without_the_wait_for_an_idle_links_turn():
+    async def test(cluster):
+        await trio.sleep(DAY_S)
+        cluster.partition({1})
+        await trio.sleep(5)
+        assert not cluster.peers[1].peers()
+
+    in_cluster(test, 2)
+
+
 @pytest.mark.parametrize(
     "begin",
     [
