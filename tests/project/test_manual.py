@@ -16,6 +16,7 @@ from pathlib import Path
 
 import click
 import pytest
+from hypothesis import Phase, settings
 from support.programs import ROOT, run_python
 
 import gossipbook as gb
@@ -57,6 +58,17 @@ NORMAL_IN_A_FRAGMENT = re.compile(r"outside (async )?function|\[no-untyped-def\]
 
 def test_readme_stays_a_short_read() -> None:
     assert len(README.read_text().split()) <= 850
+
+
+def test_advised_phases_of_hypothesis_skip_only_the_shrinking() -> None:
+    """With fewer phases, Hypothesis silently skips each ``@example`` and stored failure."""
+    files = [*PAGES, *(ROOT / "docs/reference").glob("*.md"), *(ROOT / "examples").rglob("*.py")]
+    pattern = re.compile(r"\bphases=([^`\n]+?)(?:`|\)$|, \w+=)", re.MULTILINE)
+    advice = [text for file in files for text in pattern.findall(file.read_text("utf-8"))]
+    assert advice
+    for text in advice:
+        advised = settings(phases=eval(text, {"Phase": Phase}))
+        assert set(Phase) - set(advised.phases) == {Phase.shrink}, text
 
 
 def test_only_the_upgrade_page_mentions_levels_and_activation() -> None:
