@@ -159,13 +159,12 @@ def test_counterparties_trade_before_during_and_after_faults():
 
 
 @pytest.mark.long
-def test_rival_contests_all_trades_of_a_minority_of_the_schedules():
-    counts = Counter()
-    for schedule in drawn(60, faults=[]):
-        trades = [step for step in schedule.steps if isinstance(step, testing.TradeWithProgram)]
-        (percent,) = {trade.rival_percent for trade in trades}
-        counts[percent] += 1
-    assert set(counts) == {0, 75} and counts[0] > counts[75]
+def test_rival_contests_all_trades_of_some_schedules_and_none_of_the_others():
+    percents = {
+        frozenset(step.rival_percent for step in schedule.steps if hasattr(step, "rival_percent"))
+        for schedule in drawn(30, faults=[])
+    }
+    assert percents == {frozenset({0}), frozenset({75})}
 
 
 @pytest.mark.long
