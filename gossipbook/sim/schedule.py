@@ -198,7 +198,7 @@ def _check_percent(least: int, **numbers: int) -> None:
 @plain_arguments
 @dataclass(frozen=True, slots=True)
 class RunFor(_Step):
-    """Advance simulated time."""
+    """Advance simulated time by this many milliseconds."""
 
     milliseconds: int
 
