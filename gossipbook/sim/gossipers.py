@@ -85,6 +85,11 @@ class Gossipers:
         self.call(host, gossiper.on_start)
         self._shared.add(gossiper)  # with the state that it has created
 
+    @property
+    def has_timers(self) -> bool:
+        """Whether any running gossiper awaits a timer."""
+        return any(host.timer_count and host.is_current for host in self.hosts.values())
+
     def gossiper_of(self, index: int) -> Gossiper:
         """Return a peer's latest gossiper to anybody but a gossiper."""
         if self.caller is not None:
@@ -150,8 +155,13 @@ class Host:
         self.linked: dict[int, _Neighbour] = {}
         self._open_links: list[Link] = []
         self._ever_linked: set[int] = set()
+        self.timer_count = 0
         self._renewals = 0  # the timers without delay that have led to the one that fires now
         self._verifying: dict[EntryId, list[int]] = {}  # the senders, in order of arrival
+
+    @property
+    def is_current(self) -> bool:
+        return self._peer.incarnation == self._incarnation
 
     @property
     def now_s(self) -> float:
@@ -192,10 +202,12 @@ class Host:
         if renewals == MAX_RENEWALS:
             self._gossipers.warn_of_loop(self, action)
         scheduler = self._gossipers.scheduler
+        self.timer_count += 1
         fire = partial(self._fire, renewals, action, arguments)
         scheduler.schedule(scheduler.now_us + delay_us, GOSSIPER, self._peer, fire)
 
     def _fire(self, renewals: int, action: Callable[..., object], arguments: Any) -> None:
+        self.timer_count -= 1
         self._renewals = renewals
         try:
             self._call(action, *arguments)
@@ -203,7 +215,7 @@ class Host:
             self._renewals = 0
 
     def _check_may_act(self) -> None:
-        if self._peer.incarnation != self._incarnation:
+        if not self.is_current:
             raise UsageError(
                 f"this gossiper ended when peer {self.index} stopped; after a restart, "
                 f"gossiper_of({self.index}) returns the new one"

@@ -9,19 +9,21 @@ A delivery comes later than its order, so the count outlasts the load::
 
 After ``load.lead_s``, the count opens with late deliveries of the lead's orders. They stand in for
 as many at the end, so it closes as soon as it has the deliveries that its own orders need.
-Maintenance grows with time and not with orders, so only that of ``load.seconds`` counts.
+Maintenance grows with time and not with orders, so only that of ``load.seconds`` counts. A
+gossiper's messages after the last copy count if they cease, and are otherwise taken as periodic.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from statistics import mean
 from typing import Any
 
 from gossipbook.experiments.worlds import Measures
 from gossipbook.experiments.worlds._uptimes import Uptimes
-from gossipbook.experiments.worlds._watching import Submit, live_peers, share
+from gossipbook.experiments.worlds._watching import Submit, share
 from gossipbook.log.entry import encode_run
 
 PURPOSES = {
@@ -74,7 +76,7 @@ class Traffic:
         self._sampled_us: int = self._cluster.now_us
         self._last_copy_us = self._last_delivery_us = self._sampled_us
         self._is_closed = not self._needed or self._has_enough_deliveries()
-        self._is_paused = False
+        self._calls_at_end: int | None = None
         if not self._is_closed:
             self._cluster.on_step(self._after_step)
         peers = len(self._cluster.peers)
@@ -85,33 +87,68 @@ class Traffic:
             "peer_bytes_per_s": self._in_load["sent"] / (peers * passed_s),
         }
         if submits and peers > 1:
-            entries = live_peers(self._cluster)[0].replica.merged_entries()
+            replicas = [peer.replica for peer in self._cluster.correct_peers]
+            entries = replicas[0].merged_entries() if replicas else []
             sizes = [len(encode_run([entry])) for entry in entries]
             self._of_load["entry_bytes"] = mean(sizes) if sizes else None
 
     def pause(self) -> None:
-        """Note that the run has ended. What a user's ``measures`` then causes does not count."""
+        """Note that the run has ended. A user's ``measures`` may let time pass, but the count ends
+        if it acts on the cluster.
+        """
         self._sample()
-        self._is_paused = True
+        self._calls_at_end = len(self._cluster._script)
 
     def finish(self) -> Measures:
         """Run the cluster until the count is complete, and return the measures. Those that need the
-        complete count are unavailable if entries keep arriving.
+        complete count are unavailable if there is none.
         """
-        has_run_meanwhile = self._is_paused and self._cluster.now_us != self._sampled_us
-        is_known = has_run_meanwhile or self._run_until_quiet()
+        if self._is_disturbed():
+            is_known = self._counted["novel_entries"] >= self._needed
+        else:
+            self._cluster._checks.clear()  # a user's hooks have been told that the run is over
+            with suppress(AttributeError):  # an older package keeps them elsewhere
+                self._cluster._network.message_hooks.clear()
+            try:
+                is_known = self._run_until_quiet()
+            except Exception:  # a gossiper's or an event's; the run itself has succeeded
+                is_known = False
         return (self._costs() if is_known else dict.fromkeys(self._costs())) | self._of_load
 
+    def _is_disturbed(self) -> bool:
+        return self._calls_at_end not in (None, len(self._cluster._script))
+
     def _run_until_quiet(self) -> bool:
-        """Count while further copies are expected. Return False if they do not cease."""
+        """Count while further messages are expected. Return False if copies do not cease."""
         self._sample()
-        deadline_us = self._cluster.now_us + OVERTIME_US
-        while self._expects_copies():
-            if self._cluster.now_us >= deadline_us:
+        cluster = self._cluster
+        deadline_us = cluster.now_us + OVERTIME_US
+        control_bytes, last_control_us = 0, cluster.now_us - QUIET_US
+        while self._expects_copies() or self._expects_control(last_control_us):
+            if cluster.now_us >= deadline_us:
+                if deadline_us - last_control_us > OVERTIME_US / 2:
+                    self._add_late_control()
                 return bool(deadline_us - self._last_copy_us > OVERTIME_US / 2)
-            self._cluster.run_for(SAMPLE_US / 1_000_000)
+            cluster.run_for(SAMPLE_US / 1_000_000)
             self._sample()
+            if (sent_bytes := self._count()["control"]) != control_bytes:
+                control_bytes, last_control_us = sent_bytes, cluster.now_us
+        self._add_late_control()
         return True
+
+    def _expects_control(self, last_us: int) -> bool:
+        gossipers = getattr(self._cluster, "_gossipers", None)  # an older package lacks these
+        has_timers = getattr(gossipers, "has_timers", False)
+        return not self._is_closed and (has_timers or self._cluster.now_us < last_us + QUIET_US)
+
+    def _add_late_control(self) -> None:
+        """Add the gossipers' messages that have followed the last copy."""
+        if not self._is_closed:
+            late = self._count_since_start() - self._counted
+            self._counted = self._counted.copy()
+            self._counted.update(
+                requests=late["control"], sent=late["control"], messages=late["control_messages"]
+            )
 
     def _costs(self) -> Measures:
         """Return the measures of the traffic that has been counted."""
@@ -135,7 +172,7 @@ class Traffic:
         }
 
     def _after_step(self, cluster: Any) -> None:
-        if cluster.now_us >= self._sampled_us + SAMPLE_US and not self._is_paused:
+        if cluster.now_us >= self._sampled_us + SAMPLE_US and not self._is_disturbed():
             self._sample()
 
     def _sample(self) -> None:
@@ -192,6 +229,9 @@ class Traffic:
                 total[purpose] += size_bytes
                 if purpose == "upkeep":
                     total["upkeep_messages"] += statistics.sent_count[kind]
+                elif kind.startswith("Control"):
+                    total["control"] += size_bytes
+                    total["control_messages"] += statistics.sent_count[kind]
             total["first"] += statistics.novel_bytes
             total["again"] += statistics.duplicate_bytes
             total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes

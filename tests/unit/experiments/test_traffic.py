@@ -56,6 +56,38 @@ class Polling(OneHop):
         pass
 
 
+@dataclass
+class Late(gb.sim.Gossiper):
+    """An author pushes each entry after ``push_s``, and sends a message after ``tell_s``."""
+
+    push_s: float = 0
+    tell_s: float = 0
+
+    def on_entry(self, entry, sender, hops):
+        if sender is None:
+            self.after(self.push_s, self.push, self.links, entry)
+            self.after(self.tell_s, self.send, self.links, "told")
+
+    def on_message(self, sender, kind, value):
+        pass
+
+
+def wait_briefly(cluster):
+    cluster.run_for(0.001)
+    return {}
+
+
+def crash_all(cluster, random):
+    for peer in cluster.peers:
+        cluster.crash(peer.index)
+
+
+def forbid_steps(cluster):
+    cluster.on_step(lambda _: False)
+    cluster.on_message(lambda _: 1 / 0)
+    return {}
+
+
 def line(peers, degree, random):
     return [(index, index + 1) for index in range(peers - 1)]
 
@@ -122,6 +154,33 @@ def test_pushes_after_convergence_count_but_change_no_other_measure():
     found = measured(Repeating, peers=2, latency_ms=1, **more)
     assert found["copies_again"] == 3
     assert found["orders"] <= len(found["pushed_s"]) < 2 * found["orders"]
+
+
+@pytest.mark.parametrize("tell_s", [0, 3, 7])
+def test_gossipers_message_costs_its_four_bytes_however_late_it_is(tell_s):
+    found = measured(Late, peers=2, params={"tell_s": tell_s})
+    assert without_upkeep(found) == ENTRY_BYTES + FRAMING_BYTES + 4
+
+
+def test_late_push_of_what_repair_has_delivered_is_a_duplicate():
+    found = measured(Late, peers=2, latency_ms=1, repair=True, params={"push_s": 5})
+    assert found["copies_again"] == 1
+
+
+@pytest.mark.parametrize("own", ["wait_briefly", "forbid_steps"])
+def test_measures_that_wait_or_leave_hooks_do_not_cut_the_count(own):
+    more = {"params": {"times": 4}, "measures": f"{__name__}:{own}"}
+    assert measured(Repeating, peers=2, latency_ms=1, **more)["copies_again"] == 3
+
+
+def test_cost_is_unknown_if_measures_act_before_the_last_delivery():
+    found = measured(Late, peers=2, params={"push_s": 10.3}, measures=f"{__name__}:probe")
+    assert found["bytes_per_delivery"] is None
+
+
+def test_all_peers_may_be_down_when_the_load_ends():
+    at = [{"s": 0.3, "do": f"{__name__}:crash_all"}, {"s": 1, "do": "restart"}]
+    assert measured(Flood, latency_ms=1, at=at)["entry_bytes"] is None
 
 
 def test_what_the_users_measures_cause_is_not_counted():
