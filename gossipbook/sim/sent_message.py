@@ -85,6 +85,10 @@ class SentMessage(_WithAuthors):
         fate = "lost" if self.lost else f"arrives at {times} s"
         return f"{self.sent_s:.3f} s  {self.sender} -> {self.receiver}  {what}; {fate}"
 
+    def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
+        """Show that line in a notebook too, also within a list."""
+        printer.text(str(self))
+
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         if not hasattr(self, "_authors"):
             return object.__reduce_ex__(self, protocol)

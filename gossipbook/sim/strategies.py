@@ -484,15 +484,21 @@ class ClusterMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.cluster = self.cluster_type(
+        make_cluster = partial(
+            self.cluster_type,
             self.genesis,
             peers=self.peer_count,
             seed=self.seed,
             link=self.link,
             witnesses=self.witnesses,
             watched=True,
-            **self._gossip_options(),
         )
+        try:
+            self.cluster = make_cluster(**self._gossip_options())
+        except TypeError as error:
+            if "multiple values for keyword argument" not in str(error):
+                raise
+            self.cluster = make_cluster()  # a subclass's own cluster type passes the attributes on
         self.cluster.run_for(0.5)
         self._player = StepPlayer(self.cluster)
         self._calm_since = (0, 0)
@@ -502,8 +508,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     def _gossip_options(self) -> dict[str, Any]:
         gossiper = inspect.getattr_static(self, "gossiper")
-        takes_no_self = inspect.isfunction(gossiper) and not gossiper.__code__.co_argcount
-        if not (takes_no_self or isinstance(gossiper, partial)):
+        if not _needs_no_self(gossiper):
             gossiper = self.gossiper
         is_own_method = callable(self.repair)  # a subclass may have a rule of that name
         return gossip_options(gossiper, True if is_own_method else self.repair)
@@ -594,3 +599,10 @@ class ClusterMachine(RuleBasedStateMachine):
         }.items():
             if happened:
                 event(label)
+
+
+def _needs_no_self(attribute: object) -> bool:
+    """Return whether a class attribute is a plain function, which must not become a method."""
+    if inspect.isfunction(attribute):
+        return attribute.__code__.co_argcount == len(attribute.__defaults__ or ())
+    return isinstance(attribute, partial)

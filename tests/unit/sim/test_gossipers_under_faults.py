@@ -64,6 +64,7 @@ def test_failure_without_repair_shrinks_to_the_crash_and_prints_its_schedule():
         (Once, "plain"),
         (partial(Once, "partial"), "partial"),
         (lambda: Once("function"), "function"),
+        (lambda label="default": Once(label), "default"),
         (staticmethod(lambda: Once("static")), "static"),
         (lambda self: Once(type(self).__name__), "Mine"),
     ],
@@ -101,5 +102,15 @@ def test_machine_keeps_a_rule_named_repair_and_a_cluster_type_with_its_own_gossi
         @rule()
         def repair(self):
             self.cluster.heal()
+
+    assert type(Mine().cluster.gossiper_of(0)) is Once
+
+
+def test_machine_keeps_a_cluster_type_that_passes_the_attribute_on():
+    class Mine(ClusterMachine):
+        gossiper = Once
+
+        def cluster_type(self, genesis, **options):
+            return Cluster(genesis, gossiper=self.gossiper, **options)
 
     assert type(Mine().cluster.gossiper_of(0)) is Once
