@@ -1,22 +1,23 @@
 """Fault definitions for property tests, the `simulate` command and the demo.
 
-A fault is a plain value. Its ``begin`` and ``end`` methods act on a ``Cluster``, or on any object
-with the same methods. ``testing/player.py`` provides such an object for real peers. The `words`
-attribute describes a fault to users.
+A fault is a plain value, whose ``begin`` and ``end`` methods act on a ``Cluster``. Most are a
+``PortableFault``, which needs only a ``FaultTarget``, and so can also strike real peers
+(``testing/player.py``). The `words` attribute describes a fault to users.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 from gossipbook.errors import GossipbookError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.replica.listing import ListMarket
-from gossipbook.replica.member_changes import Admit, Remove
+from gossipbook.replica.member_changes import Admit, MemberChange, Remove
 from gossipbook.sim import adversaries, filler
-from gossipbook.transport.link_model import Link
+from gossipbook.transport.link_model import Link, Links
 from gossipbook.util.plain import plain_arguments
 
 if TYPE_CHECKING:
@@ -49,6 +50,32 @@ ADVERSARIES = ("Backdater", "FarFuture", "Forger", "Garbage")
 """
 
 
+class FaultTarget(Protocol):
+    """What a ``PortableFault`` acts on: the simulator's ``Cluster``, which documents these methods,
+    or a cluster of real peers.
+    """
+
+    @property
+    def usual_link(self) -> Links: ...
+    @property
+    def usually_dialable(self) -> tuple[int, ...] | None: ...
+
+    def join(self) -> object: ...
+    def leave(self, index: int) -> None: ...
+    def crash(self, index: int) -> None: ...
+    def restart(self, index: int, store: str = "kept") -> None: ...
+    def restart_with_new_key(self, index: int) -> None: ...
+    def sleep(self, index: int, *, stops_clock: bool = True) -> None: ...
+    def wake(self, index: int) -> None: ...
+    def propose(self, change: MemberChange | ListMarket) -> None: ...
+    def partition(self, group: Iterable[int], *, one_way: bool = False) -> None: ...
+    def heal(self) -> None: ...
+    def set_link(self, link: Links) -> None: ...
+    def set_dialable(self, index: int, dialable: bool) -> None: ...
+    def set_clock_offset(self, index: int, seconds: float) -> None: ...
+    def set_store_failing(self, index: int, failing: bool) -> None: ...
+
+
 class Fault:
     """Base class of faults that can be injected into a cluster."""
 
@@ -72,23 +99,35 @@ class Fault:
         """Undo the fault, as far as possible."""
 
 
+class PortableFault(Fault):
+    """Base class of the faults that act alike on simulated and on real peers."""
+
+    __slots__ = ()
+
+    def begin(self, cluster: FaultTarget) -> None:
+        raise NotImplementedError
+
+    def end(self, cluster: FaultTarget) -> None:
+        """Undo the fault, as far as possible."""
+
+
 @dataclass(frozen=True, slots=True)
-class LinkQuality(Fault):
+class LinkQuality(PortableFault):
     """All links have the properties of ``link`` until the fault ends."""
 
     words = ("all links change", "the links are as before")
     link: Link
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.set_link(self.link)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.set_link(cluster.usual_link)
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class Partition(Fault):
+class Partition(PortableFault):
     """The group is partitioned from the other peers, in one direction or both."""
 
     words = ("{who} cut off from the rest; both sides keep trading", "the partition heals")
@@ -99,16 +138,16 @@ class Partition(Fault):
     def struck(self) -> tuple[int, ...]:
         return self.group
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.partition(self.group, one_way=self.one_way)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.heal()
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class Undialable(Fault):
+class Undialable(PortableFault):
     """The peer is behind NAT: it can dial, but dials to it are never answered. Its existing links
     stay open.
     """
@@ -116,17 +155,17 @@ class Undialable(Fault):
     words = ("{who} can no longer be dialled", "{who} can be dialled as before")
     peer: int
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.set_dialable(self.peer, False)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         usual = cluster.usually_dialable
         cluster.set_dialable(self.peer, usual is None or self.peer in usual)
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class Crash(Fault):
+class Crash(PortableFault):
     """The peer loses power. When the fault ends, it restarts with its store kept, lost or stale."""
 
     words = (
@@ -136,31 +175,31 @@ class Crash(Fault):
     peer: int
     store: str = "kept"
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.crash(self.peer)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.restart(self.peer, self.store)
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class Leave(Fault):
+class Leave(PortableFault):
     """The peer shuts down gracefully, and restarts when the fault ends."""
 
     words = ("{who} shuts down", "{who} is back")
     peer: int
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.leave(self.peer)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.restart(self.peer)
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class Sleep(Fault):
+class Sleep(PortableFault):
     """The peer's machine is suspended: its monotonic clock stands while its wall clock runs on, and
     its links fall silent. It wakes when the fault ends.
     """
@@ -168,10 +207,10 @@ class Sleep(Fault):
     words = ("{who} falls asleep", "{who} wakes up")
     peer: int
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.sleep(self.peer)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.wake(self.peer)
 
 
@@ -182,7 +221,7 @@ class Pause(Sleep):
 
     words = ("{who} is paused", "{who} wakes up")
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.sleep(self.peer, stops_clock=False)
 
 
@@ -199,7 +238,7 @@ class Absence(Fault):
     words = ("{who} leaves for a long time", "{who} returns after a long absence")
     peer: int
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.leave(self.peer)
 
     def end(self, cluster: Cluster) -> None:
@@ -245,22 +284,22 @@ class Admission(Fault):
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class KeyLoss(Fault):
+class KeyLoss(PortableFault):
     """The peer loses its key and store. It returns with a new key, which replaces the old one."""
 
     words = ("{who} loses its key and its store", "{who} returns with a new key")
     peer: int
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.crash(self.peer)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.restart_with_new_key(self.peer)
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True, repr=False)
-class MarketListing(Fault):
+class MarketListing(PortableFault):
     """The witnesses approve a ``ListMarket`` change, which adds a market or changes its tick size,
     lot size, funds or trading hours.
     """
@@ -273,49 +312,49 @@ class MarketListing(Fault):
     def __repr__(self) -> str:
         return f"MarketListing({ListMarket(self.market, clear=self.clear)._arguments()})"
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.propose(ListMarket(self.market, clear=self.clear))
 
 
 @dataclass(frozen=True, slots=True)
-class Join(Fault):
+class Join(PortableFault):
     """A new peer joins permanently; the fault has no end."""
 
     words = ("{who} joins with an empty store; nobody waits for it", "")
     lasts = False
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.join()
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class ClockOffset(Fault):
+class ClockOffset(PortableFault):
     """The peer's wall clock jumps by ``seconds``, and back when the fault ends."""
 
     words = ("the clock of {who} jumps", "the clock of {who} is right again")
     peer: int
     seconds: int
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.set_clock_offset(self.peer, self.seconds)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.set_clock_offset(self.peer, 0)
 
 
 @plain_arguments
 @dataclass(frozen=True, slots=True)
-class DiskFull(Fault):
+class DiskFull(PortableFault):
     """Every write of the peer fails."""
 
     words = ("the disk of {who} is full", "the disk of {who} has room again")
     peer: int
 
-    def begin(self, cluster: Cluster) -> None:
+    def begin(self, cluster: FaultTarget) -> None:
         cluster.set_store_failing(self.peer, True)
 
-    def end(self, cluster: Cluster) -> None:
+    def end(self, cluster: FaultTarget) -> None:
         cluster.set_store_failing(self.peer, False)
 
 

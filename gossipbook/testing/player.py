@@ -10,28 +10,20 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import cast
+from typing import ParamSpec
 
 import trio
 
 from gossipbook.errors import GossipbookError, UsageError
 from gossipbook.sim import filler
-from gossipbook.sim.cluster import Cluster
 from gossipbook.sim.faults import (
     Absence,
     Admission,
-    ClockOffset,
     Crash,
-    DiskFull,
     Fault,
-    Join,
+    FaultTarget,
     KeyLoss,
-    Leave,
-    LinkQuality,
-    MarketListing,
-    Partition,
-    Sleep,
-    Undialable,
+    PortableFault,
 )
 from gossipbook.sim.schedule import (
     Begin,
@@ -50,22 +42,7 @@ from gossipbook.testing.cluster import LiveCluster
 from gossipbook.testing.counterparties import Counterparties
 from gossipbook.testing.early_end import DrawnSteps, early_end, may_end_early
 
-_PLAYABLE = (
-    Absence,
-    Admission,
-    ClockOffset,
-    Crash,
-    DiskFull,
-    Join,
-    KeyLoss,
-    Leave,
-    LinkQuality,
-    MarketListing,
-    Partition,
-    Sleep,
-    Undialable,
-)
-"""The faults of real peers. The others need access to the memory of a simulated peer."""
+_Arguments = ParamSpec("_Arguments")
 
 
 class Player:
@@ -130,16 +107,17 @@ class Player:
         return fault
 
     async def _begin(self, fault: Fault) -> None:
-        if not isinstance(fault, _PLAYABLE):
-            raise UsageError(
-                f"{fault!r} cannot be injected into real peers; draw the schedule with "
-                "testing.schedules, or play it in the simulator with run_schedule"
-            )
-        if isinstance(fault, Admission):
-            fault._check_index(len(self._cluster.peers))
-            await self._cluster.join(witness=fault.witness)
-        else:
-            await self._adapter.run(fault.begin)
+        match fault:
+            case Admission():
+                fault._check_index(len(self._cluster.peers))
+                await self._cluster.join(witness=fault.witness)
+            case PortableFault() | Absence():
+                await self._adapter.run(fault.begin)
+            case _:  # it needs access to the memory of a simulated peer
+                raise UsageError(
+                    f"{fault!r} cannot be injected into real peers; draw the schedule with "
+                    "testing.schedules, or play it in the simulator with run_schedule"
+                )
 
     async def _end(self, fault: Fault) -> None:
         match fault:
@@ -148,7 +126,7 @@ class Player:
             case Absence(index):
                 await self._force_pruning()
                 await self._cluster.restart(index)
-            case _:
+            case PortableFault():
                 await self._adapter.run(fault.end)
         self._counterparties.watch_programs()
 
@@ -170,7 +148,7 @@ class Player:
 
 
 class _ClusterAdapter:
-    """Presents a ``LiveCluster`` to a fault as the simulator's synchronous ``Cluster``.
+    """Presents a ``LiveCluster`` to a fault as a ``FaultTarget``, whose methods are synchronous.
 
     Starting and stopping a real peer is async, so such calls are deferred until the fault returns.
     """
@@ -188,17 +166,22 @@ class _ClusterAdapter:
         self.sleep = cluster.sleep
         self.wake = cluster.wake
         self.propose = cluster.propose
-        self.join = partial(self._defer, cluster.join)
-        self.leave = partial(self._defer, cluster.leave)
-        self.crash = partial(self._defer, cluster.crash)
-        self.restart = partial(self._defer, cluster.restart)
-        self.restart_with_new_key = partial(self._defer, cluster.restart_with_new_key)
+        self.join = self._deferring(cluster.join)
+        self.leave = self._deferring(cluster.leave)
+        self.crash = self._deferring(cluster.crash)
+        self.restart = self._deferring(cluster.restart)
+        self.restart_with_new_key = self._deferring(cluster.restart_with_new_key)
 
-    async def run(self, action: Callable[[Cluster], None]) -> None:
+    async def run(self, action: Callable[[FaultTarget], None]) -> None:
         """Call a fault's ``begin`` or ``end``, and then complete its deferred calls."""
-        action(cast(Cluster, self))
+        action(self)
         while self._deferred:
             await self._deferred.pop(0)()
 
-    def _defer(self, method: Callable[..., Awaitable[object]], *arguments: object) -> None:
-        self._deferred.append(partial(method, *arguments))
+    def _deferring(
+        self, method: Callable[_Arguments, Awaitable[object]]
+    ) -> Callable[_Arguments, None]:
+        def defer(*arguments: _Arguments.args, **options: _Arguments.kwargs) -> None:
+            self._deferred.append(partial(method, *arguments, **options))
+
+        return defer

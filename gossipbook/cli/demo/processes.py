@@ -1,8 +1,8 @@
 """Runs each peer of the demo as a process, with a store on disk and TLS links.
 
-The interface is the same as that of a simulated cluster. Each process runs `gossipbook peer
---json`, and receives commands on its prompt. The faults are real: SIGSTOP causes a partition, and
-SIGKILL a crash. To cause a fork, a backup of a store is started while the original is running.
+The scenario trades and reads as on a simulated cluster. Each process runs `gossipbook peer --json`,
+and receives commands on its prompt. The faults are real: SIGSTOP causes a partition, and SIGKILL a
+crash. To cause a fork, a backup of a store is started while the original is running.
 """
 
 import json
@@ -18,13 +18,13 @@ from pathlib import Path
 from tempfile import mkdtemp
 from time import monotonic, sleep
 from types import SimpleNamespace
-from typing import Any, Self, TypeAlias, cast
+from typing import Any, Self, TypeAlias, assert_never, cast
 
 import gossipbook as gb
 from gossipbook.book.order_types import NUMBERS, ORDER_TYPES
 from gossipbook.sim.checkers import check_books, check_equal, check_proofs, check_replay
 from gossipbook.sim.cluster import ClusterCounters
-from gossipbook.sim.faults import Crash, Equivocate, Fault, Partition
+from gossipbook.sim.faults import Crash, Equivocate, Fault, Join, Partition
 from gossipbook.storage.offline_peer import read_store
 
 POLL_S = 0.02
@@ -37,6 +37,8 @@ class ProcessFailed(Exception):
 
 
 TradeKey: TypeAlias = tuple[str, ...]
+DemoFault: TypeAlias = Partition | Join | Crash | Equivocate
+"""The faults that can strike processes."""
 
 
 class PeerProcess:
@@ -355,28 +357,39 @@ class Processes:
         self.peers[index].read_news()
         self.peers[index].send_line(as_line(command))
 
-    def partition(self, group: Sequence[int], *, one_way: bool = False) -> None:
-        self.partitioned = frozenset(group)
-        for index in group:
-            self.peers[index].freeze()
+    def begin(self, fault: DemoFault) -> None:
+        """Inject a fault, in the way that ``narration_of`` describes."""
+        match fault:
+            case Partition(group):
+                self.partitioned = frozenset(group)
+                for index in group:
+                    self.peers[index].freeze()
+            case Join():
+                self._add().wait_for_prompt()
+            case Crash(index):
+                self._ended.append(self.peers[index].status)
+                self.peers[index].kill()
+            case Equivocate(index):
+                self._equivocate(index)
+            case _:
+                assert_never(fault)
 
-    def heal(self) -> None:
-        for index in self.partitioned:
-            self.peers[index].thaw()
-        self.partitioned = frozenset()
+    def end(self, fault: DemoFault) -> None:
+        """Undo a fault, as far as possible."""
+        match fault:
+            case Partition(group):
+                for index in group:
+                    self.peers[index].thaw()
+                self.partitioned = frozenset()
+            case Crash(index):
+                self.peers[index].start(*self._contacts())
+                self.peers[index].wait_for_prompt()
+            case Join() | Equivocate():
+                pass
+            case _:
+                assert_never(fault)
 
-    def join(self) -> None:
-        self._add().wait_for_prompt()
-
-    def crash(self, index: int) -> None:
-        self._ended.append(self.peers[index].status)
-        self.peers[index].kill()
-
-    def restart(self, index: int, store: str = "kept") -> None:
-        self.peers[index].start(*self._contacts())
-        self.peers[index].wait_for_prompt()
-
-    def equivocate(self, index: int, branches: int = 2) -> None:
+    def _equivocate(self, index: int) -> None:
         """Fork a peer's log: copy its store, sign an order with each copy, and run both."""
         original = self.peers[index]
         backup = RemotePeer(index, f"{original.name}-backup", self.folder, key=original.name)

@@ -1,14 +1,14 @@
 """The fault scenario of `simulate` and `demo`: peers trade during faults, and then converge.
 
-The peers run in a simulated ``Cluster``, or in ``Processes``, which has the same methods.
+The peers run in a simulated ``Cluster``, or in ``Processes``.
 """
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeAlias, cast
+from typing import Any, TypeAlias
 
 import gossipbook as gb
-from gossipbook.cli.demo.processes import Processes, ProcessFailed, RemotePeer
+from gossipbook.cli.demo.processes import DemoFault, Processes, ProcessFailed, RemotePeer
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.checkers import check_all
 from gossipbook.sim.faults import Crash, Equivocate, Fault, Join, Partition
@@ -90,13 +90,12 @@ class Scenario:
         self.narration.append((self.harness.now, sentence))
         self.show(*self.narration[-1])
 
-    def _run_fault(self, start_percent: int, fault: Fault, end_percent: int) -> None:
+    def _run_fault(self, start_percent: int, fault: DemoFault, end_percent: int) -> None:
         """Inject a fault once ``start_percent`` of the orders are placed, until ``end_percent``."""
         self._trade(start_percent)
         if isinstance(fault, Crash):  # crash while an order is being persisted
             self.harness.submit_nowait(fault.peer, self._flow.next(fault.peer))
-        cluster = cast(gb.sim.Cluster, self.harness)
-        fault.begin(cluster)
+        self._begin(fault)
         affected = fault.struck or (len(self.harness.peers) - 1,)
         self.fault_events.append(FaultEvent(self.harness.now, fault, affected))
         who = join_words([self.name(index) for index in affected])
@@ -110,9 +109,21 @@ class Scenario:
             if isinstance(fault, Partition):
                 sides = [self.harness.peers[index].entry_count for index in (0, self.affected)]
                 end_text += f"; its sides hold {sides[0]:,} and {sides[1]:,} entries"
-            fault.end(cluster)
+            self._end(fault)
             self.fault_events.append(FaultEvent(self.harness.now, fault, affected, is_end=True))
             self.narrate(end_text.format(who=who))
+
+    def _begin(self, fault: DemoFault) -> None:
+        if isinstance(self.harness, Processes):
+            self.harness.begin(fault)
+        else:
+            fault.begin(self.harness)
+
+    def _end(self, fault: DemoFault) -> None:
+        if isinstance(self.harness, Processes):
+            self.harness.end(fault)
+        else:
+            fault.end(self.harness)
 
     def _trade(self, percent: int) -> None:
         """Place orders until this percentage of the total has been placed."""
