@@ -13,7 +13,10 @@ begins the rest by comparing with every link. If that finds a difference, the re
 """
 
 from collections.abc import Awaitable, Callable
+from functools import wraps
+from inspect import iscoroutinefunction, isfunction
 from math import inf
+from typing import Any, TypeVar
 
 import trio
 
@@ -21,6 +24,7 @@ from gossipbook.framework.interface import HoldRoutine, Output, ReleaseRoutine
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.peer import Peer
 from gossipbook.protocol.routine import is_routine
+from gossipbook.sim.faults import FaultTarget
 
 AFTER_FAULT_S = 60.0
 """The time after a fault in which the routine's estimates and search for peers return to normal.
@@ -29,6 +33,8 @@ The slowest is a link's round trip: the median of five pings, which are up to 10
 
 LONGEST_PING_GAP = 1.25
 """The longest time between two ping rounds, relative to ``ping_us``."""
+
+_Class = TypeVar("_Class", bound=type)
 
 
 class Rest:
@@ -84,7 +90,7 @@ class Rest:
             peer._driver.on_outputs = self._on_outputs
 
     def on_fault(self) -> None:
-        """End the rest. Call this before a fault begins or ends."""
+        """End the rest, before a fault begins or ends. ``faults_end_rest`` arranges the calls."""
         self._fault_s = trio.current_time()
         self.end()
 
@@ -140,6 +146,27 @@ class Rest:
     def _on_outputs(self, outputs: list[Output]) -> None:
         if not all(map(is_routine, outputs)):
             self.end()
+
+
+def faults_end_rest(cluster_class: _Class) -> _Class:
+    """Decorate a cluster class that has a ``_rest``: each of its methods that ``FaultTarget``
+    declares first ends the rest. So the method of a new fault cannot forget to.
+    """
+    for name, declared in vars(FaultTarget).items():
+        if isfunction(declared) and not name.startswith("_"):
+            setattr(cluster_class, name, _ending_rest(getattr(cluster_class, name)))
+    return cluster_class
+
+
+def _ending_rest(method: Callable[..., Any]) -> Callable[..., Any]:
+    def call(cluster: Any, *arguments: Any, **options: Any) -> Any:
+        cluster._rest.on_fault()
+        return method(cluster, *arguments, **options)
+
+    async def call_async(cluster: Any, *arguments: Any, **options: Any) -> Any:
+        return await call(cluster, *arguments, **options)
+
+    return wraps(method)(call_async if iscoroutinefunction(method) else call)
 
 
 def _lacks_nothing(peer: Peer) -> bool:

@@ -12,10 +12,12 @@ from support.scenario import GENESIS, limit
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.sim import faults
 from gossipbook.sync.backfill import Backfill
 from gossipbook.testing import Begin, End, RunFor
 from gossipbook.testing.counterparties import Counterparties
 from gossipbook.testing.determinism import run_deterministically
+from gossipbook.testing.player import _ClusterAdapter
 from gossipbook.testing.rest import AFTER_FAULT_S
 
 pytestmark = pytest.mark.long
@@ -130,6 +132,54 @@ def test_lasting_fault_prevents_rest(begin, monkeypatch):
         assert cluster._rest.total_s == before_s > 0
 
     in_cluster(test, 2, witnesses=1)
+
+
+PREVENTS_REST = [
+    faults.LinkQuality(gb.Link(loss=0.001)),
+    faults.Partition((1,)),
+    faults.Crash(1),
+    faults.Leave(1),
+    faults.Sleep(1),
+    faults.Pause(1),
+    faults.KeyLoss(1),
+    faults.ClockOffset(1, 1),
+    faults.DiskFull(1),
+]
+ALLOWS_REST = [faults.Undialable(1), faults.Join(), faults.MarketListing(gb.Market("NEW"))]
+
+
+def test_every_portable_fault_is_known_to_prevent_or_allow_rest():
+    classes = [member for member in vars(faults).values() if isinstance(member, type)]
+    portable = {kind for kind in classes if faults.PortableFault in kind.__mro__[1:]}
+    assert portable == {type(fault) for fault in PREVENTS_REST + ALLOWS_REST}
+
+
+@pytest.mark.parametrize("fault", PREVENTS_REST + ALLOWS_REST, ids=lambda f: type(f).__name__)
+def test_fault_ends_a_rest_when_it_begins_and_when_it_ends(fault):
+    async def test(cluster):
+        adapter = _ClusterAdapter(cluster, testing.Schedule(2))
+        await trio.sleep(5)
+        assert cluster._rest.has_begun
+        await adapter.run(fault.begin)
+        assert not cluster._rest.has_begun
+        assert cluster._rest._fault_s > 5
+        await trio.sleep(3)
+        assert cluster._is_calm() == (fault in ALLOWS_REST)
+        if fault.lasts:
+            ended_s = trio.current_time()
+            await adapter.run(fault.end)
+            assert cluster._rest._fault_s == ended_s
+
+    in_cluster(test, 2, witnesses=1)
+
+
+def test_stopping_the_programs_is_no_fault():
+    async def test(cluster):
+        await trio.sleep(5)
+        await cluster.stop_programs()
+        assert cluster._rest.has_begun
+
+    in_cluster(test, 2)
 
 
 def test_unfinished_backfill_prevents_rest(monkeypatch):
