@@ -1,18 +1,19 @@
-"""Replays the transcript of a simulated cluster on trio peers, for differential testing.
+"""Replays the transcript of a simulated cluster on a ``LiveCluster``, for differential testing.
 
-``TrioHarness`` uses ``open_peer`` on a ``MemoryNetwork`` in trio's virtual time, with the same
-keys, orders, links, partitions, crashes and clocks at the same times. Random choices (lost
-messages, gossip targets) differ, so equal results cannot be an artefact of equal seeds.
+The keys, orders, links, partitions, crashes and clocks are the same, at the same times. Random
+choices (lost messages, gossip targets) differ, so equal results cannot be an artefact of equal
+seeds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from functools import partial
+from inspect import isawaitable
 from typing import Any
+from unittest.mock import patch
 
 import trio
-from support.trio_peers import PeerTasks
 from trio.testing import MockClock
 
 import gossipbook as gb
@@ -20,6 +21,7 @@ from gossipbook.log.entry import Entry
 from gossipbook.sim import Cluster
 from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
 from gossipbook.storage.memory import OpenMemoryStore
+from gossipbook.testing import LiveCluster, open_cluster
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 assert DEFAULT_EPOCH_MS / 1000 == VIRTUAL_EPOCH_S, "the simulator and trio must share an epoch"
@@ -34,76 +36,71 @@ REFUSALS = (
 )
 
 
-@dataclass(eq=False)
-class TrioPeer:
-    """The state of a peer in a ``TrioHarness`` that survives restarts."""
+class TrioHarness(LiveCluster):
+    """A ``LiveCluster`` with the keys of a simulated cluster, and its calls for time and orders."""
 
-    keypair: gb.Keypair
-    store: gb.MemoryStore = field(default_factory=gb.MemoryStore)
-    offset_s: float = 0.0
-    disk_lost: bool = False
-
-    @property
-    def on_disk(self) -> Sequence[Entry]:
-        return OpenMemoryStore(self.store).stored.entries
-
-
-class TrioHarness:
-    """A group of trio peers with the ``Cluster`` methods that a simulator transcript calls."""
-
-    def __init__(
-        self, cluster: Cluster, link: gb.Link, nursery: trio.Nursery, *, seed: int
-    ) -> None:
-        """``link`` is the cluster's initial link model."""
-        self.genesis = cluster.genesis
-        self.network = gb.MemoryNetwork(seed=seed, link=link)
-        self.peers = [TrioPeer(peer.keypair) for peer in cluster.peers]
+    def __init__(self, simulated: Cluster, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
         self.delayed = 0
         """The number of submissions that were signed later than in the simulator."""
         self.refused = 0
         self.receipts: list[gb.Receipt] = []
-        self._tasks = PeerTasks(nursery)
-        self._nursery = nursery
-        self._seed = seed * 1_000
+        self.disk_lost: set[gb.PeerId] = set()
+        """The peers that have restarted with a lost or stale store."""
+        self._simulated = simulated
         self._now_s = 0.0
-        self._joined_count = 0
 
-    async def play(self, transcript: str) -> None:
-        """Start the peers, each bootstrapping from the earlier ones, and replay the calls at their
-        times. Submissions that the cluster refused (indented in the transcript) are skipped.
+    def _keypair(self, index: int, start_count: int) -> gb.Keypair:
+        return self._simulated.peers[index].keypair
+
+    @property
+    def disks(self) -> list[Sequence[Entry]]:
+        """The entries in each peer's store."""
+        return [OpenMemoryStore(host.disk._store).stored.entries for host in self._hosts]
+
+    async def play(self) -> None:
+        """Start the other peers, and replay the calls at their times. Submissions that the
+        simulator refused (indented in the transcript) are skipped.
         """
-        for _ in range(len(self.peers) - transcript.count("cluster.join()")):
+        assert self.genesis == self._simulated.genesis, "only an open network can be replayed"
+        transcript = self._simulated.transcript()
+        while len(self.peers) < len(self._simulated.peers) - transcript.count("cluster.join()"):
             await self.join()
         imports, _, calls = transcript.partition("genesis = ")
         names = {"cluster": self}
         exec(imports, names)
         for call in calls.splitlines():
             if call.startswith("cluster."):
-                await eval(call, names)
+                result = eval(call, names)
+                if isawaitable(result):
+                    await result
                 await trio.testing.wait_all_tasks_blocked()
-
-    @property
-    def running(self) -> list[gb.Peer]:
-        return [self._tasks.running[name] for name in sorted(self._tasks.running, key=int)]
 
     async def end_faults(self) -> None:
         """End all faults, and restart the peers that are down."""
-        self.network.heal()
-        self.network.set_link(gb.Link(latency=(0.02, 0.02)))
-        for index, peer in enumerate(self.peers):
-            peer.offset_s, peer.store.failing = 0.0, False
-            self.network.set_dialable(str(index), True)
-            if str(index) not in self._tasks.running:
-                await self._open(index, alone=None)
+        self.heal()
+        self.set_link(gb.Link(latency=(0.02, 0.02)))
+        for index, host in enumerate(self._hosts):
+            self.set_clock_offset(index, 0)
+            self.set_store_failing(index, False)
+            self.set_dialable(index, True)
+            if not host.is_up:
+                await self.restart(index)
 
     # ---------------------------------------------------------------- calls
+
+    async def restart(self, index: int, store: str = "kept") -> gb.Peer:
+        peer = await super().restart(index, store)
+        if store != "kept":
+            self.disk_lost.add(peer.peer_id)
+        return peer
 
     async def run_for(self, seconds: float) -> None:
         self._now_s += seconds
         await trio.sleep_until(self._now_s)
 
     async def submit(self, index: int, command: Any) -> None:
-        peer, done = self._tasks.running[str(index)], trio.Event()
+        peer, done = self.peers[index], trio.Event()
         self._nursery.start_soon(self._submit_until_done, peer, command, done)
         await trio.testing.wait_all_tasks_blocked()
         self.delayed += not done.is_set()
@@ -119,60 +116,6 @@ class TrioHarness:
             self.receipts += receipts if isinstance(receipts, list) else [receipts]
         done.set()
 
-    async def partition(self, *groups: Sequence[int], one_way: bool = False) -> None:
-        self.network.partition(*map(self._addresses, groups), one_way=one_way)
-
-    async def heal(self) -> None:
-        self.network.heal()
-
-    async def set_link(self, link: gb.Link) -> None:
-        self.network.set_link(link)
-
-    async def set_dialable(self, index: int, dialable: bool) -> None:
-        self.network.set_dialable(str(index), dialable)
-
-    async def join(self) -> None:
-        await self._open(self._joined_count, alone=True)
-        self._joined_count += 1
-
-    async def leave(self, index: int) -> None:
-        if str(index) in self._tasks.running:
-            await self._tasks.close(str(index))
-
-    async def crash(self, index: int) -> None:
-        if str(index) in self._tasks.running:
-            await self._tasks.crash(str(index))
-
-    async def restart(self, index: int, store: str = "kept") -> None:
-        if store == "lost":
-            self.peers[index].store, self.peers[index].disk_lost = gb.MemoryStore(), True
-        await self._open(index, alone=None)
-
-    async def set_clock_offset(self, index: int, seconds: float) -> None:
-        self.peers[index].offset_s = seconds
-
-    async def set_store_failing(self, index: int, failing: bool) -> None:
-        self.peers[index].store.failing = failing
-
-    async def _open(self, index: int, *, alone: bool | None) -> None:
-        """Start a peer that bootstraps from all running peers."""
-        peer = self.peers[index]
-        self._seed += 1
-        opening = gb.open_peer(
-            self.genesis,
-            peer.keypair,
-            transport=self.network.transport(str(index)),
-            bootstrap=sorted(self._tasks.running),
-            store=peer.store,
-            alone=alone,
-            clock=lambda: VIRTUAL_EPOCH_S + trio.current_time() + peer.offset_s,
-            seed=self._seed,
-        )
-        await self._tasks.begin(str(index), opening)
-
-    def _addresses(self, indices: Iterable[int]) -> list[str]:
-        return [str(index) for index in sorted(indices)]
-
 
 def play_on_trio(
     cluster: Cluster,
@@ -187,13 +130,14 @@ def play_on_trio(
     """
 
     async def main() -> None:
-        async with trio.open_nursery() as nursery:
-            harness = TrioHarness(cluster, link, nursery, seed=seed)
-            await harness.play(cluster.transcript())
+        # With more peers, open_cluster would let time pass until they have linked.
+        opening = open_cluster(cluster.genesis, 1, link=link, store_delay=(0, 0), seed=seed)
+        async with opening as harness:
+            await harness.play()
             await harness.end_faults()
             with trio.fail_after(deadline_s):
-                await gb.wait_until_equal(harness.running)
+                await gb.wait_until_equal(harness.members)
             check(harness)
-            nursery.cancel_scope.cancel()
 
-    trio.run(main, clock=MockClock(autojump_threshold=0))
+    with patch("gossipbook.testing.cluster.LiveCluster", partial(TrioHarness, cluster)):
+        trio.run(main, clock=MockClock(autojump_threshold=0))

@@ -66,7 +66,7 @@ class DifferentialMachine(ClusterMachine):
 
     def compare_with_simulator(self, harness: TrioHarness) -> None:
         cluster, tally = self.cluster, self.tally
-        simulated, peers = cluster.correct_peers[0], harness.running
+        simulated, peers = cluster.correct_peers[0], harness.members
         assert len(peers) == len(cluster.peers) and harness.refused == 0
         tally["runs"] += 1
         tally["crashes"] += cluster.counters.crashes
@@ -129,19 +129,18 @@ def adapted_for_trio(schedule: Schedule) -> Schedule:
 
 
 def check_against_reference(harness: TrioHarness) -> None:
-    first = harness.running[0]
+    first = harness.members[0]
     replay = replay_of(first, until_ms=1 << 46)
     assert first.replica.delivery.held_count == 0, "everything has been applied"
-    for peer in harness.running:
+    for peer in harness.members:
         reference.check_books(peer, replay)
         reference.check_outcomes(peer, replay)
         reference.check_positions(peer, replay)
-    disk_lost = {peer.keypair.peer_id for peer in harness.peers if peer.disk_lost}
     equivocators = {proof.author for proof in first.proofs()}
-    assert equivocators <= disk_lost, "nobody else can have signed a seq twice"
-    sources = {peer.keypair.peer_id for peer in harness.peers} - disk_lost
-    disks = [peer.on_disk for peer in harness.peers]
-    missing = missing_receipts(harness.receipts, harness.running, sources=sources, disks=disks)
+    assert equivocators <= harness.disk_lost, "nobody else can have signed a seq twice"
+    sources = {peer.peer_id for peer in harness.peers} - harness.disk_lost
+    disks = harness.disks
+    missing = missing_receipts(harness.receipts, harness.members, sources=sources, disks=disks)
     assert not missing, f"an order with a receipt is gone: {missing[0]}"
 
 
@@ -169,7 +168,7 @@ def play_power_failure(store: str, check: Callable[[TrioHarness], None]) -> None
 def test_unreplicated_orders_are_lost_with_their_authors_disk() -> None:
     def check(harness: TrioHarness) -> None:
         check_against_reference(harness)
-        assert len(harness.receipts) == 9 and harness.running[0].entry_count == 1
+        assert len(harness.receipts) == 9 and harness.members[0].entry_count == 1
 
     play_power_failure("lost", check)
 
@@ -201,12 +200,12 @@ def test_fault_schedules_converge_to_the_reference_on_trio_peers() -> None:
 
         def check(harness: TrioHarness) -> None:
             check_against_reference(harness)
-            counters = harness.network.counters
+            counters = harness._network.counters
             tally["receipts"] += len(harness.receipts)
             tally["refused"] += harness.refused
             tally["lost"] += counters.messages_lost
             tally["cut"] += counters.messages_cut
-            tally["undone"] += sum(p.replica.undone_count for p in harness.running)
+            tally["undone"] += sum(p.replica.undone_count for p in harness.members)
 
         play_on_trio(run.cluster, schedule.link, check, seed=cluster_seed)
 
