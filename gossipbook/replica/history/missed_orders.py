@@ -321,24 +321,20 @@ class MissedOrders:
             yield "rejected", "too-many-orders"
         if may_be_rejected and self.gap.has_hours:
             yield "rejected", "market-closed"
+        if may_be_rejected and max(order.price, order.quantity) > MAX_INTEGER:
+            yield "rejected", "out-of-range"
         conditions = {
             ("rejected", "post-only-would-trade"): may_be_rejected,
             ("cancelled", "ioc-remainder"): order.price != 0,
             ("cancelled", "market-remainder"): order.price == 0,
             ("cancelled", "requested"): self.gap.has_unknown_cancels,
             ("cancelled", "reduced-to-zero"): False,  # only a known replacement does this
-            ("cancelled", "expired"): self.gap.has_hours,
+            ("cancelled", "expired"): may_expire or self.gap.has_hours,
             ("cancelled", "self-trade"): may_self_trade,
         }
         outcomes = ORDER_TYPES[order.order_type].outcomes
         # An outcome without a condition is never ruled out.
         yield from (outcome for outcome in outcomes if conditions.get(outcome, True))
-        if all(state == "rejected" for state, _ in outcomes):
-            return  # an order of this type is filled or rejected on arrival
-        if may_expire:
-            yield "cancelled", "expired"
-        if may_be_rejected and max(order.price, order.quantity) > MAX_INTEGER:
-            yield "rejected", "out-of-range"
 
     def encode(self) -> bytes:
         """Encode the orders for the store. Fills are omitted, and re-read from the ledger later."""

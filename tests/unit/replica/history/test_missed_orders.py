@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from support.scenario import limit
 
 import gossipbook as gb
+from gossipbook.book.order_types import FOK, GTC, IOC
 from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError
 from gossipbook.replica.history import pruned
@@ -140,6 +141,32 @@ def test_state_sync_recovers_the_state_and_reason_of_closed_orders():
         ("cancelled", "market-remainder", None, 0),
     ]
     assert [order.order_id for order in member.orders(closed=True)] == ids
+
+
+def test_partly_filled_ioc_order_with_an_expiry_keeps_its_reason():
+    cluster = cluster_of()
+    cluster.peers[WITNESS].place(limit("sell", 5, 1))
+    terms = {"time_in_force": "ioc", "expires": timedelta(seconds=0.3)}
+    [receipt] = leave_after_signing(
+        cluster, [gb.LimitOrder("ONE", "buy", price=5, quantity=2, **terms)]
+    )
+    prune(cluster)
+    order = restart_member(cluster).order(receipt.order_id)
+    assert (order.state, order.reason, order.filled) == ("cancelled", "ioc-remainder", 1)
+
+
+@pytest.mark.parametrize(
+    ("order_type", "reason"),
+    [(GTC, "out-of-range"), (IOC, None), (FOK, None)],
+    ids=["gtc", "ioc", "fok"],
+)
+def test_order_that_overflows_in_finer_units_gets_no_wrong_reason(order_type, reason):
+    """An immediate order may be matched before the units change, or be rejected after that."""
+    gap = Gap(first=0, end=0, own_lots=0, until_ms=0, has_unknown_cancels=False)
+    order = f"1 0 0 {2**63} 3 {order_type} 0 1 0 1".encode()
+    data = encode([gb.Market("ONE").fields(), gap.encode(), [order], []])
+    [status] = MissedOrders.decode(data, peer_key(MEMBER)).statuses()
+    assert status.reason == reason
 
 
 @pytest.fixture
