@@ -205,36 +205,42 @@ class EngineState(Reports):
         result plus the author's resting orders, now and at the checkpoint.
         """
         keys = self._history.command_keys
+
+        def is_known(position: int) -> bool:
+            return keys[position] in self._states or self._is_rejected(position)
+
         found = list[OrderStatus]()
-        for position in self._newest_first(author):
-            key = keys[position]
+        for key in self._newest_first(author, is_known):
             if len(found) == last:
                 break
-            if key in self._states or self._history.outcomes[position] >= outcomes.FIRST_REJECTION:
-                status = self.order(key, now_ms, final_ms)
-                assert status is not None
-                if status.state != "open":
-                    found.append(status)
+            status = self.order(key, now_ms, final_ms)
+            assert status is not None
+            if status.state != "open":
+                found.append(status)
         return found[::-1]
-
-    def _newest_first(self, author: PeerId) -> Iterator[int]:
-        """Yield the positions of the author's orders, starting with the one placed last."""
-        history, positions = self._history, self.accounts.orders(author)
-        carried = bisect_left(positions, history.initial_count)
-        yield from (positions[index] for index in reversed(range(carried, len(positions))))
-        # A checkpoint lists its orders by price.
-        yield from sorted(positions[:carried], key=history.command_keys.__getitem__, reverse=True)
 
     def closed_keys(self, author: PeerId) -> Iterator[Key]:
         """Yield the keys of the author's rejected, filled and cancelled orders, newest first."""
-        history, states, positions = self._history, self._states, self.accounts.orders(author)
-        keys, first = history.command_keys, bisect_left(positions, history.initial_count)
-        for position in reversed(positions[first:]):
-            is_rejected = history.outcomes[position] >= outcomes.FIRST_REJECTION
-            if is_rejected or type(states.get(keys[position])) is int:
-                yield keys[position]
-        changed = states.keys() & map(keys.__getitem__, positions[:first])
-        yield from sorted([key for key in changed if type(states[key]) is int], reverse=True)
+        keys = self._history.command_keys
+
+        def is_closed(position: int) -> bool:
+            return type(self._states.get(keys[position])) is int or self._is_rejected(position)
+
+        return self._newest_first(author, is_closed)
+
+    def _newest_first(self, author: PeerId, is_wanted: Callable[[int], bool]) -> Iterator[Key]:
+        """Yield the keys of the author's orders whose positions are wanted, starting with the one
+        placed last.
+        """
+        keys, positions = self._history.command_keys, self.accounts.orders(author)
+        carried = bisect_left(positions, self._history.initial_count)
+        newer = (positions[index] for index in reversed(range(carried, len(positions))))
+        yield from (keys[position] for position in newer if is_wanted(position))
+        older = [keys[position] for position in positions[:carried] if is_wanted(position)]
+        yield from sorted(older, reverse=True)  # a checkpoint lists its orders by price
+
+    def _is_rejected(self, position: int) -> bool:
+        return self._history.outcomes[position] >= outcomes.FIRST_REJECTION
 
     def closings(self, author: PeerId) -> Iterator[tuple[int, Key]]:
         """Yield (time in ms, key) for the author's rejected, filled and cancelled orders, starting
@@ -256,8 +262,8 @@ class EngineState(Reports):
         for position, key in merge(placed, changed, reverse=True):
             if position < history.initial_count:
                 return
-            is_rejected = history.outcomes[position] >= outcomes.FIRST_REJECTION
-            if key not in seen and (is_rejected or type(self._states.get(key)) is int):
+            is_closed = self._is_rejected(position) or type(self._states.get(key)) is int
+            if is_closed and key not in seen:
                 seen.add(key)
                 yield times[position - history.initial_count], key
 
