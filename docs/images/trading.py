@@ -8,21 +8,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-from PIL import Image
-from playwright.sync_api import sync_playwright
-from story import CHROMIUM, COLOURS, QUIET
+from screenshot import screenshot
 
 PICTURE = Path(__file__).with_suffix(".png")
-SIZE = {"width": 1200, "height": 700}
 TRADING_MS = 40_000  # the demo's bots need this long to fill the chart
 BIDS = ["101000", "99800", "99900"]  # the first trades, and the others rest
 
 
 def draw(link: str) -> None:
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
-        page = browser.new_page(viewport=SIZE)
-        page.goto(link)
+    with screenshot(link, PICTURE, width=1200, height=700) as page:
         page.get_by_label("1s", exact=True).check()
         page.wait_for_timeout(TRADING_MS)
         for price in BIDS:
@@ -30,11 +24,6 @@ def draw(link: str) -> None:
             page.get_by_role("textbox", name="Price").fill(price)
             page.keyboard.press("Enter")
             page.wait_for_timeout(1_000)
-        page.screenshot(path=PICTURE)
-        browser.close()
-    with Image.open(PICTURE) as picture:
-        quantized = picture.convert("RGB").quantize(COLOURS, dither=Image.Dither.NONE)
-    quantized.save(PICTURE, optimize=True)
 
 
 if __name__ == "__main__":
