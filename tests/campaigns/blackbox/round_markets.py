@@ -45,19 +45,25 @@ def guide_loops():
 
 def play_cases(seed, *, size=50, shrink=1):
     """Check ``size`` distinct schedules, of which about half have one witness and her guests."""
-    faults, counts, passed, failed = testing.FAULT_KINDS, Counter(), set(), []
+    faults, counts, passed = testing.FAULT_KINDS, Counter(), set()
+    has_failed = False
     usual = cases(faults, networks=ROUND_NETWORKS)
 
     @with_seed(seed)
     @settings(SETTINGS, max_examples=4 * size, phases=[Phase.generate, Phase.shrink][: 1 + shrink])
     @given(case=usual | cases(faults, has_guests=True))
     def check(case):
+        nonlocal has_failed
+        is_needed = case.schedule not in passed and len(passed) < size
         # After a failure, Hypothesis must get true results, or it calls the failure flaky.
-        if failed or (case.schedule not in passed and len(passed) < size):
-            failed.append(case)  # until it has passed
+        if not (is_needed or has_failed):
+            return
+        try:
             counts.update(check_case(case))
-            failed.pop()
-            passed.add(case.schedule)
+        except BaseException:
+            has_failed = True
+            raise
+        passed.add(case.schedule)
 
     check()
     return counts
