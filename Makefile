@@ -21,7 +21,7 @@ export PIP_BUILD_CONSTRAINT = $(CONSTRAINTS)
 # Tests start hundreds of interpreters. Without cached bytecode, each would compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-long latest lowest constraints check check-js bench docs release-check mutants soak soak-tests power soak-crash soak-network soak-year fuzz setup clean
+.PHONY: help demo test test-long latest lowest constraints check check-js bench ratios docs release-check mutants soak soak-tests power soak-crash soak-network soak-year fuzz setup clean
 .DEFAULT_GOAL := help
 
 help:  ## list the targets
@@ -102,6 +102,16 @@ check-js:  ## lint the JavaScript (needs Node.js)
 bench: $(STAMP)  ## a small form of every benchmark
 	$(BIN)/python -m bench --small
 
+# The newest heading of the changelog that names a commit.
+LAST_RELEASE ?= $(firstword $(shell sed -n 's/^.. [0-9.]* (.*commit \([0-9a-f]*\))$$/\1/p' CHANGELOG.md))
+COMPARE = --against $(LAST_RELEASE) --results bench/results/ratios $(if $(SMALL),--small)
+
+# Stored runs are removed, because a ratio holds only between runs of the same hour.
+ratios: $(STAMP)  ## an idle peer's CPU time, and throughput, relative to the last release; needs an idle machine (SMALL=)
+	rm -rf bench/results/ratios
+	$(BIN)/python -m bench run idlecpu $(COMPARE)
+	$(BIN)/python -m bench run network --set system=gossipbook $(COMPARE)
+
 docs: $(VENV)/.docs-installed  ## the documentation with API reference, in docs/_build/html
 	$(BIN)/python -m sphinx -W --keep-going -q -b html docs docs/_build/html
 	@echo "open docs/_build/html/index.html"
@@ -110,7 +120,7 @@ $(VENV)/.docs-installed: $(STAMP)
 	@$(PIP) --editable '.[docs]'
 	@touch $@
 
-release-check: $(VENV)/.long-installed $(VENV)/.docs-installed $(VENV)/.fuzz-installed  ## all that CI omits: other versions, mutants, fuzzing, short soaks; resumable
+release-check: $(VENV)/.long-installed $(VENV)/.docs-installed $(VENV)/.fuzz-installed  ## all that CI omits: other versions, mutants, fuzzing, short soaks, ratios; resumable
 	VENV=$(VENV) .ci/release-check
 
 mutants: $(VENV)/.long-installed  ## check that the tests of CI kill the sampled mutants; resumable
