@@ -26,7 +26,7 @@ class UnsetFanout(int):
     __slots__ = ()
 
     def __deepcopy__(self, memo: object) -> int:
-        """Give ``dataclasses.asdict`` a plain number, which YAML's safe dumper requires."""
+        """Give the settings as a dict a plain number, which YAML's safe dumper requires."""
         return int(self)
 
 
@@ -78,7 +78,7 @@ class GossipConfig:
     """If you set it, the number of random links to which an entry is pushed at once. The others
     receive an announcement, and fetch the entry. Otherwise a peer pushes to all its links, whose
     ends take turns. In both cases, a sole witness serves this many of the links that do not rely on
-    her. The unset value equals 5, and ``asdict`` or JSON makes it a set one.
+    her. The unset value equals 5, and counts as set once it is saved and loaded.
     """
     coalesce_us: int = 2_000
     """The peer's own entries are batched for this long before they are sent. The first entry after
