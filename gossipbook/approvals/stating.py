@@ -83,7 +83,8 @@ def roster_warning(change: MemberChange, replica: Replica) -> str:
     if is_only_witness and any(claim.value for _, _, claim in replica.roster.held_statements()):
         return (
             ". The new witness might also never learn the members' names and earlier keys. To "
-            "keep them, let its peer catch up first; if members are listed, admit it for that"
+            "keep them, let its peer catch up first; if members are listed, admit it for that "
+            "with `no-witness` (witness=False)"
         )
     return ""
 

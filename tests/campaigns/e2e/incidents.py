@@ -336,7 +336,7 @@ async def same_key_twice(club: Club, random: Random) -> None:
 
 
 async def admitted(club: Club, random: Random) -> None:
-    """Admit a new member with the command that its log suggests."""
+    """Admit a new member with the command that its log suggests. Make it a witness, like all."""
     count = len([*club.folder.glob("friend-*.log")])
     machine = await club.new_machine(f"friend-{count + 1}")
     await machine.command("keygen", str(machine.key))
@@ -345,6 +345,8 @@ async def admitted(club: Club, random: Random) -> None:
     await start_with_empty_store(club, machine)
     line = advice("witnesses must type `(.*?)`", machine.peer.logged())[1]
     await approve(club, line, machine)
+    await club.until_healthy()
+    await approve(club, line.replace("no-witness", "witness"), machine)
     club.trade(machine)
 
 

@@ -190,7 +190,8 @@ async def test_non_member_prints_admit_command_and_logs_admission(
     with caplog.at_level(logging.INFO, "gossipbook.peer"):
         async with alice_opens as alice:
             await run_peer(newcomer, front_end)
-    assert [f"`admit {keypair(1).peer_id.hex()}`" in remark for remark in messages] == [True]
+    advice = f"`admit {keypair(1).peer_id.hex()} no-witness`"
+    assert [advice in remark for remark in messages] == [True]
     assert "this peer was admitted: it may trade now" in caplog.messages
 
 
