@@ -22,6 +22,7 @@ from support.programs import ROOT, run_python
 import gossipbook as gb
 from gossipbook import aio, testing
 from gossipbook.cli.app import gossipbook
+from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.cli.prompt.arguments import as_options, join_times
 from gossipbook.cli.prompt.commands import prompt
 from gossipbook.errors import UsageError
@@ -75,6 +76,11 @@ def test_only_the_upgrade_page_mentions_levels_and_activation() -> None:
     history = re.compile(r"(?i)\blevel \d|protocol.level|activation|upgraded network")
     found = [page.name for page in MANUAL if history.search(page.read_text())]
     assert found == ["upgrades.md"]
+
+
+def test_manual_states_the_rule_for_alone_in_the_words_of_the_commands() -> None:
+    text = (ROOT / "docs/operations/recovery.md").read_text()
+    assert ALONE_RULE in " ".join(text.replace("`", "").split())
 
 
 @pytest.mark.long

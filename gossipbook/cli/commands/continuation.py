@@ -5,6 +5,7 @@ from pathlib import Path
 import click
 
 import gossipbook as gb
+from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.terms import describe_changes, describe_markets
 from gossipbook.replica.checkpoint import CheckpointCertificate
@@ -76,6 +77,7 @@ def continue_with(
     click.echo(
         f"Start the peer of {store} first, with --network {path}. Then give {path} to everybody: "
         "each peer restarts with that file and its existing --store.\n"
+        f"{ALONE_RULE}\n"
         f"Its first checkpoint is {CheckpointCertificate.first(network).name(network.network_id)}",
         err=True,
     )

@@ -5,6 +5,7 @@ from pathlib import Path
 import click
 
 import gossipbook as gb
+from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.output import print_lines, printable, table
 from gossipbook.cli.common.terms import describe_markets
@@ -59,7 +60,8 @@ def genesis(
             f"  gossipbook keygen me.key          (once, unless there is a key already)\n"
             f"  gossipbook peer --network {path} --key me.key --store me.db "
             "--listen 0.0.0.0:7000 --join HOST:7000\n"
-            "The first peer has nobody to join: use --alone instead, on its first start only.\n"
+            "The first peer omits --join, and can trade once another has linked to it.\n"
+            f"{ALONE_RULE}\n"
             "After a lost store, start with --rejoin.",
             err=True,
         )

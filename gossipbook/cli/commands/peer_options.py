@@ -10,6 +10,7 @@ from typing import Literal
 import click
 
 import gossipbook as gb
+from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer.invitation import ANY_NAME
 from gossipbook.transport.address import parse
@@ -44,7 +45,7 @@ _OPTIONS = (
     click.option(
         "--alone",
         is_flag=True,
-        help="Skip the double-sign check; for a new network, or a sole witness's moved folder.",
+        help=f"Skip the double-sign check. {ALONE_RULE}",
     ),
     click.option(
         "--rejoin",

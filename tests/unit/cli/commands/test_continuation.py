@@ -11,6 +11,7 @@ from support.virtual_time import virtual_time
 from unit.cli.ledgers import run
 
 import gossipbook as gb
+from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.replica.stored import Write
 from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite.database import LogFile
@@ -42,6 +43,7 @@ def test_continuation_creates_network_file_from_final_vote_states(folder: Path) 
     network = gb.Genesis.load("next.network")
     assert made.stdout.strip() == network.network_id.hex()
     assert "Start the peer of 0.db first, with --network next.network" in made.stderr
+    assert ALONE_RULE in made.stderr
     assert network.follows(CLUB.network_id) and network.names == CLUB.names
     assert Path("0.db.until-0").exists()
     again = run("continue", "0.db", "club.network", "--word", signed.stdout)

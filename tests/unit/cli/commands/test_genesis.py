@@ -8,6 +8,7 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
+from gossipbook.cli.common.alone import ALONE_RULE
 
 TOML = 'name = "demo"\n[[markets]]\nsymbol = "BTC-USD"\ntick_size = "0.01"\n'
 GENESIS = gb.Genesis("demo", [gb.Market("BTC-USD", tick_size="0.01")])
@@ -29,6 +30,7 @@ def test_toml_is_compiled_to_network_file_in_same_folder(toml: Path) -> None:
     assert result.exit_code == 0, result.output
     assert result.stdout == GENESIS.network_id.hex() + "\n"  # only the id, for scripts
     assert "gossipbook peer --network" in result.stderr and "keygen" in result.stderr
+    assert ALONE_RULE in result.stderr
     assert gb.Genesis.load(toml.with_suffix(".network")) == GENESIS
 
 
