@@ -55,8 +55,17 @@ def steps(heading):
     return [re.findall(r"alice\$ (.*)", block) for block in blocks if "alice$ " in block]
 
 
+def continuation_from_a_backup():
+    """Return the manual's command, with the arguments that its table gives for lost stores."""
+    page = (ROOT / "docs/operations/recovery.md").read_text()
+    [arguments] = re.findall(r"^\| Every store is lost.*`(.*)`", page, re.MULTILINE)
+    [command] = re.findall(r"alice\$ (gossipbook continue .*)", page)
+    return re.sub(r"next\.toml --word \S+", arguments, command)
+
+
 BACK_UP, READ_BACKUP = steps("Making a backup")
-RESTORE, (*CONTINUE, _START) = steps("Restoring a backup")
+[RESTORE] = steps("Restoring a backup")
+CONTINUE = [continuation_from_a_backup()]
 
 
 def follow(lines):
