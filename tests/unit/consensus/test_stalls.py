@@ -128,6 +128,41 @@ def test_witness_is_unhealthy_ten_seconds_after_it_lost_its_quorum():
     assert problems(witness) == {}
 
 
+def restarted_witness(witnesses):
+    """Return a cluster of three peers, whose first has just restarted with all entries sealed."""
+    cluster = cluster_of(3, witnesses=witnesses, settled_s=1)
+    cluster.peers[2].place(limit())
+    cluster.run_for(6)
+    cluster.crash(0)
+    cluster.restart(0)
+    return cluster
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("idle_s", [4.95, 4.98])
+def test_order_just_before_the_stall_timeout_after_a_restart_is_no_stall(idle_s):
+    cluster = restarted_witness(witnesses=1)
+    cluster.run_for(idle_s)
+    cluster.peers[2].place(limit())
+    cluster.run_for(6)
+    assert events_of(cluster, 0, gb.FinalityStalled) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("idle_s", [1.2, 4.95, 9])
+def test_stall_after_a_restart_is_reported_once_an_order_has_waited_five_seconds(idle_s):
+    cluster = restarted_witness(witnesses=2)
+    cluster.run_for(idle_s)
+    cluster.crash(1)
+    cluster.submit(0, limit())
+    cluster.run_for(3)
+    cluster.submit(0, limit())  # a later order postpones nothing
+    cluster.run_for(1.9)
+    assert events_of(cluster, 0, gb.FinalityStalled) == []
+    cluster.run_for(0.2)
+    assert [stall.cause for stall in events_of(cluster, 0, gb.FinalityStalled)] == ["offline"]
+
+
 def test_recent_seal_does_not_make_a_crashed_witness_look_online():
     cluster = cluster_of(3, witnesses=3, settled_s=3)
     cluster.peers[0].place(limit())
