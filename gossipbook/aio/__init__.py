@@ -17,6 +17,7 @@ This module has the public functions and classes. The others, in reading order::
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
@@ -273,6 +274,7 @@ class Peer:
         self._peer = peer
         self._portal = portal
         self._supervisor = supervisor
+        self._process_id = os.getpid()
         self._starting: deque[_Call] = deque()
         self.peer_id = peer.peer_id
         """The public key that identifies this peer and verifies its orders."""
@@ -363,6 +365,11 @@ class Peer:
         """Call ``function(peer)`` in trio's thread, even if the peer has failed."""
         if sys.is_finalizing():
             raise PeerClosed("the interpreter is exiting; use the peer before the program ends")
+        if os.getpid() != self._process_id and not self._peer._runner.closed:
+            raise UsageError(
+                f"this peer was opened by process {self._process_id} and cannot be used after a "
+                "fork; use it in that process only, and open another peer in this one"
+            )
         with TRIO as portal:  # blocks briefly, and only if no peer is open
             return await portal.call_async(function, self._peer)
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
+import os
 import sys
 import threading
 from collections.abc import Callable
@@ -31,8 +33,20 @@ class _TrioThread(anyio.from_thread.BlockingPortalProvider):
         if not sys.is_finalizing():
             super().__exit__(*error)
 
+    def abandon(self) -> None:
+        """In a forked child, forget the parent's thread, which does not exist there. Its portal is
+        leaked on purpose, since garbage collection would wait for that thread.
+        """
+        inherited = vars(self).copy()
+        # A Python reference is not enough: the interpreter drops those when it exits.
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))
+        self.__dict__ = vars(_TrioThread(self.backend, self.backend_options))
+
 
 TRIO = _TrioThread("trio", {})
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=TRIO.abandon)
 
 
 class _BlockingContext(Generic[T]):
@@ -40,6 +54,8 @@ class _BlockingContext(Generic[T]):
 
     The wrapper is a class, not an async generator. An event loop closes all its generators at once
     on shutdown, which would stop trio's thread while the peer is still closing.
+
+    A forked child that leaves the block exits nothing, because the context is its parent's.
     """
 
     def __init__(
@@ -48,6 +64,7 @@ class _BlockingContext(Generic[T]):
         self._context = context
         self._on_cancel = on_cancel  # called if the entering task is cancelled
         self._stack = ExitStack()  # records whether entry succeeded despite cancellation
+        self._process_id = os.getpid()
 
     async def __aenter__(self) -> T:
         try:
@@ -59,7 +76,7 @@ class _BlockingContext(Generic[T]):
             raise
 
     async def __aexit__(self, *error: Any) -> None:
-        if not sys.is_finalizing():
+        if not sys.is_finalizing() and os.getpid() == self._process_id:
             await _in_worker(self._stack.__exit__, *error)
 
 
