@@ -86,6 +86,7 @@ from gossipbook.genesis import Market as Market
 from gossipbook.genesis import Side as Side
 from gossipbook.identity import Keypair as Keypair
 from gossipbook.identity import PeerId as PeerId
+from gossipbook.json_values import to_jsonable as to_jsonable
 from gossipbook.ledger.query import LedgerPage as LedgerPage
 from gossipbook.log.fork import ForkProof as ForkProof
 from gossipbook.log.verification import Verifier as Verifier

@@ -1,6 +1,7 @@
 """JSON representations of orders, trades and links, shared by the CLI and the web API.
 
-Decimals and ids are strings, to keep them exact. Times are in ISO 8601.
+Decimals and ids are strings, to keep them exact. Times are in ISO 8601. These fields add a peer's
+view, such as names and own sides; `json_values.py` converts a value on its own.
 """
 
 from dataclasses import asdict
@@ -13,6 +14,7 @@ from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.errors import NoFinality
 from gossipbook.genesis import HALTED, Funds, Market, Side
 from gossipbook.identity import PeerId, short
+from gossipbook.json_values import to_jsonable
 from gossipbook.ledger.query import LedgerPage
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
@@ -137,11 +139,8 @@ def terms_fields(market: Market) -> Fields:
     """Return a market's terms as the JSON fields `funds`, `opens` and `closes`, each None if not
     set. `funds` has a row per member; a `peer_id` of None stands for all other members.
     """
-    rows = [
-        {"peer_id": None if key is None else key.hex(), **funds_fields(funds)}
-        for key, funds in (market.funds or {}).items()
-    ]
-    return {"funds": rows or None, **pick(market, "opens", "closes"), **cap_fields(market)}
+    funds = to_jsonable(market.funds)
+    return {"funds": funds, **pick(market, "opens", "closes"), **cap_fields(market)}
 
 
 def cap_fields(market: Market) -> Fields:
