@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import anyio
+import httpx
 import pytest
 import trio
 from anyio.from_thread import BlockingPortal, start_blocking_portal
@@ -251,6 +252,46 @@ def test_guides_timeout_example_shows_whether_the_order_was_submitted() -> None:
             (receipt,) = await page["submit_within"](60, peer, limit(), 7)
             assert too_late in ([], [receipt])  # it may have been quick
             assert await page["submit_within"](0, peer, limit(), 7) == [receipt]
+
+    asyncio.run(main())
+
+
+@pytest.mark.long
+def test_guides_service_of_a_guest_starts_before_its_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (block,) = [block for block in blocks_of("python") if "FastAPI(" in block]
+    page: dict[str, Any] = {"gb": gb, "aio": aio}
+    exec(compile(block, PAGE, "exec", dont_inherit=True), page)
+    app, bid = page["app"], {"side": "buy", "price": "9.6", "quantity": "4"}
+    client = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://tea")
+    market = gb.Market("TEA-EUR", tick_size="0.01")
+    host = partial(aio.start_market, "ann", market, listen="127.0.0.1:0")
+    monkeypatch.chdir(tmp_path)
+
+    async def first_start() -> list[Any]:
+        async with host() as ann:
+            await ann.place(gb.LimitOrder("TEA-EUR", "sell", price="9.5", quantity=10))
+            monkeypatch.setenv("INVITATION", await ann.invite())
+            async with app.router.lifespan_context(app):
+                result = (await client.post("/orders", params=bid)).json()
+                assert (result["state"], result["average_price"]) == ("filled", "9.50")
+                refused = await client.post("/orders", params=bid | {"price": "9.601"})
+                assert refused.status_code == 422
+                trades: list[Any] = (await client.get("/trades")).json()
+                assert [trade["maker"] for trade in trades] == [f"TEA-EUR/{ann.peer_id.hex()}/0/0"]
+                return trades
+
+    async def main() -> None:
+        async with asyncio.timeout(60), client:
+            trades = await first_start()
+            monkeypatch.delenv("INVITATION")
+            async with app.router.lifespan_context(app):
+                assert (await client.get("/trades")).json() == trades
+                assert (await client.post("/orders", params=bid)).status_code == 503
+                async with host():
+                    await app.state.peer.wait_until_caught_up()
+                    assert (await client.post("/orders", params=bid)).json()["filled"] == "4"
 
     asyncio.run(main())
 
