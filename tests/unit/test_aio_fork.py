@@ -11,6 +11,7 @@ pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 PROGRAM = """
 import asyncio, gc, logging, os, signal, sys, threading, warnings
 from contextlib import AsyncExitStack
+os.register_at_fork(after_in_child=lambda: signal.alarm(30))  # ahead of hooks that could hang
 import gossipbook as gb
 from gossipbook import aio
 
@@ -49,7 +50,6 @@ async def job(store):
 closed, peer = loop.run_until_complete(open_peers())
 for store in ("keeps.db", "leaves.db"):
     if os.fork() == 0:
-        signal.alarm(30)
         asyncio.run(job(store))
         sys.exit()
     print("status:", os.wait()[1], flush=True)

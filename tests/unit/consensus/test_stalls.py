@@ -139,11 +139,11 @@ def restarted_witness(witnesses):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("idle_s", [4.95, 4.98])
+@pytest.mark.parametrize("idle_s", [4.92, 4.94, 4.96, 4.99])
 def test_order_just_before_the_stall_timeout_after_a_restart_is_no_stall(idle_s):
     cluster = restarted_witness(witnesses=1)
     cluster.run_for(idle_s)
-    cluster.peers[2].place(limit())
+    cluster.submit(2, limit())
     cluster.run_for(6)
     assert events_of(cluster, 0, gb.FinalityStalled) == []
 
@@ -157,9 +157,9 @@ def test_stall_after_a_restart_is_reported_once_an_order_has_waited_five_seconds
     cluster.submit(0, limit())
     cluster.run_for(3)
     cluster.submit(0, limit())  # a later order postpones nothing
-    cluster.run_for(1.9)
+    cluster.run_for(1.98)
     assert events_of(cluster, 0, gb.FinalityStalled) == []
-    cluster.run_for(0.2)
+    cluster.run_for(0.04)
     assert [stall.cause for stall in events_of(cluster, 0, gb.FinalityStalled)] == ["offline"]
 
 
