@@ -160,7 +160,7 @@ def links(settings: RunSettings) -> Any:
         bandwidth = 1_000 * settings["link.kb_per_s"] or None
         duplication = settings["link.duplication"]
         link = gb.Link(latency, loss=loss, duplication=duplication, bandwidth=bandwidth)
-        if not (settings.get("link.tcp")):
+        if "link.tcp" not in settings or not settings["link.tcp"]:  # `get` would count as no use
             return link
         if not hasattr(link, "tcp"):
             raise MissingFeature("this release has no TCP links")

@@ -7,6 +7,8 @@ import pytest
 import gossipbook as gb
 from gossipbook.experiments import scenario
 from gossipbook.experiments.worlds.__main__ import execute
+from gossipbook.experiments.worlds._cluster import links
+from gossipbook.experiments.worlds._settings import RunSettings
 
 pytestmark = pytest.mark.long
 
@@ -114,3 +116,8 @@ def test_closed_markets_stop_trading():
 def test_setting_is_reported_as_unused_exactly_if_it_changes_nothing(base, name):
     (is_unused, changed), (_, usual) = outcome(base, name), outcome(base)
     assert is_unused == (changed == usual)
+
+
+def test_tcp_links_count_as_used():
+    settings = RunSettings(scenario.defaults("simulated") | {"link.tcp": True}, 1)
+    assert links(settings).tcp and "link.tcp" not in settings.unused
