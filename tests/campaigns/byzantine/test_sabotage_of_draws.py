@@ -96,7 +96,7 @@ SABOTAGES = {
         51,
         "double vote",
     ),
-    "guest does not wait": (await_only_proven_addresses, 277, "fork"),
+    "guest does not wait": (await_only_proven_addresses, 2464, "fork"),
     "no recheck": (certify_without_recheck, 4, "ledger"),
     "advice ignores unanimity": (replaced(events, "can_recover", ignore_unanimity), 16, "advice"),
 }
