@@ -108,7 +108,7 @@ def test_pages_and_headings_that_the_source_cites_exist() -> None:
 
 
 def test_paths_that_the_architecture_names_exist() -> None:
-    text = text_of("design/architecture.md") + text_of("design/protocol_levels.md")
+    text = text_of("design/architecture.md") + text_of("design/changing_rules.md")
     paths = set(re.findall(r"`([\w/]+(?:/|\.(?:pyi?|md|js|html|pml|toml)))`", text))
     assert {"book/order_types.py", "market_data/", "docs/reference/wire.md"} <= paths
     folders = ROOT / "gossipbook", ROOT

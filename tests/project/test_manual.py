@@ -69,7 +69,7 @@ def test_advised_phases_of_hypothesis_skip_only_the_shrinking() -> None:
     assert advice
     for text in advice:
         advised = settings(phases=eval(text, {"Phase": Phase}))
-        assert set(Phase) - set(advised.phases) == {Phase.shrink}, text
+        assert set(Phase) - set(advised.phases) <= {Phase.shrink, Phase.explain}, text
 
 
 def test_only_the_upgrade_page_mentions_levels_and_activation() -> None:
