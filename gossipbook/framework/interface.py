@@ -233,7 +233,7 @@ class ReleaseRoutine(NamedTuple):
 
 
 class Depart(NamedTuple):
-    """Prepares for ``Leave``: hands this peer's entries over to the links that lack them."""
+    """Prepares for ``Leave``: sends what the links still need: our entries, and our handover."""
 
 
 class Leave(NamedTuple):

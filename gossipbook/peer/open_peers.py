@@ -98,6 +98,8 @@ async def open_peers(
             for index, (keypair, transport) in enumerate(zip(keys, transports, strict=True))
         ]
         await wait_until_linked(peers, options.get("config") or GossipConfig())
+        for peer in peers:
+            peer._driver.hands_over = False
         yield peers
 
 
