@@ -424,7 +424,7 @@ class Subscription(Generic[T]):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        if not sys.is_finalizing():
+        if not sys.is_finalizing() and os.getpid() == self._peer._process_id:
             await self._peer._call_unsupervised(self._feed.end)
 
     def __del__(self) -> None:

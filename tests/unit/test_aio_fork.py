@@ -30,6 +30,7 @@ async def open_peers():
     async with aio.open_peer(GENESIS, gb.Keypair.generate()) as closed:
         await closed.submit(ORDER)
     peer = await stack.enter_async_context(opening("parent.db"))
+    await stack.enter_async_context(peer.subscribe())
     await peer.submit(ORDER)
     return closed, peer
 
