@@ -234,6 +234,7 @@ def check_memory(cluster):
         checkers.check_bounds(cluster)
         for peer in cluster.correct_peers:
             protocol, where = peer.running, f"at peer {peer.index}"
+            bounds.check_addresses(protocol, bootstrap=len(cluster.peers))
             bounds.check_verifying(protocol)
             bounds.check_fetches(protocol)
             bounds.check_logs(protocol)
@@ -290,8 +291,10 @@ def idle_memory_is_steady(cluster):
 
 
 def _count_references(protocol):
-    """Return the number of references in a peer's own objects and their containers."""
-    seen, pending, count = set(), [protocol], 0
+    """Return the number of references in a peer's own objects and their containers. The address
+    book takes minutes to fill, so ``check_memory`` holds it to its fixed limit instead.
+    """
+    seen, pending, count = {id(protocol.address_book)}, [protocol], 0
     while pending:
         value = pending.pop()
         is_state = isinstance(value, CONTAINERS) or type(value).__module__.startswith("gossipbook")

@@ -8,6 +8,7 @@ from campaigns.byzantine.acts import (
     Crowd,
     Equivocate,
     Lag,
+    Lure,
     Misstate,
     Mistime,
     Relink,
@@ -142,3 +143,7 @@ def test_liar_changes_nothing_over_tcp_links():
     case = draw_case(91)
     assert case.world.has_tcp_links
     play(case).check()
+
+
+def test_false_addresses_that_are_still_spreading_stay_within_the_limit():
+    play(Case(850_061, World(is_open=True, idle_s=70), acts=(Lure(),))).check()
