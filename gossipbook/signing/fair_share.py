@@ -25,9 +25,9 @@ Nobody is throttled below ``MIN_BYTES_PER_S``. Entries are valid and are sealed 
 author that ignores the flag cannot make peers diverge.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import FloodDetected
@@ -45,6 +45,11 @@ MIN_BYTES_PER_S = 8_192
 
 LIGHT_DIVISOR = 8
 """A member writes little if the heaviest author writes this many times as much."""
+
+SAMPLES = 3
+"""A member's delay is the least of this many samples, which span ``fair_share_delay_us``. As in
+CoDel, only a standing queue counts: one that builds up in a pause is soon read.
+"""
 
 STEPS_PER_ORDER = 4
 """How often an order waits for a busy witness: to arrive, be checked, be sealed and be stored."""
@@ -75,6 +80,7 @@ class _Service:
     """Whether it has had our seals in good time. Until then it is catching up, flood or not."""
     lag_us: int = 0
     """The age of the oldest seal that it lacked, at its latest report."""
+    delays_us: deque[int] = field(default_factory=lambda: deque([0], SAMPLES))
 
 
 class FloodWatch(Component):
@@ -92,6 +98,7 @@ class FloodWatch(Component):
         self.throttled: set[PeerId] = set()
         """The authors that this peer asks to slow down, which may include itself."""
         peering.pings.ping_round_callbacks.append(self._judge)
+        self._outbox.add_timer("sample delays", self._sample_delays)
 
     @property
     def _is_watching(self) -> bool:
@@ -130,6 +137,7 @@ class FloodWatch(Component):
         if now_us < self._judged_us + self._config.ping_us // 2:
             return  # an extra ping round
         if not (self._is_watching or self.throttled):
+            self._rates.clear()
             return
         self._measure(now_us - self._judged_us)
         self._judged_us = now_us
@@ -154,17 +162,16 @@ class FloodWatch(Component):
     def _flooding_authors(self) -> list[PeerId]:
         """Return the heaviest authors if a light member is delayed, and otherwise none."""
         highest = max(self._rates.values(), default=0)
-        is_heavy, links = highest > MIN_BYTES_PER_S, self._peering.member_links()
-        for link in links:
+        is_heavy = highest > MIN_BYTES_PER_S
+        for link in self._peering.member_links():
             self._observe(link, is_heavy=is_heavy)
         if not is_heavy:
             return []
-        most_light = highest // LIGHT_DIVISOR
-        light = [link for link in links if self._rates.get(link.peer_id, 0) < most_light]
-        heaviest = max(self._rates, key=self._rates.__getitem__)
-        delays_us = [self._delay_us(link, heaviest) for link in light]
-        if light or 0 < self._rates.get(self._own_id, 0) < most_light:
-            delays_us.append(self._own_delay_us(heaviest))
+        self._sample_delays()
+        light = self._light_links()
+        delays_us = [min(self._services[link].delays_us) for link in light]
+        if light or 0 < self._rates.get(self._own_id, 0) < highest // LIGHT_DIVISOR:
+            delays_us.append(self._own_delay_us(self._heaviest))
         for link in light:
             link.want_samples(self._outbox.now_us)
         if max(delays_us, default=0) <= self._config.fair_share_delay_us:
@@ -172,8 +179,35 @@ class FloodWatch(Component):
         least = max(highest // 2, MIN_BYTES_PER_S)
         return sorted(key for key, rate in self._rates.items() if rate > least)
 
+    @property
+    def _heaviest(self) -> PeerId:
+        return max(self._rates, key=self._rates.__getitem__)
+
+    def _light_links(self) -> list[Link]:
+        most_light = self._rates[self._heaviest] // LIGHT_DIVISOR
+        links = self._peering.member_links()
+        return [link for link in links if self._rates.get(link.peer_id, 0) < most_light]
+
+    def _sample_delays(self) -> None:
+        """Sample each light member's delay, and go on doing so while an author is heavy.
+
+        A ping that waits is followed by further ones. After a pause, the last of them has a short
+        round trip; behind a queue, it does not.
+        """
+        if max(self._rates.values(), default=0) <= MIN_BYTES_PER_S:
+            return
+        step_us = max(self._config.fair_share_delay_us // (SAMPLES - 1), self._config.ping_us // 4)
+        self._outbox.reset("sample delays", self._outbox.now_us + step_us)
+        heaviest = self._heaviest
+        for link in self._light_links():
+            self._services[link].delays_us.append(self._delay_us(link, heaviest))
+            if link.trips.is_awaited and self._outbox.now_us >= link.trips.sent_us + step_us:
+                self._peering.pings.send(link)
+
     def _observe(self, link: Link, *, is_heavy: bool) -> None:
         service = self._services[link]
+        if not is_heavy:
+            service.delays_us.append(0)
         if link.trips.is_measured:  # outside a flood, a longer trip is a new route
             longest_us = service.usual_trip_us if is_heavy else MAX_ROUND_TRIP_US
             service.usual_trip_us = min(link.round_trip_us, longest_us)

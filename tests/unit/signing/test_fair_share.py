@@ -126,6 +126,25 @@ def test_pause_of_a_bystander_throttles_nobody(index, pause_s, period_s):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("pause_s", [0.8, 0.95, 3])
+def test_bystander_that_computes_between_its_orders_throttles_nobody(pause_s):
+    club = Flood(slow=None, **STAR)
+
+    def compute():
+        club.sleep(GUEST, stops_clock=False)
+        club.call_at(pause_s, order)
+
+    def order():
+        club.wake(GUEST)
+        club.submit(GUEST, gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        club.call_at(0.05, compute)
+
+    compute()
+    club.flood(15)
+    assert not club.reports()
+
+
+@pytest.mark.long
 def test_first_request_halves_the_rate_of_an_author_without_a_backlog():
     club = Flood(slow=None, **STAR)
     unthrottled = club.flood(3)
