@@ -6,6 +6,9 @@ whom to wait for. She waits one full time, and accepts links from unknown keys::
 
     recovery begins --> a member links --> RECOVERY_WAIT_US --> she signs, votes and is caught up
 
+If her last link ends while a member that she does know has not linked yet, the time begins anew
+with the next link, since her own network may be down.
+
 The double-sign check (``head_check.py``) and the vote recovery run meanwhile, and end no sooner.
 """
 
@@ -16,6 +19,7 @@ from gossipbook.framework.events import FellBehind
 from gossipbook.gossip.access import Access
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId
 
 RECOVERY_WAIT_US = 20_000_000
 """Long enough for every running member to dial her again, and for people to start a laptop."""
@@ -46,6 +50,7 @@ class RecoveryWait(Component):
         self._is_recovering = is_recovering
         self._until_us: int | None = None  # set once a member has linked
         self._extension_count = 0
+        self._met: set[PeerId] = set()  # the members that have linked during this recovery
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when the time begins to run, and when it has ended."""
         self._outbox.add_timer("recovery wait", self._notify)
@@ -66,11 +71,15 @@ class RecoveryWait(Component):
         """Start the time once a member has linked, and forget it once the recovery has ended."""
         if not self._is_recovering():
             if self._until_us is not None:
-                self._set_end(None)
-                self._notify()
+                self._met.clear()
+                self._stop()
             return
         self._access.accept_unknown_keys()
-        if self._until_us is None and self._peering.member_links():
+        links, members = self._peering.member_links(), self._replica.sealed.members or ()
+        self._met.update(link.peer_id for link in links if link.peer_id in members)
+        if self.remaining_us and not links and set(members) - self._met - {self._own_id}:
+            self._stop()
+        elif self._until_us is None and links:
             self._set_end(self._outbox.now_us + RECOVERY_WAIT_US)
             self._extension_count = 0
             self._outbox.emit(FellBehind(AWAITS_MEMBERS))
@@ -90,6 +99,10 @@ class RecoveryWait(Component):
         if not is_short or self._extension_count < MAX_EXTENSIONS:
             self._extension_count += 1
             self._set_end(self._until_us + gap_us)
+
+    def _stop(self) -> None:
+        self._set_end(None)
+        self._notify()
 
     def _set_end(self, until_us: int | None) -> None:
         self._until_us = until_us

@@ -61,6 +61,27 @@ def test_member_that_she_does_not_know_returns_its_final_trades():
     assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
+@pytest.mark.parametrize("away_s", [5, 60])
+def test_time_begins_anew_if_all_links_end_while_a_known_member_has_not_answered(away_s):
+    club = Club(3, witnesses=1, dialable=[HOST])
+    club.run_for(2)
+    club.peers[EARLY].place(trade_at(1))
+    club.leave(EARLY)
+    club.peers[LATE].place(trade_at(2))
+    club.leave(LATE)
+    club.lose_store(HOST)
+    club.restart(EARLY)
+    club.run_for(10)
+    club.leave(EARLY)
+    club.run_for(away_s)
+    club.restart(EARLY)
+    club.run_for(15)
+    assert not (club.can_sign(HOST) or votes(club))
+    club.restart(LATE)
+    club.peers[EARLY].place(trade_at(3))
+    assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
+
+
 def test_first_start_with_an_empty_store_does_not_wait():
     club = Club(2, witnesses=1)
     club.lose_store(HOST, rejoin=False)
@@ -102,6 +123,17 @@ def test_simulated_submit_runs_through_the_wait():
     began_s = club.now
     club.submit(HOST, ORDER)
     assert club.now - began_s == pytest.approx(18, abs=0.5)
+
+
+def test_timetable_that_the_wait_has_overtaken_goes_on():
+    club = recovering_club()
+    began_s = club.now
+    for second in 5, 6, 30:
+        club.run_for(began_s + second - club.now)
+        club.submit(HOST, ORDER)
+    assert club.now == pytest.approx(began_s + 30)
+    with pytest.raises(gb.UsageError, match="negative"):
+        club.run_for(-20)
 
 
 def test_simulated_submits_of_several_callbacks_all_wait_and_keep_their_order():
