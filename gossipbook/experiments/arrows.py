@@ -34,6 +34,8 @@ class Arrow(NamedTuple):
     arrives_s: float | None
     has_entries: bool
     is_duplicate: bool
+    is_held: bool = False
+    """Whether an outage holds it on a TCP link, so that its arrival is unknown."""
 
 
 class Chart(NamedTuple):
@@ -120,7 +122,7 @@ def _select(
         carried = _carried(messages)
         remedy = f"follow one that they carry, such as {carried[0]}" if carried else "omit entry"
         raise UsageError(f"none of the {len(messages):,} messages concerns {entry}; {remedy}")
-    times_s = [at_s for sent, _ in shown for at_s in (sent.sent_s, *sent.arrives_s)]
+    times_s = [at_s for sent, _ in shown for at_s in (sent.sent_s, *sent.arrives_s) if at_s < inf]
     start_s, end_s = min(times_s), max(times_s)
     return shown + [message for message in routine if start_s <= message.sent.sent_s <= end_s]
 
@@ -170,6 +172,8 @@ def _arrows(message: _Message, holdings: _Holdings, followed: EntryRef | None) -
     lost = Arrow(kind, sent.sender, sent.receiver, sent.sent_s, None, bool(entries), False)
     if sent.lost:
         return [lost]
+    if inf in sent.arrives_s:
+        return [lost._replace(is_held=True)]
     is_needless = bool(entries) and not any(holdings.is_first(sent, entry) for entry in entries)
     first_s, *again_s = sorted(sent.arrives_s)
     copies = [lost._replace(arrives_s=at_s, is_duplicate=True) for at_s in again_s]

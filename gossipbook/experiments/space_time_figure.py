@@ -143,7 +143,8 @@ def _add_legend(figure: Any, chart: Chart, kinds: dict[str, Style]) -> None:
         keys[f"duplicate ({len(duplicates)})"] = {"color": colour, "alpha": FAINT}
     if lost_count := sum(arrow.arrives_s is None for arrow in chart.arrows):
         cross = {"marker": "x", "markersize": 5, "markeredgewidth": 1.2}
-        keys[f"lost ({lost_count})"] = {"color": "black", "linestyle": ""} | cross
+        fate = "lost or held" if any(arrow.is_held for arrow in chart.arrows) else "lost"
+        keys[f"{fate} ({lost_count})"] = {"color": "black", "linestyle": ""} | cross
     if chart.entry is not None:
         keys[f"has the entry ({len(chart.informed_s)} of {len(chart.peers)})"] = LINE | DOT
     handles = [Line2D([], [], **style) for style in keys.values()]

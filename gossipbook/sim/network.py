@@ -8,6 +8,7 @@ The network turns those decisions into events for the scheduler. On a TCP link t
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from math import inf
 from weakref import WeakValueDictionary
 
 from gossipbook.framework import interface
@@ -149,6 +150,8 @@ class Network:
                 self._scheduler.push(at_us, FRAME, other.peer, other.incarnation, frame)
         if self.message_hooks:
             arrives_s = tuple([at_us / 1_000_000 for at_us in arrive_us])
+            if arrives_s and model.is_tcp and self._stream(peer, connection).is_held:
+                arrives_s = (inf,)
             sent_s = now_us / 1_000_000
             message = reported(self.authors, peer.index, other.peer, sent_s, arrives_s, send.data)
             for hook in self.message_hooks:

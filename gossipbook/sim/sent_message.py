@@ -1,6 +1,7 @@
 """The record of a simulated message that ``Cluster.on_message`` passes to its hooks."""
 
 from dataclasses import dataclass, field
+from math import inf
 from typing import Any, SupportsIndex
 
 from gossipbook.protocol.messages import KINDS
@@ -35,8 +36,8 @@ class SentMessage(_WithAuthors):
     """The send time."""
     arrives_s: tuple[float, ...]
     """The scheduled arrival times: none if the message is lost, two if it is duplicated. A message
-    in flight is still dropped if a partition begins or the receiver crashes. On a TCP link, an
-    outage holds it beyond this time, perhaps for ever.
+    in flight is still dropped if a partition begins or the receiver crashes. On a TCP link, a
+    later outage holds it instead, and its time is infinite if it is sent during one.
     """
     data: bytes = field(repr=False)
     """The encoded message."""
@@ -83,6 +84,8 @@ class SentMessage(_WithAuthors):
         what = f"{self.kind} {describe(self.data, _authors_of(self))}".strip()
         times = " and ".join(f"{at_s:.3f}" for at_s in self.arrives_s)
         fate = "lost" if self.lost else f"arrives at {times} s"
+        if inf in self.arrives_s:
+            fate = "held by an outage"
         return f"{self.sent_s:.3f} s  {self.sender} -> {self.receiver}  {what}; {fate}"
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:

@@ -47,6 +47,12 @@ class TcpStream:
         self._is_scheduled = False
         self._can_retransmit = True
 
+    @property
+    def is_held(self) -> bool:
+        """Whether an outage is in the way now."""
+        receiver, model = self._connection.other_end(self._sender)
+        return model.is_down or self._is_outage(self._sender, receiver.peer)
+
     def put(self, at_us: int, kind: int, payload: Any) -> None:
         """Add an event for the receiver, which gets it at this time unless an outage holds it."""
         self._in_flight.append(_Arrival(at_us, kind, payload))
@@ -75,7 +81,7 @@ class TcpStream:
         self._is_scheduled = False
         now_us = self._scheduler.now_us
         receiver, model = self._connection.other_end(self._sender)
-        if not (model.is_down or self._is_outage(self._sender, receiver.peer)):
+        if not self.is_held:
             model.retransmission.on_delivered()
             while self._in_flight and self._in_flight[0].at_us <= now_us:
                 _, kind, payload = self._in_flight.popleft()

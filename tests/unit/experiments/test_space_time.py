@@ -74,3 +74,16 @@ def test_diagram_is_saved_and_shows_in_a_notebook(tmp_path: Path) -> None:
 def test_bad_argument_is_refused_with_a_remedy(arguments: dict[str, Any], expected: str) -> None:
     with pytest.raises(gb.UsageError, match=expected):
         diagram(**{"messages": SENT} | arguments)
+
+
+def test_message_that_an_outage_holds_on_a_tcp_link_informs_nobody() -> None:
+    cluster = gb.sim.Cluster(gb.Genesis("tea", [gb.Market("TEA")]), peers=2, link=gb.Link(tcp=True))
+    cluster.run_for(2)
+    cluster.partition([0], [1])
+    sent: list[gb.sim.SentMessage] = []
+    cluster.on_message(sent.append)
+    cluster.submit(0, gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+    cluster.run_for(0.01)
+    (push,) = [one for one in sent if one.entries]
+    assert str(push).endswith("held by an outage") and not push.lost
+    assert legend_of(diagram([push])) == ["push (1)", "lost or held (1)", "has the entry (1 of 2)"]
