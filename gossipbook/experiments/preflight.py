@@ -90,8 +90,8 @@ def traffic_warnings(rows: Sequence[Row]) -> list[str]:
     endless = sum(row.get("messages") is None for row in unknown)
     counts = {
         "entries kept arriving long after the load, or your code cut their count short, so the "
-        "traffic measures are unavailable; let the protocol stop sending, or set load.lead_s to "
-        "more than the time to all peers": endless,
+        "traffic measures are unavailable; set load.lead_s to more than the time to all "
+        "peers": endless,
         "no order reached another peer, so the measures per delivery are unavailable; see "
         "peer_bytes_per_s for the traffic": len(unknown) - endless,
     }

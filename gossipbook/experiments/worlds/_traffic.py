@@ -9,8 +9,9 @@ A delivery comes later than its order, so the count outlasts the load::
 
 After ``load.lead_s``, the count opens with late deliveries of the lead's orders. They stand in for
 as many at the end, so it closes as soon as it has the deliveries that its own orders need.
-Maintenance grows with time and not with orders, so only that of ``load.seconds`` counts. A
-gossiper's messages after the last copy count if they cease, and are otherwise taken as periodic.
+Maintenance grows with time and not with orders, so only that of ``load.seconds`` counts. Copies
+after the last delivery, and a gossiper's messages after the last copy, count if they cease. They
+are otherwise taken as periodic.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ class Traffic:
         """Note that the load has stopped, and follow its deliveries while the cluster runs."""
         submits = self._submits[self._lead_count :]
         self._needed = sum(len(self._uptimes.stops_us(submit.at_us)) - 1 for submit in submits)
-        self._in_load = self._counted = self._count_since_start()
+        self._in_load = self._counted = self._until_delivered = self._count_since_start()
         self._seen_copies = self._copies()
         self._sampled_us: int = self._cluster.now_us
         self._last_copy_us = self._last_delivery_us = self._sampled_us
@@ -119,16 +120,19 @@ class Traffic:
         return self._calls_at_end not in (None, len(self._cluster._script))
 
     def _run_until_quiet(self) -> bool:
-        """Count while further messages are expected. Return False if copies do not cease."""
+        """Count while further messages are expected. Return False if deliveries do not cease."""
         self._sample()
         cluster = self._cluster
         deadline_us = cluster.now_us + OVERTIME_US
         control_bytes, last_control_us = 0, cluster.now_us - QUIET_US
         while self._expects_copies() or self._expects_control(last_control_us):
             if cluster.now_us >= deadline_us:
-                if deadline_us - last_control_us > OVERTIME_US / 2:
+                quiet_since_us = deadline_us - OVERTIME_US // 2
+                if self._last_copy_us >= quiet_since_us:
+                    self._counted = self._until_delivered
+                elif last_control_us < quiet_since_us:
                     self._add_late_control()
-                return bool(deadline_us - self._last_copy_us > OVERTIME_US / 2)
+                return bool(self._last_delivery_us < quiet_since_us)
             cluster.run_for(SAMPLE_US / 1_000_000)
             self._sample()
             if (sent_bytes := self._count()["control"]) != control_bytes:
@@ -182,7 +186,7 @@ class Traffic:
             return
         counted = self._count_since_start()
         if counted["novel_entries"] > self._counted["novel_entries"]:
-            self._last_delivery_us = self._sampled_us
+            self._last_delivery_us, self._until_delivered = self._sampled_us, counted
         self._last_copy_us = self._sampled_us
         self._seen_copies = self._copies()
         self._counted = counted

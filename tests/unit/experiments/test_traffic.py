@@ -231,11 +231,19 @@ def test_each_order_of_a_batch_is_a_delivery():
     assert found["first_bytes"] == pytest.approx(found["entry_bytes"] / 4, abs=1)
 
 
-def test_protocol_that_never_stops_has_no_cost_per_delivery(monkeypatch):
+def test_protocol_that_never_stops_is_counted_until_its_last_delivery(monkeypatch):
     monkeypatch.setattr(_traffic, "OVERTIME_US", 3_000_000)
-    found = measured(Repeating, peers=2, params={"times": 1_000})
+    short, endless = (measured(Repeating, peers=2, params={"times": n}) for n in (1, 1_000))
+    assert endless["first_bytes"] == short["first_bytes"]
+    assert short["again_bytes"] == 0 <= endless["again_bytes"] < 2 * ENTRY_BYTES
+
+
+def test_deliveries_that_outlast_the_overtime_leave_the_costs_unknown(monkeypatch):
+    monkeypatch.setattr(_traffic, "OVERTIME_US", 0)
+    found = measured(Flood, peers=2)
     assert found["bytes_per_delivery"] is found["messages"] is found["again_bytes"] is None
     assert found["peer_bytes_per_s"] > 0
+    monkeypatch.undo()
     (warning,) = traffic_warnings([found, measured(Flood, peers=2)])
     assert warning.startswith("warning: in 1 of 2 runs, entries kept arriving")
 
