@@ -8,7 +8,7 @@ microseconds. Timeouts are base values for a fast link, and grow with a link's r
 from copy import copy
 from dataclasses import dataclass, fields
 from numbers import Real
-from typing import Self
+from typing import Any, Self
 
 from gossipbook.errors import UsageError
 from gossipbook.framework.decoding import MAX_HEADS
@@ -21,13 +21,24 @@ such a frame takes 30 ms.
 
 
 class UnsetFanout(int):
-    """The default ``fanout``. It is a number, because programs compute with it."""
+    """The type of the default ``fanout``. It is a number, because programs compute with it."""
 
     __slots__ = ()
+
+    def __new__(cls, *arguments: Any) -> Any:
+        """Return a plain number, for a program that converts a setting to its default's type."""
+        return int(*arguments)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unset_fanout, ()
 
     def __deepcopy__(self, memo: object) -> int:
         """Give the settings as a dict a plain number, which YAML's safe dumper requires."""
         return int(self)
+
+
+def _unset_fanout() -> int:
+    return int.__new__(UnsetFanout, 5)
 
 
 @with_defaults_for_old_pickles(fair_share_delay_us=500_000)
@@ -74,7 +85,7 @@ class GossipConfig:
     """A peer that violated the protocol is neither dialled nor accepted for this long."""
 
     # Push
-    fanout: int = UnsetFanout(5)
+    fanout: int = _unset_fanout()
     """If you set it, the number of random links to which an entry is pushed at once. The others
     receive an announcement, and fetch the entry. Otherwise a peer pushes to all its links, whose
     ends take turns. In both cases, a sole witness serves this many of the links that do not rely on

@@ -17,6 +17,7 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from typing import Any, ClassVar
+from warnings import warn
 
 try:
     from hypothesis import assume, event, note
@@ -510,8 +511,14 @@ class ClusterMachine(RuleBasedStateMachine):
         gossiper = inspect.getattr_static(self, "gossiper")
         if not _needs_no_self(gossiper):
             gossiper = self.gossiper
-        is_own_method = callable(self.repair)  # a subclass may have a rule of that name
-        return gossip_options(gossiper, True if is_own_method else self.repair)
+        options = gossip_options(gossiper, True if callable(self.repair) else self.repair)
+        # A subclass may use these names for rules or values of its own.
+        for name, value in list(options.items()):
+            if not (isinstance(value, bool) if name == "repair" else callable(value)):
+                expected = "True or False" if name == "repair" else "a subclass of Gossiper"
+                warn(f"{name}={value!r} is not {expected}, so the cluster omits it", stacklevel=3)
+                del options[name]
+        return options
 
     def must_hold(self) -> object:
         """Override this to assert your invariants on ``self.cluster``, or to return a verdict.

@@ -25,7 +25,7 @@ current_peer: ContextVar[int | None] = ContextVar("gossipbook.testing peer", def
 """The index of the peer to which the current task belongs."""
 
 
-@dataclass(slots=True)
+@dataclass  # without slots, a field that an old pickle lacks has its default
 class ProgramCounts:
     """What one program's orders have met so far, as its peer saw it.
 

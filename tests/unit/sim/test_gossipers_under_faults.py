@@ -86,8 +86,8 @@ def test_machine_without_repair_finds_the_missed_entry():
 
 
 @pytest.mark.parametrize("attributes", [{"repair": "no"}, {"repair": 0}, {"gossiper": Once()}])
-def test_machine_refuses_what_it_cannot_use(attributes):
-    with pytest.raises(gb.UsageError, match=f"{next(iter(attributes))}="):
+def test_machine_warns_of_what_it_cannot_use(attributes):
+    with pytest.warns(UserWarning, match=f"{next(iter(attributes))}="):
         type("Mine", (ClusterMachine,), attributes)()
 
 
