@@ -6,8 +6,8 @@ whom to wait for. She waits one full time, and accepts links from unknown keys::
 
     recovery begins --> a member links --> RECOVERY_WAIT_US --> she signs, votes and is caught up
 
-If her last link ends while a member that she does know has not linked yet, the time begins anew
-with the next link, since her own network may be down.
+Her own network may be down, and a seal would shut a member out for good. So until every member that
+she does know has reported, her votes count only the time in which she hears from some member.
 
 The double-sign check (``head_check.py``) and the vote recovery run meanwhile, and end no sooner.
 """
@@ -18,11 +18,15 @@ from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import FellBehind
 from gossipbook.gossip.access import Access
 from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
 
 RECOVERY_WAIT_US = 20_000_000
 """Long enough for every running member to dial her again, and for people to start a laptop."""
+
+REDIAL_US = 3_000_000
+"""The least time that the other members get to link, after a silence."""
 
 MAX_EXTENSIONS = 3
 """The number of short standstills that do not count. A program may keep blocking its event loop."""
@@ -50,7 +54,9 @@ class RecoveryWait(Component):
         self._is_recovering = is_recovering
         self._until_us: int | None = None  # set once a member has linked
         self._extension_count = 0
-        self._met: set[PeerId] = set()  # the members that have linked during this recovery
+        self._reported: set[PeerId] = set()  # the known members that have had no later seal
+        self._heard_us = 0  # when a member's frame last arrived
+        self._heard_until_us = 0  # the end of the time, without the silences
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when the time begins to run, and when it has ended."""
         self._outbox.add_timer("recovery wait", self._notify)
@@ -63,6 +69,14 @@ class RecoveryWait(Component):
         return self._is_recovering() and (self._until_us is None or self.remaining_us > 0)
 
     @property
+    def delays_votes(self) -> bool:
+        """Whether this peer is waiting, or still owes a missing member some of the time."""
+        if self._until_us is None or self.is_waiting:
+            return self.is_waiting
+        missing = {*(self._replica.sealed.members or ())} - self._reported - {self._own_id}
+        return bool(missing) and self._heard_us < self._heard_until_us
+
+    @property
     def remaining_us(self) -> int:
         """The time that is left; 0 unless it is running."""
         return 0 if self._until_us is None else max(self._until_us - self._outbox.now_us, 0)
@@ -71,19 +85,29 @@ class RecoveryWait(Component):
         """Start the time once a member has linked, and forget it once the recovery has ended."""
         if not self._is_recovering():
             if self._until_us is not None:
-                self._met.clear()
-                self._stop()
+                self._set_end(None)
+                self._notify()
             return
         self._access.accept_unknown_keys()
-        links, members = self._peering.member_links(), self._replica.sealed.members or ()
-        self._met.update(link.peer_id for link in links if link.peer_id in members)
-        if self.remaining_us and not links and set(members) - self._met - {self._own_id}:
-            self._stop()
-        elif self._until_us is None and links:
+        if self._until_us is None and self._peering.member_links():
             self._set_end(self._outbox.now_us + RECOVERY_WAIT_US)
             self._extension_count = 0
+            self._reported.clear()
+            self._heard_us = self._outbox.now_us
+            self._heard_until_us = self._heard_us + RECOVERY_WAIT_US
             self._outbox.emit(FellBehind(AWAITS_MEMBERS))
             self._notify()
+        for link in self._peering.member_links():
+            self._listen_to(link)
+
+    def _listen_to(self, link: Link) -> None:
+        sealed = self._replica.sealed
+        if 0 <= link.seal_number <= sealed.number and link.peer_id in (sealed.members or ()):
+            self._reported.add(link.peer_id)
+        silence_us = link.heard_us - self._heard_us
+        if silence_us > self._config.patience_us and self._heard_us < self._heard_until_us:
+            self._heard_until_us = max(self._heard_until_us + silence_us, link.heard_us + REDIAL_US)
+        self._heard_us = max(self._heard_us, link.heard_us)
 
     def _follow_witness(self) -> None:
         """At a guest, accept unknown keys too while the sole witness says that she recovers."""
@@ -99,10 +123,6 @@ class RecoveryWait(Component):
         if not is_short or self._extension_count < MAX_EXTENSIONS:
             self._extension_count += 1
             self._set_end(self._until_us + gap_us)
-
-    def _stop(self) -> None:
-        self._set_end(None)
-        self._notify()
 
     def _set_end(self, until_us: int | None) -> None:
         self._until_us = until_us

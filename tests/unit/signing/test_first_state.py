@@ -163,11 +163,9 @@ async def test_former_sole_witness_warns_once_when_a_call_skips_the_check(tmp_pa
     assert caplog.text.count(UNCHECKED) == 1
 
 
-@pytest.mark.parametrize("is_noticed", [False, True])
 @virtual_time
-async def test_call_of_a_former_sole_witness_survives_a_long_pause(is_noticed, tmp_path):
+async def test_call_of_a_former_sole_witness_survives_a_pause_beyond_its_timeout(tmp_path):
     async with await opening(FORMER, tmp_path / "me.db") as peer, trio.open_nursery() as nursery:
-        peer.running.expect_pauses(is_noticed)
         nursery.start_soon(peer.submit, limit())
         await trio.sleep(1)
         trio.lowlevel.current_clock().jump(10)

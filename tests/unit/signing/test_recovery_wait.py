@@ -61,8 +61,7 @@ def test_member_that_she_does_not_know_returns_its_final_trades():
     assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
-@pytest.mark.parametrize("away_s", [5, 60])
-def test_time_begins_anew_if_all_links_end_while_a_known_member_has_not_answered(away_s):
+def club_that_misses_a_known_member():
     club = Club(3, witnesses=1, dialable=[HOST])
     club.run_for(2)
     club.peers[EARLY].place(trade_at(1))
@@ -70,16 +69,48 @@ def test_time_begins_anew_if_all_links_end_while_a_known_member_has_not_answered
     club.peers[LATE].place(trade_at(2))
     club.leave(LATE)
     club.lose_store(HOST)
+    return club
+
+
+def visit(club, seconds):
+    club.restart(EARLY)
+    club.run_for(seconds)
+    club.leave(EARLY)
+    club.run_for(30)
+
+
+def test_short_visits_add_up_for_her_votes_and_do_not_delay_her_entries():
+    club = club_that_misses_a_known_member()
+    for _ in range(2):
+        visit(club, 8)
+        assert club.can_sign(HOST) and not votes(club)
+    visit(club, 8)
+    assert votes(club)
+
+
+@pytest.mark.parametrize("first_visit_s", [1, 8])
+def test_time_without_a_link_shuts_out_no_known_member(first_visit_s):
+    club = club_that_misses_a_known_member()
+    visit(club, first_visit_s)
     club.restart(EARLY)
     club.run_for(10)
-    club.leave(EARLY)
-    club.run_for(away_s)
-    club.restart(EARLY)
-    club.run_for(15)
-    assert not (club.can_sign(HOST) or votes(club))
+    assert not votes(club)
     club.restart(LATE)
     club.peers[EARLY].place(trade_at(3))
     assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
+
+
+@pytest.mark.parametrize("outage_from_s", [10, 16, 19])
+def test_her_own_outage_shuts_out_no_known_member(outage_from_s):
+    club = club_that_misses_a_known_member()
+    club.restart(EARLY)
+    club.run_for(outage_from_s)
+    club.partition([HOST])
+    club.submit_nowait(HOST, ORDER)
+    club.run_for(30)
+    assert not votes(club)
+    club.heal()
+    assert club.seconds_until(lambda: votes(club), at_most=20) >= 3
 
 
 def test_first_start_with_an_empty_store_does_not_wait():
