@@ -9,8 +9,8 @@ member has the certificate::
     StateVotes, Compare       ----->                 it fetches any seals that it lacks
                               <-----  StateVotes     a quorum of votes confirms the handover
 
-A ``Compare`` from that member confirms it too. So does closing the link to a removed witness, which
-members keep open exactly until they have the certificate. A member can refuse to answer, so the
+A ``Compare`` from that member confirms it too. So does a witness that closes the link to a removed
+one, which it keeps open exactly until it has the certificate. A member can refuse to answer, so the
 driver limits the wait.
 """
 
@@ -90,8 +90,11 @@ class Handover(Component):
             self.on_number(link, handover.number)
 
     def on_link_closed(self, link: Link) -> None:
-        """Handle a link that its other end has closed without a goodbye."""
-        if self._replica.is_closed(self._own_id):
+        """Handle a link that its other end has closed without a goodbye. A plain member's program
+        may just have ended.
+        """
+        witnesses = self._replica.sealed.membership.witnesses
+        if self._replica.is_closed(self._own_id) and link.peer_id in witnesses:
             self.on_number(link, self._replica.sealed.number)
 
     def _awaits_seal(self) -> bool:
