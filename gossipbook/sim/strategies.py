@@ -494,12 +494,15 @@ class ClusterMachine(RuleBasedStateMachine):
             witnesses=self.witnesses,
             watched=True,
         )
+        options = self._gossip_options()
         try:
-            self.cluster = make_cluster(**self._gossip_options())
+            self.cluster = make_cluster(**options)
         except TypeError as error:
-            if "multiple values for keyword argument" not in str(error):
+            if not any(f"keyword argument '{name}'" in str(error) for name in options):
                 raise
-            self.cluster = make_cluster()  # a subclass's own cluster type passes the attributes on
+            if "multiple values" not in str(error):  # else it passes the attributes on itself
+                warn(f"the cluster_type does not take {' and '.join(options)}", stacklevel=2)
+            self.cluster = make_cluster()
         self.cluster.run_for(0.5)
         self._player = StepPlayer(self.cluster)
         self._calm_since = (0, 0)
@@ -508,11 +511,15 @@ class ClusterMachine(RuleBasedStateMachine):
         self._intents = intents(self.genesis, self.ticks, self.lots)
 
     def _gossip_options(self) -> dict[str, Any]:
-        gossiper = inspect.getattr_static(self, "gossiper")
-        if not _needs_no_self(gossiper):
+        """Return the attributes for the cluster, without those that a subclass uses otherwise."""
+        gossiper, repair = (inspect.getattr_static(self, name) for name in ("gossiper", "repair"))
+        if _is_own_member(gossiper):
+            gossiper = None
+        elif not _needs_no_self(gossiper):
             gossiper = self.gossiper
-        options = gossip_options(gossiper, True if callable(self.repair) else self.repair)
-        # A subclass may use these names for rules or values of its own.
+        if callable(repair) or _is_own_member(repair):
+            repair = True
+        options = gossip_options(gossiper, repair)
         for name, value in list(options.items()):
             if not (isinstance(value, bool) if name == "repair" else callable(value)):
                 expected = "True or False" if name == "repair" else "a subclass of Gossiper"
@@ -606,6 +613,14 @@ class ClusterMachine(RuleBasedStateMachine):
         }.items():
             if happened:
                 event(label)
+
+
+def _is_own_member(attribute: object) -> bool:
+    """Return whether a class attribute is a property, a rule, or a method that needs arguments."""
+    if not inspect.isfunction(attribute):
+        return isinstance(attribute, property)
+    needed_count = attribute.__code__.co_argcount - len(attribute.__defaults__ or ())
+    return needed_count > 1 or hasattr(attribute, "hypothesis_stateful_rule")
 
 
 def _needs_no_self(attribute: object) -> bool:

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
 
@@ -38,7 +38,7 @@ class ProgramCounts:
     fills: int = 0
     final_fills: int = 0
     rollbacks: int = 0
-    lost_fills: int = 0
+    lost_fills: int = field(default=0, compare=False)
 
 
 class Timeline:

@@ -114,3 +114,27 @@ def test_machine_keeps_a_cluster_type_that_passes_the_attribute_on():
             return Cluster(genesis, gossiper=self.gossiper, **options)
 
     assert type(Mine().cluster.gossiper_of(0)) is Once
+
+
+@pytest.mark.parametrize(
+    "attributes",
+    [
+        {"gossiper": lambda self, index: self.cluster.gossiper_of(index)},
+        {"gossiper": property(lambda self: self.cluster.gossiper_of(0))},
+        {"gossiper": rule()(lambda self: self.cluster.heal())},
+        {"repair": property(lambda self: self.cluster.counters.messages)},
+    ],
+)
+def test_machine_leaves_the_members_of_a_subclass_alone(attributes):
+    type("Mine", (ClusterMachine,), attributes)().calm()
+
+
+def test_machine_warns_if_its_cluster_type_takes_no_gossiper():
+    class Mine(ClusterMachine):
+        gossiper = Once
+
+        def cluster_type(self, genesis, peers, seed, link, witnesses, watched):
+            return Cluster(genesis, peers=peers)
+
+    with pytest.warns(UserWarning, match="does not take gossiper"):
+        Mine()

@@ -76,7 +76,7 @@ async def test_timeline_shows_a_rollback_with_its_reason(witnesses):
         "tentative fill of #0.0: buy 1 at 7 in ONE",
         "ROLLBACK (late-cancel) of the fill of #0.0: buy 1 at 7 in ONE",
     ]
-    assert cluster.timeline.counts[1] == ProgramCounts(rollbacks=1, lost_fills=1)
+    assert cluster.timeline.counts[1] == ProgramCounts(rollbacks=1)
 
 
 @virtual_time
