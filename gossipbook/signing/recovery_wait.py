@@ -29,7 +29,9 @@ REDIAL_US = 3_000_000
 """The least time that the other members get to link, after a silence."""
 
 MAX_EXTENSIONS = 3
-"""The number of short standstills that do not count. A program may keep blocking its event loop."""
+"""The number of short standstills that do not count, and likewise of silences. Her program or a
+member's may keep blocking its event loop.
+"""
 
 AWAITS_MEMBERS = (
     f"this sole witness is recovering, and waits {RECOVERY_WAIT_US // 1_000_000} s for members "
@@ -55,6 +57,7 @@ class RecoveryWait(Component):
         self._until_us: int | None = None  # set once a member has linked
         self._extension_count = 0
         self._reported: set[PeerId] = set()  # the known members that have had no later seal
+        self._silence_count = 0
         self._heard_us = 0  # when a member's frame last arrived
         self._heard_until_us = 0  # the end of the time, without the silences
         self.change_callbacks: list[Callable[[], None]] = []
@@ -91,7 +94,7 @@ class RecoveryWait(Component):
         self._access.accept_unknown_keys()
         if self._until_us is None and self._peering.member_links():
             self._set_end(self._outbox.now_us + RECOVERY_WAIT_US)
-            self._extension_count = 0
+            self._extension_count = self._silence_count = 0
             self._reported.clear()
             self._heard_us = self._outbox.now_us
             self._heard_until_us = self._heard_us + RECOVERY_WAIT_US
@@ -105,7 +108,9 @@ class RecoveryWait(Component):
         if 0 <= link.seal_number <= sealed.number and link.peer_id in (sealed.members or ()):
             self._reported.add(link.peer_id)
         silence_us = link.heard_us - self._heard_us
-        if silence_us > self._config.patience_us and self._heard_us < self._heard_until_us:
+        may_skip = self._heard_us < self._heard_until_us and self._silence_count < MAX_EXTENSIONS
+        if may_skip and silence_us > self._config.patience_us:
+            self._silence_count += 1
             self._heard_until_us = max(self._heard_until_us + silence_us, link.heard_us + REDIAL_US)
         self._heard_us = max(self._heard_us, link.heard_us)
 

@@ -88,6 +88,15 @@ def test_short_visits_add_up_for_her_votes_and_do_not_delay_her_entries():
     assert votes(club)
 
 
+def test_member_that_is_only_ever_heard_briefly_ends_the_wait():
+    club = club_that_misses_a_known_member()
+    visit(club, 5)
+    for _ in range(4):
+        assert not votes(club)
+        visit(club, 1.5)
+    assert votes(club)
+
+
 @pytest.mark.parametrize("first_visit_s", [1, 8])
 def test_time_without_a_link_shuts_out_no_known_member(first_visit_s):
     club = club_that_misses_a_known_member()
