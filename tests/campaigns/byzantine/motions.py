@@ -47,9 +47,13 @@ class Motions:
     def cap(self):
         bidder = self._cluster.peers[1]
         self._approve(gb.ListMarket(gb.Market(MARKET, max_open_orders=2)), 0, 1, 2)
+
+        def resting_count():
+            return sum(o.order_id.author == bidder.peer_id for o in bidder.book(MARKET).orders)
+
+        limit = max(2, resting_count())  # a cap cancels nothing
         self._scenario.place(bidder.index, [BID] * 3)
-        authors = [order.order_id.author for order in bidder.book(MARKET).orders]
-        require(authors.count(bidder.peer_id) <= 2, "cap", "a third order rests")
+        require(resting_count() <= limit, "cap", "an order beyond the cap rests")
         if self._scenario.world.resting_orders:  # the trader could not trade any more
             self._approve(gb.ListMarket(gb.Market(MARKET), clear="max_open_orders"), 0, 1, 2)
 

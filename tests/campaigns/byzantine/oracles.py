@@ -264,9 +264,10 @@ def idle_traffic_is_bounded(cluster):
     entries that are new to some peer, such as the liar's, may be pushed to ``fanout`` links.
     """
     began_s, messages, size_bytes = cluster.now, cluster.honest_messages, cluster.honest_bytes
-    novel_bytes = _novel_bytes(cluster)
+    counts = [peer.running.statistics for peer in cluster.peers if peer.alive]  # one may crash
+    novel_bytes = _novel_bytes(counts)
     yield
-    size_bytes += cluster.config.fanout * (_novel_bytes(cluster) - novel_bytes)
+    size_bytes += cluster.config.fanout * (_novel_bytes(counts) - novel_bytes)
     peer_seconds = (cluster.now - began_s) * len(cluster.correct_peers)
     with _reported_as("traffic"):
         rate = (cluster.honest_messages - messages) // peer_seconds
@@ -275,8 +276,8 @@ def idle_traffic_is_bounded(cluster):
         bounds.at_most("bytes per second and idle peer", rate, IDLE_BYTES_PER_S)
 
 
-def _novel_bytes(cluster):
-    return sum(peer.running.statistics.novel_bytes for peer in cluster.peers if peer.alive)
+def _novel_bytes(counts):
+    return sum(statistics.novel_bytes for statistics in counts)
 
 
 @contextmanager

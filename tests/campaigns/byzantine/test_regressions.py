@@ -147,3 +147,13 @@ def test_liar_changes_nothing_over_tcp_links():
 
 def test_false_addresses_that_are_still_spreading_stay_within_the_limit():
     play(Case(850_061, World(is_open=True, idle_s=70), acts=(Lure(),))).check()
+
+
+def test_liar_crashes_while_the_idle_traffic_is_measured():
+    acts = Burst(entries=1_025, due_s=5), Restart(), Vanish(at="idle", after_s=1)
+    play(Case(850_221, acts=acts)).check()
+
+
+def test_cap_is_set_while_more_orders_rest():
+    world = World("member", restarted=1, motions=("cap",), incidents=("sleep", "pause"))
+    play(Case(850_229, world)).check()
