@@ -191,7 +191,6 @@ class Liveness(Component):
     def _count_failure(self, link: Link, probe: _Probe) -> None:
         """Raise the suspicion of a link by one failed ping. Close it, or ping it again."""
         config, now_us = self._config, self._outbox.now_us
-        link.silent_us = now_us
         probe.failed_count += 1
         probe.unanswered_us += probe.planned_us
         mean_us = config.ping_us // 2

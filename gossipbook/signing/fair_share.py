@@ -98,7 +98,7 @@ class FloodWatch(Component):
         self.throttled: set[PeerId] = set()
         """The authors that this peer asks to slow down, which may include itself."""
         peering.pings.ping_round_callbacks.append(self._judge)
-        self._outbox.add_timer("sample delays", self._sample_delays)
+        self._outbox.add_timer("sample delays", self._on_sample_due)
 
     @property
     def _is_watching(self) -> bool:
@@ -169,12 +169,11 @@ class FloodWatch(Component):
             return []
         self._sample_delays()
         light = self._light_links()
-        delays_us = [min(self._services[link].delays_us) for link in light]
-        if light or 0 < self._rates.get(self._own_id, 0) < highest // LIGHT_DIVISOR:
-            delays_us.append(self._own_delay_us(self._heaviest))
         for link in light:
             link.want_samples(self._outbox.now_us)
-        if max(delays_us, default=0) <= self._config.fair_share_delay_us:
+        has_light_member = light or 0 < self._rates.get(self._own_id, 0) < highest // LIGHT_DIVISOR
+        own_delay_us = self._own_delay_us(self._heaviest) if has_light_member else 0
+        if own_delay_us <= self._config.fair_share_delay_us and not self._is_anybody_delayed():
             return []
         least = max(highest // 2, MIN_BYTES_PER_S)
         return sorted(key for key, rate in self._rates.items() if rate > least)
@@ -188,10 +187,20 @@ class FloodWatch(Component):
         links = self._peering.member_links()
         return [link for link in links if self._rates.get(link.peer_id, 0) < most_light]
 
+    def _on_sample_due(self) -> None:
+        """Take the next samples. The onset of a delay does not wait for the next ping round."""
+        self._sample_delays()
+        if self._rates and not self.throttled and self._is_anybody_delayed():
+            self._judge()
+
+    def _is_anybody_delayed(self) -> bool:
+        limit_us = self._config.fair_share_delay_us
+        return any(min(self._services[link].delays_us) > limit_us for link in self._light_links())
+
     def _sample_delays(self) -> None:
         """Sample each light member's delay, and go on doing so while an author is heavy.
 
-        A ping that waits is followed by further ones. After a pause, the last of them has a short
+        A late pong is followed by further pings. After a pause, the last of them has a short
         round trip; behind a queue, it does not.
         """
         if max(self._rates.values(), default=0) <= MIN_BYTES_PER_S:
@@ -200,8 +209,10 @@ class FloodWatch(Component):
         self._outbox.reset("sample delays", self._outbox.now_us + step_us)
         heaviest = self._heaviest
         for link in self._light_links():
-            self._services[link].delays_us.append(self._delay_us(link, heaviest))
-            if link.trips.is_awaited and self._outbox.now_us >= link.trips.sent_us + step_us:
+            delay_us = self._delay_us(link, heaviest)
+            self._services[link].delays_us.append(delay_us)
+            is_in_doubt = link.trips.is_awaited or delay_us > step_us
+            if is_in_doubt and self._outbox.now_us >= link.trips.sent_us + step_us:
                 self._peering.pings.send(link)
 
     def _observe(self, link: Link, *, is_heavy: bool) -> None:
@@ -215,17 +226,13 @@ class FloodWatch(Component):
     def _delay_us(self, link: Link, heaviest: PeerId) -> int:
         """Return how much longer than usual a member waits for its pongs or for its seals.
 
-        A pause or a dead link is no delay. So after a silence, only a ping counts that has waited
-        while other frames arrived: a congested member still sends its own. A lag counts only while
-        the member has yet to fetch the flood's entries.
+        A pause or a dead link is no delay, so everything is taken as of the member's latest frame.
+        A lag counts only while the member has yet to fetch the flood's entries.
         """
         service, trips = self._services[link], link.trips
-        waited_us = trips.waited_us(link.heard_us)
-        if self._outbox.now_us < link.silent_us + self._config.patience_us:
-            return waited_us - service.usual_trip_us
-        trip_us = min(link.round_trip_us, trips.latest_us)  # the median outlasts a queue
-        lag_us = min(service.lag_us, self._unsent_age_us(link, heaviest))
-        return max(trip_us, waited_us, lag_us) - service.usual_trip_us
+        silence_us = self._outbox.now_us - link.heard_us
+        lag_us = min(service.lag_us, self._unsent_age_us(link, heaviest) - silence_us)
+        return max(trips.latest_us, trips.waited_us(link.heard_us), lag_us) - service.usual_trip_us
 
     def _own_delay_us(self, heaviest: PeerId) -> int:
         """Return how long an order waits at this peer, if a flood keeps it short of CPU time.
