@@ -40,6 +40,9 @@ MAX_ROUND_TRIP_US = 5_000_000
 SERVING_US = 2_000_000
 """The time that a peer gets to serve a request, apart from the transit of its response."""
 
+SMALL_RESPONSE_US = SERVING_US + transit_us(SMALL_FRAME_BYTES)
+"""The time for a response without an allowance: 4 s."""
+
 MAX_QUEUED_US = 60_000_000
 """The longest wait for a response that is not proven lost, if no other link could be asked. A
 repeated request would only queue behind it. The time suffices for 240 kB on the slowest line.
@@ -65,8 +68,7 @@ def response_timeout_us(link: Link) -> int:
     """Return the time after which a response is overdue: 4 s, or up to 10 s while a large frame may
     be in transit, plus two round trips.
     """
-    frame_us = max(link.transfer_us, transit_us(SMALL_FRAME_BYTES))
-    return timeout_us(link, SERVING_US + frame_us)
+    return timeout_us(link, max(SMALL_RESPONSE_US, SERVING_US + link.transfer_us))
 
 
 def is_lost(link: Link, asked_us: int) -> bool:

@@ -92,12 +92,12 @@ def test_request_that_is_not_proven_lost_waits_a_minute_if_no_other_link_has_the
     assert seconds_until_repeated(peer, [1]) == 60
 
 
-@pytest.mark.parametrize(("length", "seconds"), [(1, 5), (10, 8), (100, 11)])
-def test_request_is_overdue_after_the_time_for_its_size_if_another_link_has_it(length, seconds):
-    """The limits are 4 s, 7 s and 10 s, plus two round trips."""
+@pytest.mark.parametrize("length", [1, 10, 100])
+def test_request_of_any_size_is_soon_overdue_if_another_link_has_it(length):
+    """The limit is 4 s, plus two round trips."""
     peer = linked_peer()
     assert sent_messages(announce(peer, [9], length) + peer.wait(1_000), GetEntries)
     (ping,) = sent_messages(peer.link(2, 3, b"three", dialled=True), Ping)
     peer.receive(2, Pong(ping.token, peer.now().wall_us))
     peer.receive(2, AllHeads((Head(key(9).peer_id, length, EntryId(b"h" * 32)),)))
-    assert seconds_until_repeated(peer, [1, 2]) == seconds
+    assert seconds_until_repeated(peer, [1, 2]) == 5
