@@ -88,8 +88,9 @@ class GossipConfig:
     fanout: int = _unset_fanout()
     """If you set it, the number of random links to which an entry is pushed at once. The others
     receive an announcement, and fetch the entry. Otherwise a peer pushes to all its links, whose
-    ends take turns. In both cases, a sole witness serves this many of the links that do not rely on
-    her. The unset value equals 5, and counts as set once it is saved and loaded.
+    ends take turns, unless a link is congested. In both cases, a sole witness serves this many of
+    the links that do not rely on her. The unset value equals 5, and counts as set once it is saved
+    and loaded.
     """
     coalesce_us: int = 2_000
     """The peer's own entries are batched for this long before they are sent. The first entry after

@@ -5,7 +5,7 @@ Each link that may lack the entries falls under the first of these rules that ap
     the hub or the author serves it    a few such links get a hint, and the others nothing
     its other end sends first          nothing yet (``turns.py``)
     it probably has the entries        a backup
-    otherwise                          the entries; with a set ``fanout``, most get the head
+    otherwise                          the entries; with a queue or a set ``fanout``, some the head
 
 Links that probably have the entries only get a *backup*: the head, or a single small entry, which
 costs hardly more and saves a fetch. That applies to entries that we had to fetch, and to those that
@@ -161,11 +161,11 @@ class Targets(Component):
 
     def _take_turns(self, lacking: list[Link], head: Head, mode: int) -> list[Link]:
         """Wait on the links whose other end sends first, and return the rest. An author and the hub
-        never wait, and a peer in a sparse network does only with a backup.
+        never wait, and a peer in a sparse or congested network does only with a backup.
         """
         if not self.is_flooding or self._own_id in (head.author, self._hub):
             return lacking
-        if mode == PUSH and self._is_sparse():
+        if mode == PUSH and (self._is_sparse() or self._has_queue()):
             return lacking
         awaited = {link.id: link for link in lacking if self.turns.sends_first(link, head.author)}
         if any(link.peer_id == self._hub for link in awaited.values()):
@@ -187,6 +187,14 @@ class Targets(Component):
         if len(links) > FEW_LINKS:
             return False
         return self._own_id in witnesses or any(link.peer_id not in witnesses for link in links)
+
+    def _has_queue(self) -> bool:
+        """Return whether a link is short of bandwidth. A flood puts all entries on one direction of
+        each link, whereas pushes to ``fanout`` links put a part of them on both. A peer's only
+        link has to carry them all anyway.
+        """
+        links = self._peering.links.values()
+        return any(link.is_queueing and not link.has(Capability.ONE_LINK) for link in links)
 
     def _back_up(self, links: list[Link], head: Head) -> list[Link]:
         """Return the links whose backup carries the entry: those that lack a single small one.
@@ -229,6 +237,6 @@ class Targets(Component):
     def _sample(self, links: list[Link], author: PeerId) -> list[Link]:
         if self._choose_targets is not None:
             return self._choose_targets(author, links)
-        if self.is_flooding:
+        if self.is_flooding and not self._has_queue():
             return list(links)
         return random_subset(links, self._config.fanout, self._random)

@@ -14,7 +14,9 @@ from support.scenario import limit
 import gossipbook as gb
 from gossipbook.framework.config import GossipConfig, UnsetFanout
 from gossipbook.framework.interface import Verified, Verify
+from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.pings import Ping, Pong
 from gossipbook.gossip.turns import FEW_LINKS, WAIT_US
 from gossipbook.log.entry import decode_run, encode_run
 from gossipbook.protocol.messages import decode_message
@@ -69,6 +71,26 @@ def test_dialler_that_has_waited_in_vain_sends_and_waits_no_more():
     assert pushed_links(peer.wait(1_000)) == [DIALLED]
     peer.wait(WAIT_US)
     assert pushed_links(deliver(peer, author.write())) == [DIALLED, ACCEPTED]
+
+
+def answer_ping(peer, link, *, after_us):
+    """Wait for the peer's next ping on a link, and answer it this much later."""
+    for _ in range(200):
+        if pings := sent_messages(peer.wait(10_000), Ping, link):
+            break
+    peer.wait(after_us)
+    peer.receive(link, Pong(pings[-1].token, peer.now().wall_us - after_us // 2))
+
+
+@pytest.mark.parametrize(("flags", "while_queued"), [(0, 5), (Capability.ONE_LINK, 7)])
+def test_queue_limits_the_pushes_unless_its_link_is_a_peers_only_one(flags, while_queued):
+    author, peer, counts = TestAuthor(9), forwarder(links=8), []
+    peer.receive(ACCEPTED, Ping(ping_token(Capability.KNOWS_LEVEL | flags, 1), peer.now().wall_us))
+    for trip_us in 20_000, 240_000, 20_000:
+        answer_ping(peer, ACCEPTED, after_us=trip_us)
+        sent = sent_messages(deliver(peer, author.write()), News)
+        counts.append(len([news for news in sent if news.runs]))
+    assert counts == [7, while_queued, 7]
 
 
 def test_duplicates_of_one_author_delay_another_only_once():
