@@ -316,6 +316,22 @@ async def test_wait_returns_in_the_halt_although_an_order_rests(waiter):
             assert cluster.peers[waiter].genesis.market("ONE").closes == gb.HALTED
 
 
+async def test_halted_orders_have_ended_after_the_wait_although_the_clock_lags():
+    def slow_from_the_host(sender, _):  # which makes a guest's clock lag
+        latency_s = 0.02 if sender == "peer-0" else 0
+        return gb.Link(latency=(latency_s, latency_s))
+
+    genesis = gb.Genesis("close", [gb.Market("ONE")])
+    async with testing.open_cluster(genesis, 2, witnesses=1, link=slow_from_the_host) as cluster:
+        host, guest = cluster.peers
+        await guest.place(limit("buy", 5))
+        await trio.sleep(5)
+        cluster.set_link(gb.Link(latency=(0, 0)))
+        await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)))
+        await guest.wait_until_closed("ONE")
+        assert guest.orders("ONE") == []
+
+
 async def closing_time_s(*, rests, idle_s=0.0, stops_quorum=False):
     """Return how long the second of two witnesses takes to close, after a halt."""
     ids = [keypair(1).peer_id, keypair(2).peer_id]
