@@ -44,6 +44,19 @@ def test_entries_votes_and_catching_up_wait_one_time_although_all_members_are_li
     assert host.events.count(gb.FellBehind(AWAITS_MEMBERS)) == 1
 
 
+def test_simulated_exposure_waits_through_the_time():
+    club = recovering_club()
+    club.run_for(5)
+    assert club.peers[HOST].exposure(ORDER.market) == {"buy": 0, "sell": 0}
+
+
+def test_deadline_of_a_simulated_guest_leaves_out_the_time():
+    club = recovering_club()
+    began_s = club.now
+    club.peers[EARLY].place(ORDER, deadline=5)
+    assert 19 < club.now - began_s < 22
+
+
 def test_member_that_she_does_not_know_returns_its_final_trades():
     club = Club(3, witnesses=1, members=2, dialable=[HOST])
     club.run_for(2)
