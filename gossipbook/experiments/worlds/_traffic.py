@@ -99,14 +99,15 @@ class Traffic:
         """
         self._sample()
         self._calls_at_end = len(self._cluster._script)
-        self._was_quiet = not self._expects_copies()
+        frontiers = {peer.replica.frontier.root() for peer in self._cluster.correct_peers}
+        self._was_delivered = len(frontiers) == 1 or not self._expects_copies()
 
     def finish(self) -> Measures:
         """Run the cluster until the count is complete, and return the measures. Those that need the
         complete count are unavailable if there is none.
         """
         if self._is_disturbed():
-            is_known = self._was_quiet or self._counted["novel_entries"] >= self._needed
+            is_known = self._was_delivered or self._counted["novel_entries"] >= self._needed
         else:
             self._cluster._checks.clear()  # a user's hooks have been told that the run is over
             with suppress(AttributeError):  # an older package keeps them elsewhere

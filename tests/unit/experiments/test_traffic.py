@@ -77,6 +77,10 @@ def wait_briefly(cluster):
     return {}
 
 
+def crash_last(cluster, random):
+    cluster.crash(len(cluster.peers) - 1)
+
+
 def crash_all(cluster, random):
     for peer in cluster.peers:
         cluster.crash(peer.index)
@@ -90,10 +94,6 @@ def forbid_steps(cluster):
 
 def line(peers, degree, random):
     return [(index, index + 1) for index in range(peers - 1)]
-
-
-def crash_last(cluster, random):
-    cluster.crash(len(cluster.peers) - 1)
 
 
 def pushes(cluster):
@@ -176,6 +176,12 @@ def test_measures_that_wait_or_leave_hooks_do_not_cut_the_count(own):
 def test_cost_is_unknown_if_measures_act_before_the_last_delivery():
     found = measured(Late, peers=2, params={"push_s": 10.3}, measures=f"{__name__}:probe")
     assert found["bytes_per_delivery"] is None
+
+
+def test_cost_is_known_if_measures_act_once_all_live_peers_have_the_orders():
+    at = [{"s": 0.3, "do": f"{__name__}:crash_last"}]
+    found = measured(Flood, at=at, measures=f"{__name__}:probe")
+    assert found["first_bytes"] == ENTRY_BYTES
 
 
 def test_all_peers_may_be_down_when_the_load_ends():
