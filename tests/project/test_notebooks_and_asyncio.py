@@ -261,9 +261,9 @@ def test_guides_service_of_a_guest_starts_before_its_host(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (block,) = [block for block in blocks_of("python") if "FastAPI(" in block]
-    page: dict[str, Any] = {"gb": gb, "aio": aio}
+    page: dict[str, Any] = {}
     exec(compile(block, PAGE, "exec", dont_inherit=True), page)
-    app, bid = page["app"], {"side": "buy", "price": "9.6", "quantity": "4"}
+    app, bid = page["app"], {"side": "buy", "price": "9.6", "quantity": "4", "client_id": 1}
     client = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://tea")
     market = gb.Market("TEA-EUR", tick_size="0.01")
     host = partial(aio.start_market, "ann", market, listen="127.0.0.1:0")
@@ -291,7 +291,13 @@ def test_guides_service_of_a_guest_starts_before_its_host(
                 assert (await client.post("/orders", params=bid)).status_code == 503
                 async with host():
                     await app.state.peer.wait_until_caught_up()
-                    assert (await client.post("/orders", params=bid)).json()["filled"] == "4"
+                second = bid | {"client_id": 2}
+                assert (await client.post("/orders", params=second)).status_code == 504
+                async with host():
+                    while (reply := await client.post("/orders", params=second)).is_server_error:
+                        await asyncio.sleep(0.1)
+                    assert reply.json()["filled"] == "4"
+                    assert len((await client.get("/trades")).json()) == 2
 
     asyncio.run(main())
 
