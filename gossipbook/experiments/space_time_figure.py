@@ -146,7 +146,7 @@ def _add_legend(figure: Any, chart: Chart, kinds: dict[str, Style]) -> None:
         fate = "lost or held" if any(arrow.is_held for arrow in chart.arrows) else "lost"
         keys[f"{fate} ({lost_count})"] = {"color": "black", "linestyle": ""} | cross
     if chart.entry is not None:
-        keys[f"has the entry ({len(chart.informed_s)} of {len(chart.peers)})"] = LINE | DOT
+        keys[f"got the entry ({len(chart.informed_s)} of {len(chart.peers)})"] = LINE | DOT
     handles = [Line2D([], [], **style) for style in keys.values()]
     labels = [axes.literal(label) for label in keys]
     look = {"fontsize": 8, "handlelength": 1.4, "handletextpad": 0.5, "columnspacing": 1.2}
