@@ -190,11 +190,9 @@ class Targets(Component):
 
     def _has_queue(self) -> bool:
         """Return whether a link is short of bandwidth. A flood puts all entries on one direction of
-        each link, whereas pushes to ``fanout`` links put a part of them on both. A peer's only
-        link has to carry them all anyway.
+        each link, whereas pushes to ``fanout`` links put a part of them on both.
         """
-        links = self._peering.links.values()
-        return any(link.is_queueing and not link.has(Capability.ONE_LINK) for link in links)
+        return any(link.is_queueing for link in self._peering.links.values())
 
     def _back_up(self, links: list[Link], head: Head) -> list[Link]:
         """Return the links whose backup carries the entry: those that lack a single small one.
@@ -224,9 +222,7 @@ class Targets(Component):
         if author == self._own_id and complete:
             return list(lacking)
         if self.is_hub:
-            always = [link for link in lacking if link.has(RELIES_ON_HUB)]
-            others = [link for link in lacking if not link.has(RELIES_ON_HUB)]
-            return always + random_subset(others, self._config.fanout, self._random)
+            return self._fan_out(lacking, always_to=RELIES_ON_HUB)
         witnesses = self._replica.sealed.membership.witnesses
         if author != self._own_id or (self._choose_targets and author not in witnesses):
             return self._sample(lacking, author)
@@ -237,6 +233,14 @@ class Targets(Component):
     def _sample(self, links: list[Link], author: PeerId) -> list[Link]:
         if self._choose_targets is not None:
             return self._choose_targets(author, links)
-        if self.is_flooding and not self._has_queue():
-            return list(links)
-        return random_subset(links, self._config.fanout, self._random)
+        if not self.is_flooding:
+            return random_subset(links, self._config.fanout, self._random)
+        if self._has_queue():  # a peer's only link has to carry every entry anyway
+            return self._fan_out(links, always_to=Capability.ONE_LINK)
+        return list(links)
+
+    def _fan_out(self, links: list[Link], *, always_to: Capability) -> list[Link]:
+        """Return the links with one of these flags, and ``fanout`` of the others."""
+        always = [link for link in links if link.has(always_to)]
+        others = [link for link in links if not link.has(always_to)]
+        return always + random_subset(others, self._config.fanout, self._random)

@@ -82,8 +82,8 @@ def answer_ping(peer, link, *, after_us):
     peer.receive(link, Pong(pings[-1].token, peer.now().wall_us - after_us // 2))
 
 
-@pytest.mark.parametrize(("flags", "while_queued"), [(0, 5), (Capability.ONE_LINK, 7)])
-def test_queue_limits_the_pushes_unless_its_link_is_a_peers_only_one(flags, while_queued):
+@pytest.mark.parametrize(("flags", "while_queued"), [(0, 5), (Capability.ONE_LINK, 6)])
+def test_queue_limits_the_pushes_except_to_a_peer_with_one_link(flags, while_queued):
     author, peer, counts = TestAuthor(9), forwarder(links=8), []
     peer.receive(ACCEPTED, Ping(ping_token(Capability.KNOWS_LEVEL | flags, 1), peer.now().wall_us))
     for trip_us in 20_000, 240_000, 20_000:
