@@ -225,11 +225,11 @@ def _in_gossip_rounds(
 
 
 def _fanout(cluster: Any) -> int:
-    """Return the number of links to which a peer pushes: by default, all that it has."""
+    """Return the number of links to which a peer pushes: by default all, if it has any."""
     fanout: int = cluster.config.fanout
     if type(fanout) is int:  # it is set, or the release is older than 0.9
         return fanout
-    return median_low(len(peer.connections) for peer in live_peers(cluster))
+    return median_low(len(peer.connections) for peer in live_peers(cluster)) or int(fanout)
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Submit:
