@@ -38,6 +38,11 @@ AWAITS_MEMBERS = (
     "that hold later orders or seals of hers; have all members run their peers now"
 )
 
+AWAITS_LINK = (
+    "this sole witness is still recovering, because a member that may hold later seals has not "
+    "answered, and no other is linked. Her seals and bills wait until any member runs its peer"
+)
+
 
 class RecoveryWait(Component):
     """Times each recovery of a sole witness. ``is_recovering`` says whether one is in progress."""
@@ -62,7 +67,7 @@ class RecoveryWait(Component):
         self._heard_until_us = 0  # the end of the time, without the silences
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when the time begins to run, and when it has ended."""
-        self._outbox.add_timer("recovery wait", self._notify)
+        self._outbox.add_timer("recovery wait", self._on_end)
         self._outbox.standstill_callbacks.append(self._on_standstill)
         peering.pings.ping_round_callbacks.append(self._follow_witness)
 
@@ -132,6 +137,11 @@ class RecoveryWait(Component):
     def _set_end(self, until_us: int | None) -> None:
         self._until_us = until_us
         self._outbox.reset("recovery wait", until_us)
+
+    def _on_end(self) -> None:
+        if self.delays_votes and not self._peering.member_links():
+            self._outbox.emit(FellBehind(AWAITS_LINK))
+        self._notify()
 
     def _notify(self) -> None:
         for callback in self.change_callbacks:

@@ -329,7 +329,7 @@ async def test_halted_orders_have_ended_after_the_wait_although_the_clock_lags()
         cluster.set_link(gb.Link(latency=(0, 0)))
         await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)))
         await guest.wait_until_closed("ONE")
-        assert guest.orders("ONE") == []
+        assert guest.orders("ONE") == [] and guest.depth("ONE") == ([], [])
 
 
 async def closing_time_s(*, rests, idle_s=0.0, stops_quorum=False):

@@ -11,8 +11,9 @@ from support.scenario import limit
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.replica.stored import NEVER
-from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
+from gossipbook.signing.recovery_wait import AWAITS_LINK, AWAITS_MEMBERS
 
 HOST, EARLY, LATE = range(3)
 
@@ -44,10 +45,17 @@ def test_entries_votes_and_catching_up_wait_one_time_although_all_members_are_li
     assert host.events.count(gb.FellBehind(AWAITS_MEMBERS)) == 1
 
 
-def test_simulated_exposure_waits_through_the_time():
-    club = recovering_club()
-    club.run_for(5)
-    assert club.peers[HOST].exposure(ORDER.market) == {"buy": 0, "sell": 0}
+@virtual_time
+async def test_exposure_warns_once_a_member_has_answered(caplog):
+    genesis = gb.Genesis("club", [gb.Market(ORDER.market)])
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
+        await cluster.peers[HOST].place(gb.LimitOrder(ORDER.market, "buy", price=1, quantity=3))
+        await trio.sleep(1)
+        await cluster.crash(HOST)
+        await cluster.restart(HOST, "lost")
+        await trio.sleep(10)
+        assert cluster.peers[HOST].exposure(ORDER.market) == {"buy": 3, "sell": 0}
+    assert "may be too low" in caplog.text
 
 
 def test_deadline_of_a_simulated_guest_leaves_out_the_time():
@@ -99,6 +107,7 @@ def test_short_visits_add_up_for_her_votes_and_do_not_delay_her_entries():
         assert club.can_sign(HOST) and not votes(club)
     visit(club, 8)
     assert votes(club)
+    assert club.peers[HOST].events.count(gb.FellBehind(AWAITS_LINK)) == 1
 
 
 def test_member_that_is_only_ever_heard_briefly_ends_the_wait():
