@@ -126,7 +126,7 @@ def flood(cluster, seconds, batch):
 @pytest.mark.long
 def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
     link, config = gb.Link(bandwidth=10_000), gb.GossipConfig(backlog_bytes=8_000)
-    cluster = cluster_of(4, witnesses=4, link=link, config=config, settled_s=4)
+    cluster = cluster_of(4, witnesses=4, link=link, config=config, settled_s=4, seed=1)
     batch = [limit("buy"), limit("sell")] * 50
     largest = flood(cluster, 20, batch)
     (entry,) = cluster.peers[0].replica.logs[cluster.peers[0].peer_id].entries[-1:]
