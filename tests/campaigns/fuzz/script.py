@@ -22,7 +22,7 @@ from campaigns.fuzz.grammar import ADDRESSES, Grammar
 from campaigns.fuzz.harness import Harness, Pipe, RemoteEnd, Side
 from campaigns.fuzz.pool import NOW_MS, Pool, pool_of
 from reference.authors import GENESIS, START_MS
-from support.message_examples import EXAMPLES
+from support.message_examples import ALICE, BOB, EXAMPLES, OTHER
 
 from gossipbook.book.events import Carried
 from gossipbook.book.order_types import GTC, IOC
@@ -283,7 +283,7 @@ class Script:
             case 0:
                 return [self.draws.take(self.draws.below(64))]
             case 1:
-                return [self._corrupted(self.draws.choice(EXAMPLES))]
+                return [_without_signatures(self._corrupted(self.draws.choice(EXAMPLES)))]
             case 2 if remote.received:
                 return [remote.received[-1]]  # an echo
         return [self._corrupted(self.grammar_of(remote).message())]
@@ -614,6 +614,13 @@ def check_readers(side: Side) -> None:
         assert delivered == valid or not reader.is_whole, (
             f"the {update.market} reader has wrong events"
         )
+
+
+def _without_signatures(example: bytes) -> bytes:
+    """Erase the signatures of an example's entries, whose keys are those of the honest peers."""
+    for entry in (*ALICE.entries, *BOB.entries, *OTHER.entries):
+        example = example.replace(entry.signature, bytes(64))
+    return example
 
 
 def check_own_log(side: Side) -> None:
