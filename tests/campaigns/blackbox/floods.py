@@ -84,8 +84,8 @@ def check_case(case: Case) -> Counter[str]:
     timeline = Timeline()
 
     def link(sender: str, receiver: str) -> gb.Link:
-        if receiver == f"peer-{peers - 1}":
-            return gb.Link(case.latency_s, bandwidth=case.thin_bytes_per_s)
+        if receiver == f"peer-{peers - 1}":  # its links to the witnesses share the thin line
+            return gb.Link(case.latency_s, bandwidth=case.thin_bytes_per_s // witnesses)
         is_bot = sender == f"peer-{peers - 2}"
         return gb.Link(case.latency_s, bandwidth=BOT_BYTES_PER_S if is_bot else None)
 

@@ -21,6 +21,7 @@ CASES = {
     "batches": Case(NETWORKS[0], "batches"),
     "requotes": Case(NETWORKS[0], "requotes"),
     "two witnesses": Case(NETWORKS[-1], "requotes"),
+    "two links of one line": Case(NETWORKS[-1], "requotes", 24_000, seed=20_618),
 }
 
 
