@@ -107,7 +107,7 @@ def _open_class(settings: dict[str, Any], seed: int) -> Any:
     links = [gb.Link(latency, settings["link.loss"], bandwidth=limit) for limit in (uplink, None)]
     if settings["link.tcp"]:
         if not hasattr(gb.Link(), "tcp"):
-            raise MissingFeature("this release has no TCP links")
+            raise MissingFeature("TCP links")
         links = [replace(link, tcp=True) for link in links]
     cluster = gb.sim.Cluster(
         gb.Genesis("class", [market], members=ids, witnesses=ids[:1]),

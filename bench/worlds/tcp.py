@@ -41,7 +41,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     if reason := why_unavailable():
         raise Unsupported(reason)
     if not hasattr(gb.Link(), "tcp"):
-        raise MissingFeature("this release has no TCP links")
+        raise MissingFeature("TCP links")
     plan = {name: settings[name] for name in SETTINGS}
     copy_count = SIMULATED_PER_REAL * plan["copies"]
     simulated = [_simulate(plan, seed * copy_count + copy) for copy in range(copy_count)]

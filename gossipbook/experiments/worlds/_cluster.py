@@ -163,7 +163,7 @@ def links(settings: RunSettings) -> Any:
         if "link.tcp" not in settings or not settings["link.tcp"]:  # `get` would count as no use
             return link
         if not hasattr(link, "tcp"):
-            raise MissingFeature("this release has no TCP links")
+            raise MissingFeature("TCP links")
         return replace(link, tcp=True)
 
     default = make_link(settings["link.latency_ms"])
