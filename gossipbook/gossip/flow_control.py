@@ -64,11 +64,12 @@ def timeout_us(link: Link, base_us: int) -> int:
     return base_us + 2 * round_trip_us(link)
 
 
-def response_timeout_us(link: Link) -> int:
-    """Return the time after which a response is overdue: 4 s, or up to 10 s while a large frame may
-    be in transit, plus two round trips.
+def response_timeout_us(link: Link, sources: Iterable[Link], now_us: int) -> int:
+    """Return the time after which a response is overdue: 4 s plus two round trips. If no other
+    source could be asked, a large frame that may be in transit makes that up to 10 s.
     """
-    return timeout_us(link, max(SMALL_RESPONSE_US, SERVING_US + link.transfer_us))
+    transfer_us = 0 if has_other_source(link, sources, now_us) else link.transfer_us
+    return timeout_us(link, max(SMALL_RESPONSE_US, SERVING_US + transfer_us))
 
 
 def is_lost(link: Link, asked_us: int) -> bool:

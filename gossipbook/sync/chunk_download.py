@@ -118,7 +118,7 @@ class ChunkDownload:
     def plan(self, links: Sequence[Link], now_us: int) -> list[tuple[Link, int]]:
         """Return the requests to send now, as (link, index). All ``links`` hold the checkpoint."""
         for link in links:
-            self._expire(link, now_us, is_bypassed=is_bypassed(link, links, now_us))
+            self._expire(link, links, now_us)
         requested = {index for link in links for index in self._sources[link].pending}
         least = min((self._failures.get(link.peer_id, 0) for link in links), default=0)
         best = [link for link in links if self._failures.get(link.peer_id, 0) == least]
@@ -154,15 +154,16 @@ class ChunkDownload:
             and source.budget.take(1, now_us)
         )
 
-    def _expire(self, link: Link, now_us: int, *, is_bypassed: bool) -> None:
+    def _expire(self, link: Link, links: Sequence[Link], now_us: int) -> None:
         """Drop the link's lost requests. Allow the chunks of its overdue requests to be requested
         from other links.
         """
         source = self._sources[link]
-        late_us = now_us - response_timeout_us(link)
+        late_us = now_us - response_timeout_us(link, links, now_us)
+        is_given_up = is_bypassed(link, links, now_us)
         for index, request in list(source.pending.items()):
             asked_us = request.own.asked_us
-            if is_bypassed or asked_us <= late_us or is_lost(link, asked_us):
+            if is_given_up or asked_us <= late_us or is_lost(link, asked_us):
                 source.overdue[index] = source.pending.pop(index)
                 self._fail(link)
         for index, request in list(source.overdue.items()):
