@@ -65,9 +65,10 @@ class RecoveryWait(Component):
         self._silence_count = 0
         self._heard_us = 0  # when a member's frame last arrived
         self._heard_until_us = 0  # the end of the time, without the silences
+        self._is_overtime_announced = False
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when the time begins to run, and when it has ended."""
-        self._outbox.add_timer("recovery wait", self._on_end)
+        self._outbox.add_timer("recovery wait", self._notify)
         self._outbox.standstill_callbacks.append(self._on_standstill)
         peering.pings.ping_round_callbacks.append(self._follow_witness)
 
@@ -101,12 +102,22 @@ class RecoveryWait(Component):
             self._set_end(self._outbox.now_us + RECOVERY_WAIT_US)
             self._extension_count = self._silence_count = 0
             self._reported.clear()
+            self._is_overtime_announced = False
             self._heard_us = self._outbox.now_us
             self._heard_until_us = self._heard_us + RECOVERY_WAIT_US
             self._outbox.emit(FellBehind(AWAITS_MEMBERS))
             self._notify()
         for link in self._peering.member_links():
             self._listen_to(link)
+        self._announce_overtime()
+
+    def _announce_overtime(self) -> None:
+        """Emit one notice if the time has ended, and her votes await a link."""
+        if self._is_overtime_announced or self.is_waiting or self._peering.member_links():
+            return
+        if self.delays_votes:
+            self._is_overtime_announced = True
+            self._outbox.emit(FellBehind(AWAITS_LINK))
 
     def _listen_to(self, link: Link) -> None:
         sealed = self._replica.sealed
@@ -137,11 +148,6 @@ class RecoveryWait(Component):
     def _set_end(self, until_us: int | None) -> None:
         self._until_us = until_us
         self._outbox.reset("recovery wait", until_us)
-
-    def _on_end(self) -> None:
-        if self.delays_votes and not self._peering.member_links():
-            self._outbox.emit(FellBehind(AWAITS_LINK))
-        self._notify()
 
     def _notify(self) -> None:
         for callback in self.change_callbacks:

@@ -105,6 +105,15 @@ def test_short_visits_add_up_for_her_votes_and_do_not_delay_her_entries():
     assert club.peers[HOST].events.count(gb.FellBehind(AWAITS_LINK)) == 1
 
 
+def test_longer_wait_is_announced_if_her_last_link_dies_just_before_the_end():
+    club = club_that_misses_a_known_member()
+    club.restart(EARLY)
+    club.run_for(19)
+    club.partition({HOST})
+    club.run_for(30)
+    assert club.peers[HOST].events.count(gb.FellBehind(AWAITS_LINK)) == 1
+
+
 def test_member_that_is_only_ever_heard_briefly_ends_the_wait():
     club = club_that_misses_a_known_member()
     visit(club, 5)
