@@ -21,6 +21,9 @@ longer than its flood has already lasted::
           |  \\__/ |______/ |______________/ |__________
           +--------------------------------------------- time
 
+A spike of latency on one member's line looks like a queue. So an author that had long been heavy
+without a complaint gets its full rate back as soon as the flag ends.
+
 Nobody is throttled below ``MIN_BYTES_PER_S``. Entries are valid and are sealed as before, so an
 author that ignores the flag cannot make peers diverge.
 """
@@ -58,6 +61,14 @@ REGAIN_US = 20_000_000
 """A reduced rate holds for at least this time, and then grows by a factor of e in it. An author
 that stays below its rate for as long is no longer throttled.
 """
+
+PROVING_US = 10_000_000
+"""An author that is heavy for this long without the flag has probably not caused the next delay.
+The time doubles with each such delay, since a queue can also build up slowly.
+"""
+
+PAUSE_US = 2_000_000
+"""The longest gap within a run of heavy writing, or of flags."""
 
 MAX_HOLD_US = 600_000_000
 """The longest wait before an attempt. The member that was delayed may have left."""
@@ -275,6 +286,10 @@ class Throttle(Component):
         self._halved_us = 0
         self._regain_from_us = 0
         self._limited_us = 0  # when the rate was last halved, or used to the full
+        self._heavy_since_us = 0  # without a throttle
+        self._heavy_until_us = 0  # when ``MIN_BYTES_PER_S`` will have covered the latest entries
+        self._proving_us = PROVING_US
+        self._is_proven = False  # whether the rate before this throttle had delayed nobody
         self._warn_us = 0
         self.paid_us = 0
         """When the rate will have covered all entries so far."""
@@ -302,7 +317,7 @@ class Throttle(Component):
     def slow_down(self, sealed_bytes_per_s: int) -> None:
         """Halve the rate, at most once a second. The argument is the rate achieved so far."""
         now_us, interval_us = self._outbox.now_us, self._config.ping_us
-        self._end_if_unused()
+        self._end_if_due()
         is_first = self._bytes_per_s is None
         if not is_first and now_us < self._halved_us + interval_us:
             return
@@ -310,6 +325,7 @@ class Throttle(Component):
         self._bytes_per_s = max(had_bytes_per_s // 2, MIN_BYTES_PER_S)
         if is_first:
             self._began_us = self.paid_us = now_us
+            self._end_heavy_run()
         self._halved_us = self._limited_us = now_us
         self._regain_from_us = now_us + min(REGAIN_US + now_us - self._began_us, MAX_HOLD_US)
         if now_us >= self._warn_us:
@@ -318,8 +334,9 @@ class Throttle(Component):
 
     def charge(self, size_bytes: int) -> None:
         """Account for one of our entries."""
-        self._end_if_unused()
+        self._end_if_due()
         if self._bytes_per_s is None:
+            self._track_heavy_run(size_bytes)
             return
         now_us = self._outbox.now_us
         if now_us > self._regain_from_us:
@@ -331,6 +348,22 @@ class Throttle(Component):
         if self.paid_us > now_us:
             self._limited_us = now_us
 
-    def _end_if_unused(self) -> None:
-        if self._outbox.now_us >= self._limited_us + REGAIN_US:
+    def _track_heavy_run(self, size_bytes: int) -> None:
+        now_us = self._outbox.now_us
+        if now_us > self._heavy_until_us:
+            self._heavy_since_us = self._heavy_until_us = now_us
+        covered_us = self._heavy_until_us + size_bytes * 1_000_000 // MIN_BYTES_PER_S
+        self._heavy_until_us = min(covered_us, now_us + PAUSE_US)
+
+    def _end_heavy_run(self) -> None:
+        proven_us = self._heavy_since_us + self._proving_us
+        self._is_proven = proven_us <= self._outbox.now_us <= self._heavy_until_us
+        if self._is_proven:
+            self._proving_us = min(2 * self._proving_us, MAX_HOLD_US)
+        self._heavy_until_us = 0
+
+    def _end_if_due(self) -> None:
+        now_us = self._outbox.now_us
+        is_spike_over = self._is_proven and now_us >= self._halved_us + PAUSE_US
+        if (is_spike_over and not self.is_asked) or now_us >= self._limited_us + REGAIN_US:
             self._bytes_per_s = None

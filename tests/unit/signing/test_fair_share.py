@@ -155,6 +155,17 @@ def test_first_request_halves_the_rate_of_an_author_without_a_backlog():
     assert 0.2 * unthrottled < club.flood(3) < 0.6 * unthrottled
 
 
+@pytest.mark.long
+def test_spike_on_a_bystanders_line_slows_a_steady_author_only_while_it_lasts():
+    club = Flood(slow=None, **STAR)
+    unthrottled = club.flood(12)
+    club.set_link(lambda *ends: gb.Link((0.5, 0.5) if GUEST in ends else (0.002, 0.002)))
+    club.flood(3)
+    club.set_link(gb.Link((0.002, 0.002)))
+    club.flood(3)
+    assert club.reports() and club.flood(3) > 0.99 * unthrottled
+
+
 def with_flag(ping, _):
     return ping._replace(token=ping.token | ping_token(Capability.SLOW_DOWN, 0))
 
@@ -227,6 +238,15 @@ def test_attempts_to_regain_the_rate_become_rarer():
     gaps = [later - earlier for earlier, later in pairwise(flagged) if later > earlier + 1]
     assert 3 <= len(gaps) <= 5
     assert all(later >= 1.5 * earlier for earlier, later in pairwise(gaps))
+
+
+def test_queue_that_keeps_building_up_slowly_is_not_taken_for_spikes(monkeypatch):
+    monkeypatch.setattr(Throttle, "is_asked", False)
+    author, rates = Author(), []
+    for _ in range(3):
+        rates.append([author.write_for_a_second() for _ in range(15)][-1])
+        author.throttle.slow_down(rates[-1])
+    assert rates == [100_000, 100_000, 50_000]
 
 
 def test_throttle_ends_once_the_author_has_paused():
