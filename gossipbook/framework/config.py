@@ -8,10 +8,11 @@ microseconds. Timeouts are base values for a fast link, and grow with a link's r
 from copy import copy
 from dataclasses import dataclass, fields
 from numbers import Real
-from typing import Any, Self
+from typing import Self
 
 from gossipbook.errors import UsageError
 from gossipbook.framework.decoding import MAX_HEADS
+from gossipbook.framework.unset import is_unset, unset, with_plain_reads
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 MAX_FRAME_BYTES = 262_144
@@ -20,27 +21,7 @@ such a frame takes 30 ms.
 """
 
 
-class UnsetFanout(int):
-    """The type of the default ``fanout``. It is a number, because programs compute with it."""
-
-    __slots__ = ()
-
-    def __new__(cls, *arguments: Any) -> Any:
-        """Return a plain number, for a program that converts a setting to its default's type."""
-        return int(*arguments)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return _unset_fanout, ()
-
-    def __deepcopy__(self, memo: object) -> int:
-        """Give the settings as a dict a plain number, which YAML's safe dumper requires."""
-        return int(self)
-
-
-def _unset_fanout() -> int:
-    return int.__new__(UnsetFanout, 5)
-
-
+@with_plain_reads("fanout")
 @with_defaults_for_old_pickles(fair_share_delay_us=500_000)
 @dataclass(frozen=True, slots=True, repr=False)
 class GossipConfig:
@@ -85,12 +66,12 @@ class GossipConfig:
     """A peer that violated the protocol is neither dialled nor accepted for this long."""
 
     # Push
-    fanout: int = _unset_fanout()
+    fanout: int = unset(5)
     """If you set it, the number of random links to which an entry is pushed at once. The others
     receive an announcement, and fetch the entry. Otherwise a peer pushes to all its links, whose
-    ends take turns, unless a link is congested. In both cases, a sole witness serves this many of
-    the links that do not rely on her. The unset value equals 5, and counts as set once it is saved
-    and loaded.
+    ends take turns, unless a link has a queue. In both cases, a sole witness serves this many of
+    the links that do not rely on her. Unset, it reads as 5. It stays unset through ``replace``,
+    copies and pickles, but a 5 that you pass, also from saved settings, is set.
     """
     coalesce_us: int = 2_000
     """The peer's own entries are batched for this long before they are sent. The first entry after
@@ -104,7 +85,8 @@ class GossipConfig:
     frame_gap_us: int = 55_000
     """The interval under load between gossip rounds that forward other authors' entries, which
     batches entries into fewer frames. The peer's own entries do not wait for it. Unless ``fanout``
-    is set, two unused rounds are saved up, so that a light load is not delayed.
+    is set, two unused rounds are saved up, so that a light load is not delayed. A queue on a link
+    stretches it by half, but not beyond 80 ms.
     """
     tell_gap_us: int = 100_000
     """The interval under load between gossip rounds that only back up other peers' pushes."""
@@ -303,9 +285,13 @@ class GossipConfig:
             if value is None or value < minimum:
                 expected = "microseconds" if name.endswith("_us") else "a whole number"
                 raise UsageError(f"invalid {name}={given!r}; give {expected}, {minimum:,} or more")
-            if not isinstance(given, UnsetFanout):
+            if not is_unset(self, name):
                 object.__setattr__(self, name, value)
         object.__setattr__(self, "whole_frontier_limit", min(self.whole_frontier_limit, MAX_HEADS))
+
+    @property
+    def _is_fanout_set(self) -> bool:
+        return not is_unset(self, "fanout")
 
     def __deepcopy__(self, memo: object) -> Self:
         """Return a copy whose unset ``fanout`` stays unset."""
@@ -314,7 +300,7 @@ class GossipConfig:
     def __repr__(self) -> str:
         """Return Python source, which leaves an unset ``fanout`` unset."""
         values = {field.name: getattr(self, field.name) for field in fields(self)}
-        if isinstance(self.fanout, UnsetFanout):
+        if not self._is_fanout_set:
             del values["fanout"]
         arguments = ", ".join(f"{name}={value:d}" for name, value in values.items())
         return f"{type(self).__qualname__}({arguments})"

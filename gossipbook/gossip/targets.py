@@ -21,8 +21,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TypeAlias
 
 from gossipbook.framework.component import Component, Context
-from gossipbook.framework.config import UnsetFanout
 from gossipbook.framework.interface import LinkId
+from gossipbook.framework.unset import is_unset
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.link import Link, PerLink
@@ -56,6 +56,9 @@ SMALL_RUN_BYTES = 1_024
 announced, so that the receiver can fetch it at its own pace.
 """
 
+QUEUE_MEMORY_US = 4_000_000
+"""How long a queue counts after it has drained. Flooding again at once would only refill it."""
+
 ChooseTargets: TypeAlias = Callable[[PeerId, list[Link]], list[Link]]
 """Chooses the targets of a push in an experiment, from the author and the links that may lack the
 author's new entries.
@@ -79,8 +82,9 @@ class Targets(Component):
         self._pings = pings
         self._fetching = fetching
         self._choose_targets = choose_targets
-        self.is_flooding = isinstance(self._config.fanout, UnsetFanout) and choose_targets is None
+        self.is_flooding = is_unset(self._config, "fanout") and choose_targets is None
         """Whether all links get the entries, since the user has not limited the targets."""
+        self._queue_until_us = 0
         self.turns = Turns()
         self.is_complete = PerLink(lambda _: False)
         """Whether the remote peer claims to push its own entries to every peer."""
@@ -97,6 +101,17 @@ class Targets(Component):
     @property
     def _hub(self) -> PeerId | None:
         return self._sole_witness.hub if self._choose_targets is None else None
+
+    @property
+    def has_queue(self) -> bool:
+        """Whether a link is short of bandwidth. A flood puts all entries on one direction of each
+        link, whereas pushes to ``fanout`` links put a part of them on both.
+        """
+        return self._outbox.now_us < self._queue_until_us
+
+    def look_for_queues(self, links: Iterable[Link]) -> None:
+        if any(link.is_queueing for link in links):
+            self._queue_until_us = self._outbox.now_us + QUEUE_MEMORY_US
 
     def reaches_everyone(self, link: Link) -> bool:
         """Return whether the remote peer pushes its own entries to all peers, as its flag
@@ -165,7 +180,7 @@ class Targets(Component):
         """
         if not self.is_flooding or self._own_id in (head.author, self._hub):
             return lacking
-        if mode == PUSH and (self._is_sparse() or self._has_queue()):
+        if mode == PUSH and (self._is_sparse() or self.has_queue):
             return lacking
         awaited = {link.id: link for link in lacking if self.turns.sends_first(link, head.author)}
         if any(link.peer_id == self._hub for link in awaited.values()):
@@ -187,12 +202,6 @@ class Targets(Component):
         if len(links) > FEW_LINKS:
             return False
         return self._own_id in witnesses or any(link.peer_id not in witnesses for link in links)
-
-    def _has_queue(self) -> bool:
-        """Return whether a link is short of bandwidth. A flood puts all entries on one direction of
-        each link, whereas pushes to ``fanout`` links put a part of them on both.
-        """
-        return any(link.is_queueing for link in self._peering.links.values())
 
     def _back_up(self, links: list[Link], head: Head) -> list[Link]:
         """Return the links whose backup carries the entry: those that lack a single small one.
@@ -235,7 +244,7 @@ class Targets(Component):
             return self._choose_targets(author, links)
         if not self.is_flooding:
             return random_subset(links, self._config.fanout, self._random)
-        if self._has_queue():  # a peer's only link has to carry every entry anyway
+        if self.has_queue:  # a peer's only link has to carry every entry anyway
             return self._fan_out(links, always_to=Capability.ONE_LINK)
         return list(links)
 

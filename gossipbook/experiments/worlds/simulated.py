@@ -227,9 +227,9 @@ def _in_gossip_rounds(
 def _fanout(cluster: Any) -> int:
     """Return the number of links to which a peer pushes: by default all, if it has any."""
     fanout: int = cluster.config.fanout
-    if type(fanout) is int:  # it is set, or the release is older than 0.9
+    if getattr(cluster.config, "_is_fanout_set", True):  # before 0.9, it always was
         return fanout
-    return median_low(len(peer.connections) for peer in live_peers(cluster)) or int(fanout)
+    return median_low(len(peer.connections) for peer in live_peers(cluster)) or fanout
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder, waits: Waits) -> Submit:

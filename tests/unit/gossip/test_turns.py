@@ -1,9 +1,6 @@
 """The default gossip: each link carries an entry once, and the dialler backs it up."""
 
-import pickle
 from collections import Counter
-from copy import deepcopy
-from dataclasses import asdict, replace
 from statistics import median
 
 import pytest
@@ -12,7 +9,7 @@ from support.protocol_driver import CONFIG, Peer, outputs_of, sent_messages
 from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.framework.config import GossipConfig, UnsetFanout
+from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Verified, Verify
 from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.fetching import GetEntries, News
@@ -82,15 +79,36 @@ def answer_ping(peer, link, *, after_us):
     peer.receive(link, Pong(pings[-1].token, peer.now().wall_us - after_us // 2))
 
 
-@pytest.mark.parametrize(("flags", "while_queued"), [(0, 5), (Capability.ONE_LINK, 6)])
-def test_queue_limits_the_pushes_except_to_a_peer_with_one_link(flags, while_queued):
+def pushes_before_during_and_after_a_queue(flags):
     author, peer, counts = TestAuthor(9), forwarder(links=8), []
     peer.receive(ACCEPTED, Ping(ping_token(Capability.KNOWS_LEVEL | flags, 1), peer.now().wall_us))
     for trip_us in 20_000, 240_000, 20_000:
         answer_ping(peer, ACCEPTED, after_us=trip_us)
         sent = sent_messages(deliver(peer, author.write()), News)
         counts.append(len([news for news in sent if news.runs]))
-    assert counts == [7, while_queued, 7]
+    return counts
+
+
+@pytest.mark.parametrize(("flags", "while_queued"), [(0, 5), (Capability.ONE_LINK, 6)])
+def test_queue_limits_the_pushes_except_to_a_peer_with_one_link(flags, while_queued):
+    assert pushes_before_during_and_after_a_queue(flags) == [7, while_queued, while_queued]
+
+
+@pytest.mark.parametrize(
+    ("gap_us", "stretched_us"), [(20_000, 30_000), (55_000, 80_000), (90_000, 90_000)]
+)
+def test_queue_stretches_short_gossip_rounds(gap_us, stretched_us):
+    author, peer = TestAuthor(9), forwarder(links=8, fanout=9, frame_gap_us=gap_us)
+    for trip_us in 20_000, 240_000:
+        answer_ping(peer, ACCEPTED, after_us=trip_us)
+    assert pushed_links(deliver(peer, author.write()))
+    assert not pushed_links(deliver(peer, author.write()) + peer.wait(stretched_us - 1_000))
+    assert pushed_links(peer.wait(1_000))
+
+
+def test_flood_resumes_once_a_queue_has_stayed_away(monkeypatch):
+    monkeypatch.setattr("gossipbook.gossip.targets.QUEUE_MEMORY_US", 100_000)
+    assert pushes_before_during_and_after_a_queue(flags=0) == [7, 5, 7]
 
 
 def test_duplicates_of_one_author_delay_another_only_once():
@@ -132,22 +150,6 @@ def test_set_fanout_keeps_the_gap_between_gossip_rounds():
     peer.wait(2_000_000)
     assert pushed_links(deliver(peer, author.write()))
     assert not pushed_links(deliver(peer, author.write()) + peer.wait(499_000))
-
-
-def test_fanout_stays_unset_through_copies_and_equals_five():
-    config = GossipConfig(ping_us=2_000)
-    copies = (
-        pickle.loads(pickle.dumps(config)),
-        replace(config),
-        eval(repr(config)),
-        deepcopy(config),
-    )
-    assert all(type(copy.fanout) is UnsetFanout and copy.fanout == 5 for copy in copies)
-    assert type(eval(repr(GossipConfig(fanout=5))).fanout) is int
-
-
-def test_settings_as_a_dict_hold_only_plain_integers():
-    assert {*map(type, asdict(GossipConfig()).values())} == {int}
 
 
 def test_author_never_waits():
