@@ -311,7 +311,6 @@ async def until_closed(driver: Driver, market: str) -> None:
             recheck_in_s=seal_due_in_s,
         )
         if has_closed():
-            driver.closes_awaited.add(market)
             return
         if attempted_s == -inf:
             asked_us = protocol.now_us  # the others may have the seal that is overdue here
@@ -320,31 +319,27 @@ async def until_closed(driver: Driver, market: str) -> None:
             await _cause_seal(driver)
 
 
-async def until_halted_orders_have_expired(driver: Driver, symbol: str | None = None) -> None:
-    """Wait for the seal that finalizes the expiry of the orders that a halt has just ended. Until
-    then a reopening could let them trade.
-
-    Without a ``symbol``, it covers all markets, and ends with the last link. That is for a peer
-    that closes: without the seal, a guest could not bill those orders once the host has left.
+async def until_halted_orders_have_expired(driver: Driver) -> None:
+    """Before a peer closes, wait for the seal that finalizes the expiry of the orders that a halt
+    has just ended. Until then a reopening could let them trade, so without that seal a guest could
+    not bill them once the host has left.
     """
-    expiry_ms = _halted_orders_expire_ms(final_replica(driver), symbol)
+    protocol = driver.protocol
+    expiry_ms = _halted_orders_expire_ms(final_replica(driver))
     if expiry_ms is None:
         return
 
     def is_over() -> bool:
-        if symbol is None and not driver.protocol.is_linked:
-            return True
-        return _halted_orders_expire_ms(final_replica(driver), symbol) is None
+        return not protocol.is_linked or _halted_orders_expire_ms(final_replica(driver)) is None
 
     age_s = max(driver.local_ms() - expiry_ms, 0) / 1_000
     await driver.waits.at_most(max(EXPIRY_S - age_s, 0), is_over)
 
 
-def _halted_orders_expire_ms(replica: Replica, symbol: str | None) -> int | None:
+def _halted_orders_expire_ms(replica: Replica) -> int | None:
     """Return the latest time at which a closed market awaits an expiry that is not final yet."""
     final_ms = replica.sealed.not_before_ms
-    markets = replica.genesis.markets if symbol is None else [replica.genesis.market(symbol)]
-    closed = [market for market in markets if 0 < market.closes_ms <= final_ms]
+    closed = [market for market in replica.genesis.markets if 0 < market.closes_ms <= final_ms]
     expiries = [replica.market(market.symbol).engine.next_expiry(final_ms) for market in closed]
     return max(filter(None, expiries), default=None)
 

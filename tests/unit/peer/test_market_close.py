@@ -332,38 +332,6 @@ async def test_halted_orders_have_ended_after_the_wait_although_the_clock_lags()
         assert guest.orders("ONE") == [] and guest.depth("ONE") == ([], [])
 
 
-async def test_halted_orders_reserve_no_final_funds_after_the_wait():
-    members = [keypair(1).peer_id, keypair(2).peer_id]
-    genesis = gb.Genesis("close", [gb.Market("ONE", funds=gb.Funds(10, 1_000))], members)
-    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
-        host, guest = cluster.peers
-        await guest.place(limit("buy", 900))
-        assert guest.available("ONE", final=True).cash == 100
-        await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)))
-        await guest.wait_until_closed("ONE")
-        assert guest.available("ONE", final=True).cash == 1_000
-
-
-@pytest.mark.parametrize(("awaits_halt", "trade_count"), [(True, 0), (False, 1)])
-async def test_reopening_after_the_wait_keeps_late_orders_from_halted_ones(
-    awaits_halt, trade_count
-):
-    genesis = gb.Genesis("close", [gb.Market("ONE")])
-    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
-        host, guest = cluster.peers
-        await host.place(limit("buy", 5))
-        await trio.sleep(1)
-        cluster.set_link(gb.Link(latency=(0.8, 0.8)))
-        await guest.submit(limit("sell", 5))
-        await trio.sleep(0.1)
-        await host.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)), wait=True)
-        if awaits_halt:
-            await host.wait_until_closed("ONE")
-        await host.approve(gb.ListMarket(gb.Market("ONE"), clear="closes"))
-        await trio.sleep(5)
-        assert len(await host.ledger("ONE")) == trade_count
-
-
 async def closing_time_s(*, rests, idle_s=0.0, stops_quorum=False):
     """Return how long the second of two witnesses takes to close, after a halt."""
     ids = [keypair(1).peer_id, keypair(2).peer_id]
