@@ -64,7 +64,8 @@ that stays below its rate for as long is no longer throttled.
 
 PROVING_US = 10_000_000
 """An author that is heavy for this long without the flag has probably not caused the next delay.
-The time doubles with each such delay, since a queue can also build up slowly.
+The time doubles with each such delay, since a queue can also build up slowly, until there has been
+no flag for ``MAX_HOLD_US``.
 """
 
 PAUSE_US = 2_000_000
@@ -356,10 +357,12 @@ class Throttle(Component):
         self._heavy_until_us = min(covered_us, now_us + PAUSE_US)
 
     def _end_heavy_run(self) -> None:
+        if self._outbox.now_us >= self._halved_us + MAX_HOLD_US:
+            self._proving_us = PROVING_US
         proven_us = self._heavy_since_us + self._proving_us
         self._is_proven = proven_us <= self._outbox.now_us <= self._heavy_until_us
         if self._is_proven:
-            self._proving_us = min(2 * self._proving_us, MAX_HOLD_US)
+            self._proving_us *= 2
         self._heavy_until_us = 0
 
     def _end_if_due(self) -> None:

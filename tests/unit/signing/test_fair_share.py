@@ -248,6 +248,10 @@ def test_queue_that_keeps_building_up_slowly_is_not_taken_for_spikes(monkeypatch
         author.throttle.slow_down(rates[-1])
     assert rates == [100_000, 100_000, 50_000]
 
+    author.outbox.now_us += fair_share.MAX_HOLD_US
+    author.throttle.slow_down([author.write_for_a_second() for _ in range(15)][-1])
+    assert [author.write_for_a_second() for _ in range(4)][-1] == 100_000
+
 
 def test_throttle_ends_once_the_author_has_paused():
     author = Author()
