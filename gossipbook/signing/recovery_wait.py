@@ -6,8 +6,9 @@ whom to wait for. She waits one full time, and accepts links from unknown keys::
 
     recovery begins --> a member links --> RECOVERY_WAIT_US --> she signs, votes and is caught up
 
-Her own network may be down, and a seal would shut a member out for good. So until every member that
-she does know has reported, her votes count only the time in which she hears from some member.
+Her own network may be down, and a seal would shut a member out for good. So after a start with
+``rejoin`` or from a folder, and until every member that she does know has reported, her votes count
+only the time in which she hears from some member.
 
 The double-sign check (``head_check.py``) and the vote recovery run meanwhile, and end no sooner.
 """
@@ -54,11 +55,13 @@ class RecoveryWait(Component):
         peering: Peering,
         access: Access,
         is_recovering: Callable[[], bool],
+        rejoin: bool,
     ) -> None:
         super().__init__(context)
         self._peering = peering
         self._access = access
         self._is_recovering = is_recovering
+        self._rejoin = rejoin
         self._until_us: int | None = None  # set once a member has linked
         self._extension_count = 0
         self._reported: set[PeerId] = set()  # the known members that have had no later seal
@@ -80,7 +83,7 @@ class RecoveryWait(Component):
     @property
     def delays_votes(self) -> bool:
         """Whether this peer is waiting, or still owes a missing member some of the time."""
-        if self._until_us is None or self.is_waiting:
+        if self._until_us is None or self.is_waiting or not self._rejoin:
             return self.is_waiting
         missing = {*(self._replica.sealed.members or ())} - self._reported - {self._own_id}
         return bool(missing) and self._heard_us < self._heard_until_us

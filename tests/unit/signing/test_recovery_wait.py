@@ -11,6 +11,7 @@ from support.scenario import limit
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.replica.stored import NEVER
 from gossipbook.signing.recovery_wait import AWAITS_LINK, AWAITS_MEMBERS
 
@@ -44,13 +45,34 @@ def test_entries_votes_and_catching_up_wait_one_time_although_all_members_are_li
     assert host.events.count(gb.FellBehind(AWAITS_MEMBERS)) == 1
 
 
-def test_exposure_is_unknown_while_a_later_member_may_hold_her_orders():
-    club = recovering_club()
-    club.run_for(19)
-    with pytest.raises(gb.PositionUnknown):
-        club.peers[HOST].exposure(ORDER.market)
-    club.run_for(2)
-    assert club.peers[HOST].exposure(ORDER.market) == {"buy": 0, "sell": 0}
+@virtual_time
+async def test_exposure_warns_once_a_member_has_answered(caplog):
+    genesis = gb.Genesis("club", [gb.Market(ORDER.market)])
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
+        await cluster.peers[HOST].place(gb.LimitOrder(ORDER.market, "buy", price=1, quantity=3))
+        await trio.sleep(1)
+        await cluster.crash(HOST)
+        await cluster.restart(HOST, "lost")
+        await trio.sleep(10)
+        assert cluster.peers[HOST].exposure(ORDER.market) == {"buy": 3, "sell": 0}
+    assert "may be too low" in caplog.text
+
+
+@virtual_time
+async def test_host_with_an_old_plain_store_trades_although_her_guests_have_left():
+    members = [gb.Keypair.generate().peer_id for _ in range(3)]
+    genesis = gb.Genesis("club", [gb.Market(ORDER.market)], members)
+    async with testing.open_cluster(genesis, 3, witnesses=1) as cluster:
+        await cluster.peers[HOST].place(ORDER)
+        await trio.sleep(2)
+        await cluster.leave(LATE)
+        await cluster.crash(HOST)
+        await cluster.restart(HOST, "stale")
+        await trio.sleep(10)
+        await cluster.leave(EARLY)
+        with trio.fail_after(15):
+            await cluster.peers[HOST].place(ORDER)
+        assert len(cluster.peers[HOST].orders()) == 2
 
 
 def test_deadline_of_a_simulated_guest_leaves_out_the_time():
