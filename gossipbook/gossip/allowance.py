@@ -11,7 +11,7 @@ It cannot know of a frame that it has not requested, so senders keep those small
 
 The largest frame counts, and not the sum. Each frame that arrives ends the receiver's wait, and the
 receiver's own pings end the sender's. ``liveness`` adds the allowance to the time until it closes a
-link. A request that another link could serve does not wait for it (``flow_control``).
+link. ``flow_control`` says when a request for a chunk, totals or a block waits for it.
 """
 
 from dataclasses import dataclass

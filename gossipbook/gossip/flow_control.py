@@ -65,11 +65,20 @@ def timeout_us(link: Link, base_us: int) -> int:
 
 
 def response_timeout_us(link: Link, sources: Iterable[Link], now_us: int) -> int:
-    """Return the time after which a response is overdue: 4 s plus two round trips. If no other
-    source could be asked, a large frame that may be in transit makes that up to 10 s.
+    """Return the time after which a response is overdue: 4 s, or up to 10 s for a large one, plus
+    two round trips.
     """
-    transfer_us = 0 if has_other_source(link, sources, now_us) else link.transfer_us
+    transfer_us = link.transfer_us if awaits_large_frame(link, sources, now_us) else 0
     return timeout_us(link, max(SMALL_RESPONSE_US, SERVING_US + transfer_us))
+
+
+def awaits_large_frame(link: Link, sources: Iterable[Link], now_us: int) -> bool:
+    """Return whether a request gets the link's allowance. A large frame keeps a slow link silent,
+    so one that sends other frames gets none, unless no other source could be asked.
+    """
+    if not link.transfer_us:
+        return False
+    return now_us >= link.heard_us + SERVING_US or not has_other_source(link, sources, now_us)
 
 
 def is_lost(link: Link, asked_us: int) -> bool:

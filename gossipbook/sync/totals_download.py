@@ -16,7 +16,8 @@ from gossipbook.framework.component import Component, Context
 from gossipbook.framework.decoding import read_bytes, read_int, require
 from gossipbook.framework.interface import LinkId
 from gossipbook.gossip.flow_control import (
-    has_other_source,
+    awaits_large_frame,
+    is_bypassed,
     is_lost,
     response_timeout_us,
     slowest_round_trip_us,
@@ -228,12 +229,12 @@ class TotalsDownload(Component):
                 self._outbox.send(link.id, GetSums(number, digest, place))
 
     def _has_timed_out(self, download: _Download, link: Link) -> bool:
-        """Return whether to give up the link. While a large frame may be in transit on it, and
-        no other link could be asked, that waits until the part is overdue.
+        """Return whether to give up the link. While a large frame may be in transit on it, that
+        waits until the part is overdue.
         """
         until_us, links = download.until_us, self._peering.links.values()
         now_us = self._outbox.now_us
-        if link.transfer_us and not has_other_source(link, links, now_us):
+        if awaits_large_frame(link, links, now_us) and not is_bypassed(link, links, now_us):
             overdue_us = download.progress_us + response_timeout_us(link, links, now_us)
             until_us = max(until_us, overdue_us)
         return now_us >= until_us

@@ -78,8 +78,16 @@ def test_chunk_is_requested_again_from_same_link_only_if_proven_lost():
 def test_overdue_chunk_is_requested_from_another_link():
     download, links = download_of(checkpoint_of([0])), [link_of(1), link_of(2)]
     assert download.plan(links, 0) == [(links[0], 0)]
+    links[0].heard_us = 3_000_000
     assert download.plan(links, 4_199_999) == []
     assert download.plan(links, 4_200_000) == [(links[1], 0)]
+
+
+def test_silent_link_gets_the_time_of_a_large_frame():
+    download, links = download_of(checkpoint_of([0])), [link_of(1), link_of(2)]
+    assert download.plan(links, 0) == [(links[0], 0)]
+    assert download.plan(links, 10_199_999) == []
+    assert download.plan(links, 10_200_000) == [(links[1], 0)]
 
 
 def test_chunk_of_a_stale_link_is_requested_from_another_at_once():
