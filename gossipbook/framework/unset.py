@@ -25,7 +25,7 @@ class Unset(int):
         return unset, (int(self),)
 
     def __deepcopy__(self, memo: object) -> int:
-        """Give ``asdict`` a plain number."""
+        """Return a plain number, for a dataclass that is converted to a dict."""
         return int(self)
 
 
@@ -44,6 +44,8 @@ def with_plain_reads(name: str) -> Callable[[T], T]:
 
     def decorate(cls: T) -> T:
         setattr(cls, name, _PlainField(getattr(cls, name)))
+        field = vars(cls)["__dataclass_fields__"][name]
+        field.default = int(field.default)  # for schemas; the constructor keeps its marker
         return cls
 
     return decorate

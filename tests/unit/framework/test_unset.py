@@ -34,7 +34,8 @@ def test_default_value_is_set_if_a_caller_passes_it():
 def test_serializer_that_refuses_subclasses_of_int_takes_the_settings():
     config = GossipConfig()
     read = {field.name: getattr(config, field.name) for field in fields(config)}
-    for settings in read, asdict(config):
+    defaults = {field.name: field.default for field in fields(config)}
+    for settings in read, defaults, asdict(config):
         assert marshal.loads(marshal.dumps(settings))["fanout"] == 5
 
 
