@@ -10,7 +10,6 @@ all of them at once::
 """
 
 from collections.abc import Callable
-from math import inf
 
 import trio
 
@@ -22,7 +21,6 @@ from gossipbook.log.entry import MAX_SEQ
 from gossipbook.market_data.bills import Bills
 from gossipbook.market_data.positions import Position
 from gossipbook.peer.driver import Driver
-from gossipbook.peer.event_log import REPEATED_WARNING_S
 from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.approvals import NOT_CAUGHT_UP
@@ -59,7 +57,6 @@ class Billing:
         self._stored_seal = self._replica.sealed.number
         self._unbacked: dict[PeerId, int] = {}  # seal numbers that were announced, and never sent
         self._warned_of_keys: set[str] = set()
-        self._warned_of_ledger_s: dict[str, float] = {}
 
     async def bill(
         self, symbol: str, start: int | None, end: int | None, member: PeerId | str | None
@@ -304,15 +301,12 @@ class Billing:
 
     def warn_of_old_ledger(self, symbol: str) -> None:
         """Warn, at most once a minute, that a read may lack final trades."""
-        now_s = trio.current_time()
-        if now_s < self._warned_of_ledger_s.get(symbol, -inf) + REPEATED_WARNING_S:
-            return
-        self._warned_of_ledger_s[symbol] = now_s
-        self._driver.log.incomplete(
+        self._driver.log.incomplete_read(
             f"this read of the ledger of {symbol} may lack the newest final trades: this peer has "
             "not caught up with the witnesses. Read again once it has, or use Peer.bill, which "
             "waits for that",
             symbol,
+            trio.current_time(),
         )
 
     def check_position(self, symbol: str, author: PeerId) -> None:

@@ -6,9 +6,9 @@ whom to wait for. She waits one full time, and accepts links from unknown keys::
 
     recovery begins --> a member links --> RECOVERY_WAIT_US --> she signs, votes and is caught up
 
-Her own network may be down, and a seal would shut a member out for good. So after a start with
-``rejoin`` or from a folder, and until every member that she does know has reported, her votes count
-only the time in which she hears from some member.
+Her own network may be down, and a seal would shut a member out for good. So until every member that
+she does know has reported, her votes count only the time in which she hears from some member.
+Without ``rejoin`` or a folder, members that have all closed their links prove her network instead.
 
 The double-sign check (``head_check.py``) and the vote recovery run meanwhile, and end no sooner.
 """
@@ -65,6 +65,7 @@ class RecoveryWait(Component):
         self._until_us: int | None = None  # set once a member has linked
         self._extension_count = 0
         self._reported: set[PeerId] = set()  # the known members that have had no later seal
+        self._was_left = False  # whether the latest link to close was alive until then
         self._silence_count = 0
         self._heard_us = 0  # when a member's frame last arrived
         self._heard_until_us = 0  # the end of the time, without the silences
@@ -73,6 +74,7 @@ class RecoveryWait(Component):
         """Called when the time begins to run, and when it has ended."""
         self._outbox.add_timer("recovery wait", self._notify)
         self._outbox.standstill_callbacks.append(self._on_standstill)
+        peering.link_lost_callbacks.append(self._on_link_lost)
         peering.pings.ping_round_callbacks.append(self._follow_witness)
 
     @property
@@ -83,8 +85,10 @@ class RecoveryWait(Component):
     @property
     def delays_votes(self) -> bool:
         """Whether this peer is waiting, or still owes a missing member some of the time."""
-        if self._until_us is None or self.is_waiting or not self._rejoin:
+        if self._until_us is None or self.is_waiting:
             return self.is_waiting
+        if self._was_left and not (self._rejoin or self._peering.member_links()):
+            return False
         missing = {*(self._replica.sealed.members or ())} - self._reported - {self._own_id}
         return bool(missing) and self._heard_us < self._heard_until_us
 
@@ -132,6 +136,9 @@ class RecoveryWait(Component):
             self._silence_count += 1
             self._heard_until_us = max(self._heard_until_us + silence_us, link.heard_us + REDIAL_US)
         self._heard_us = max(self._heard_us, link.heard_us)
+
+    def _on_link_lost(self, link: Link) -> None:
+        self._was_left = not link.is_stale
 
     def _follow_witness(self) -> None:
         """At a guest, accept unknown keys too while the sole witness says that she recovers."""

@@ -1,6 +1,7 @@
 """A recovering sole witness waits one full time, and claims nothing meanwhile."""
 
 import logging
+from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
@@ -54,8 +55,62 @@ async def test_exposure_warns_once_a_member_has_answered(caplog):
         await cluster.crash(HOST)
         await cluster.restart(HOST, "lost")
         await trio.sleep(10)
-        assert cluster.peers[HOST].exposure(ORDER.market) == {"buy": 3, "sell": 0}
-    assert "may be too low" in caplog.text
+        for _ in range(2):
+            assert cluster.peers[HOST].exposure(ORDER.market) == {"buy": 3, "sell": 0}
+    assert caplog.text.count("may be too low") == 1
+
+
+@asynccontextmanager
+async def recovering_pair(store):
+    members = [gb.Keypair.generate().peer_id for _ in range(2)]
+    genesis = gb.Genesis("club", [gb.Market(ORDER.market)], members)
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
+        await cluster.peers[HOST].place(ORDER)
+        await trio.sleep(2)
+        await cluster.crash(HOST)
+        await cluster.restart(HOST, store)
+        yield cluster
+
+
+@virtual_time
+@pytest.mark.parametrize("store", ["lost", "stale"])
+async def test_she_catches_up_although_her_only_guest_leaves_during_the_time(store):
+    async with recovering_pair(store) as cluster:
+        with trio.fail_after(25):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(cluster.peers[HOST].wait_until_caught_up)
+                await trio.sleep(10)
+                await cluster.leave(EARLY)
+        assert trio.current_time() > 22
+
+
+@virtual_time
+async def test_deadline_of_the_test_kit_leaves_out_the_time():
+    async with recovering_pair("lost") as cluster:
+        await cluster.wait_until_converged(deadline=5)
+        assert trio.current_time() > 22
+
+
+def test_deadline_of_the_simulator_leaves_out_the_time():
+    club = recovering_club()
+    club.propose(gb.ListMarket(gb.Market("NEW")))
+    club.run_until_converged(deadline=5)
+    assert len(club.peers[EARLY].genesis.markets) == 2
+
+
+def test_own_outage_loses_no_trade_of_a_known_member_without_rejoin():
+    club = club_that_misses_a_known_member()
+    club.crash(HOST)
+    club.restart(HOST, store="lost", rejoin=False)
+    club.restart(EARLY)
+    club.run_for(8)
+    club.partition({HOST})
+    club.run_for(30)
+    assert not votes(club)
+    club.restart(LATE)
+    club.heal()
+    club.peers[EARLY].place(trade_at(3))
+    assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
 @virtual_time
