@@ -185,15 +185,7 @@ async def until_own_listings_are_known(driver: Driver) -> None:
 
 async def until_caught_up(driver: Driver) -> None:
     called_us, freshness = driver.begin_call(), driver.protocol.freshness
-
-    def has_entries() -> bool:
-        return freshness.has_entries(called_us)
-
-    await driver.waits.until(lambda: has_entries() or freshness.is_recovering)
-    # A recovery includes a catch-up, even if the members that have answered it leave.
-    await driver.waits.until(
-        lambda: has_entries() or (freshness.has_all_seals and freshness.is_cut_off)
-    )
+    await driver.waits.until(lambda: freshness.has_entries(called_us))
 
 
 async def until_position(

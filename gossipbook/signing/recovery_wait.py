@@ -8,7 +8,7 @@ whom to wait for. She waits one full time, and accepts links from unknown keys::
 
 Her own network may be down, and a seal would shut a member out for good. So until every member that
 she does know has reported, her votes count only the time in which she hears from some member.
-Without ``rejoin`` or a folder, members that have all closed their links prove her network instead.
+Without ``rejoin`` or a folder, the time after the last member has said goodbye counts too.
 
 The double-sign check (``head_check.py``) and the vote recovery run meanwhile, and end no sooner.
 """
@@ -65,7 +65,7 @@ class RecoveryWait(Component):
         self._until_us: int | None = None  # set once a member has linked
         self._extension_count = 0
         self._reported: set[PeerId] = set()  # the known members that have had no later seal
-        self._was_left = False  # whether the latest link to close was alive until then
+        self._was_left = False  # whether the latest link to close has ended with a goodbye
         self._silence_count = 0
         self._heard_us = 0  # when a member's frame last arrived
         self._heard_until_us = 0  # the end of the time, without the silences
@@ -138,7 +138,7 @@ class RecoveryWait(Component):
         self._heard_us = max(self._heard_us, link.heard_us)
 
     def _on_link_lost(self, link: Link) -> None:
-        self._was_left = not link.is_stale
+        self._was_left = link.has_said_goodbye
 
     def _follow_witness(self) -> None:
         """At a guest, accept unknown keys too while the sole witness says that she recovers."""

@@ -15,6 +15,7 @@ There are two questions, because a sole witness has the latest seals without ask
     is not                          its latest finished catch-up  the same
     is not, but makes all seals     the same                      now
     recovers as the sole witness    no time                       no time
+    has recovered, without a link   now                           now
 
 ``progress.py`` does the catching up, and records its results here. All times are monotonic.
 """
@@ -48,6 +49,7 @@ class Freshness(Component):
         self.as_of_us: int | None = BEFORE_START_US if is_caught_up else None
         """The time for which the latest finished catch-up holds; None before the first."""
         self._redialling_until_us = 0
+        self._was_recovering = False  # since the latest catch-up
 
     # ---------------------------------------------------------------- questions
 
@@ -55,6 +57,8 @@ class Freshness(Component):
         """Return whether this peer has applied the entries and seals that its links held then."""
         if self.is_recovering:
             return False
+        if self.has_recovered_alone:
+            return True
         return self.is_caught_up or (self.as_of_us is not None and self.as_of_us >= as_of_us)
 
     def has_seals(self, as_of_us: int) -> bool:
@@ -77,6 +81,13 @@ class Freshness(Component):
         return self._is_recovering()
 
     @property
+    def has_recovered_alone(self) -> bool:
+        """Whether a sole witness's recovery has ended, but the members that answered it have left
+        before she could catch up. She holds what they held.
+        """
+        return self._was_recovering and not self._peering.links and self.has_all_seals
+
+    @property
     def is_cut_off(self) -> bool:
         """Whether this peer has been current, has since lost its last link, and expects none."""
         is_redialling = self._outbox.now_us < self._redialling_until_us
@@ -91,7 +102,12 @@ class Freshness(Component):
 
     # ---------------------------------------------------------------- results of catching up
 
+    def follow_recovery(self) -> None:
+        if self.is_recovering:
+            self._was_recovering = True
+
     def on_caught_up(self) -> None:
+        self._was_recovering = False
         self.is_caught_up = True
         self.as_of_us = self._outbox.now_us
 

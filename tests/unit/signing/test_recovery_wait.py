@@ -81,6 +81,8 @@ async def test_she_catches_up_although_her_only_guest_leaves_during_the_time(sto
                 nursery.start_soon(cluster.peers[HOST].wait_until_caught_up)
                 await trio.sleep(10)
                 await cluster.leave(EARLY)
+            await cluster.peers[HOST].wait_until_caught_up()
+            await cluster.wait_until_converged()
         assert trio.current_time() > 22
 
 
@@ -98,13 +100,14 @@ def test_deadline_of_the_simulator_leaves_out_the_time():
     assert len(club.peers[EARLY].genesis.markets) == 2
 
 
-def test_own_outage_loses_no_trade_of_a_known_member_without_rejoin():
+@pytest.mark.parametrize("one_way", [False, True])
+def test_own_outage_loses_no_trade_of_a_known_member_without_rejoin(one_way):
     club = club_that_misses_a_known_member()
     club.crash(HOST)
     club.restart(HOST, store="lost", rejoin=False)
     club.restart(EARLY)
     club.run_for(8)
-    club.partition({HOST})
+    club.partition({HOST}, one_way=one_way)
     club.run_for(30)
     assert not votes(club)
     club.restart(LATE)
