@@ -7,9 +7,11 @@ import logging
 import socket
 import time
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 
 import pytest
 import trio
+import trio.testing
 from scenarios.hostile.attackers import (
     Target,
     authenticated_connection,
@@ -434,6 +436,19 @@ async def test_failed_accept_is_retried(
         pass
     assert failures == 2
     assert all("Too many open files" in record.message for record in caplog.records)
+
+
+async def test_connection_that_arrives_while_the_endpoint_closes_raises_nothing() -> None:
+    genesis = gb.Genesis("closing", [gb.Market("TEA")])
+    for _ in range(20):  # trio runs the two tasks in either order
+        with socket.socket() as client:
+            async with gb.TlsTransport("127.0.0.1:0").open(genesis, keypair(1)) as endpoint:
+                await trio.testing.wait_all_tasks_blocked()
+                client.connect(("127.0.0.1", int(address_of(endpoint).split(b":")[-1])))
+                await trio.lowlevel.checkpoint()
+            with suppress(ConnectionResetError):
+                client.settimeout(5)
+                assert client.recv(1) == b""
 
 
 async def test_penalized_source_is_rate_limited(pair: Pair) -> None:
