@@ -65,7 +65,7 @@ class RecoveryWait(Component):
         self._until_us: int | None = None  # set once a member has linked
         self._extension_count = 0
         self._reported: set[PeerId] = set()  # the known members that have had no later seal
-        self._was_left = False  # whether the latest link to close has ended with a goodbye
+        self._was_left = False  # whether the latest member to unlink has said goodbye
         self._silence_count = 0
         self._heard_us = 0  # when a member's frame last arrived
         self._heard_until_us = 0  # the end of the time, without the silences
@@ -138,7 +138,8 @@ class RecoveryWait(Component):
         self._heard_us = max(self._heard_us, link.heard_us)
 
     def _on_link_lost(self, link: Link) -> None:
-        self._was_left = link.has_said_goodbye
+        if self._access.may_read(link.peer_id):
+            self._was_left = link.has_said_goodbye
 
     def _follow_witness(self) -> None:
         """At a guest, accept unknown keys too while the sole witness says that she recovers."""

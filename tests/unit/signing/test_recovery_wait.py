@@ -16,7 +16,7 @@ from gossipbook import testing
 from gossipbook.replica.stored import NEVER
 from gossipbook.signing.recovery_wait import AWAITS_LINK, AWAITS_MEMBERS
 
-HOST, EARLY, LATE = range(3)
+HOST, EARLY, LATE, STRANGER = range(4)
 
 pytestmark = pytest.mark.long
 
@@ -116,6 +116,24 @@ def test_own_outage_loses_no_trade_of_a_known_member_without_rejoin(one_way):
     assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
+@pytest.mark.parametrize("member_says_goodbye", [False, True])
+def test_link_of_a_stranger_neither_ends_nor_prolongs_the_wait(member_says_goodbye):
+    club = club_that_misses_a_known_member(strangers=1)
+    club.lose_store(HOST, rejoin=False)
+    club.restart(EARLY)
+    club.run_for(2)
+    stop_member, stop_stranger = club.crash, club.leave
+    if member_says_goodbye:
+        stop_member, stop_stranger = club.leave, club.crash
+    stop_member(EARLY)
+    club.reboot(STRANGER)
+    club.run_for(8)
+    assert [other for _, other in club.links_of(HOST)] == [STRANGER]
+    stop_stranger(STRANGER)
+    club.run_for(30)
+    assert votes(club) == member_says_goodbye
+
+
 @virtual_time
 async def test_host_with_an_old_plain_store_trades_although_her_guests_have_left():
     members = [gb.Keypair.generate().peer_id for _ in range(3)]
@@ -157,8 +175,8 @@ def test_member_that_she_does_not_know_returns_its_final_trades():
     assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
-def club_that_misses_a_known_member():
-    club = Club(3, witnesses=1, dialable=[HOST])
+def club_that_misses_a_known_member(*, strangers=0):
+    club = Club(3 + strangers, members=3, witnesses=1, dialable=[HOST])
     club.run_for(2)
     club.peers[EARLY].place(trade_at(1))
     club.leave(EARLY)
