@@ -17,6 +17,7 @@ from support.scenario import trade
 
 import gossipbook as gb
 from gossipbook.consensus.activation import Activation
+from gossipbook.gossip.pings import Pong
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
 from gossipbook.peer.update_feeds import final_part
@@ -156,6 +157,25 @@ def test_download_starts_over_only_for_other_trade_totals() -> None:
         club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
         club.run_for(0.1)
     assert requested == [first, second]
+
+
+@pytest.mark.parametrize(("sources", "timeout_s"), [(1, 10), (2, 1)])
+def test_withheld_large_part_gets_its_allowance_only_from_a_sole_source(
+    monkeypatch: pytest.MonkeyPatch, sources: int, timeout_s: int
+) -> None:
+    monkeypatch.setattr(totals_download, "most_bytes", lambda *_: totals_download.PART_BYTES)
+    club = Club(1 + sources, witnesses=1)
+    club.run_for(1)
+    club.withhold(1, totals_download.GetSums)
+    component = club.peers[1].running.totals_download
+    component.obtain(UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32))
+    club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
+    club.run_for(0.1)
+    source = dict(club.links_of(1))[component._download.link]
+    club.withhold(source, Pong)  # a pong would prove that no part is in transit
+    began_us = component._download.progress_us
+    seconds = club.seconds_until(lambda: component._download.progress_us > began_us, at_most=15)
+    assert seconds == pytest.approx(timeout_s, abs=0.5)
 
 
 # ---------------------------------------------------------------- validation
