@@ -23,3 +23,37 @@ def with_defaults_for_old_pickles(**defaults: object) -> Callable[[T], T]:
         return cls
 
     return decorate
+
+
+def with_old_subclass_pickles(name: str, default: object) -> Callable[[T], T]:
+    """Return a class decorator that lets subclasses load pickles from before the field ``name``.
+
+    A subclass's own values follow ours, so the default is inserted before them. A state is also
+    short if the subclass has gained a field, so new states end with a mark. Subclasses that
+    define their own state are left alone.
+    """
+    mark = f"gossipbook: state with {name}"
+
+    def decorate(cls: Any) -> Any:
+        index = [field.name for field in fields(cls)].index(name)
+
+        def save(self: Any) -> list[object]:
+            return [*cls.__getstate__(self), mark]
+
+        def restore(self: Any, state: Sequence[object]) -> None:
+            if isinstance(state[-1], str) and state[-1] == mark:
+                state = state[:-1]
+            elif index <= len(state) < len(fields(self)):
+                state = [*state[:index], default, *state[index:]]
+            cls.__setstate__(self, state)
+
+        def prepare(subclass: Any, /, **options: object) -> None:
+            super(cls, subclass).__init_subclass__(**options)
+            inherited = [(cls.__getstate__, cls.__setstate__), (save, restore)]
+            if (subclass.__getstate__, subclass.__setstate__) in inherited:
+                subclass.__getstate__, subclass.__setstate__ = save, restore
+
+        cls.__init_subclass__ = classmethod(prepare)
+        return cls
+
+    return decorate
