@@ -157,7 +157,7 @@ class TradeWithProgram(_Step):
     counterparty: int = 0
     nth: int = 0
     percent: int = 100
-    rival_percent: int = 0
+    rival_percent: int = field(default=0, kw_only=True)
 
     def __post_init__(self) -> None:
         _check_at_least(0, counterparty=self.counterparty, nth=self.nth)
