@@ -1,5 +1,7 @@
 """The prompt's `wait`, with which scripts block until a condition holds."""
 
+from collections.abc import Callable
+from math import inf
 from typing import Any
 
 import click
@@ -38,7 +40,8 @@ def offer_awaited(context: click.Context, param: click.Parameter, typed: str) ->
 async def wait(session: SessionState, what: str, value: str | None, within: str) -> Answer:
     """Wait until a condition holds; useful in scripts.
 
-    Fails after 30 seconds, or after the time given with `within`.
+    Fails after 30 seconds, or after the time given with `within`. At a sole witness, that time
+    starts anew after her recovery wait.
 
     \b
     wait seconds 1.5       this much time has passed
@@ -59,15 +62,30 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
         return Answer([Line(text, "dim")], {"what": text, "waited_s": seconds})
     awaited = find_order(session, value or "") if what == "closed" else value or ""
     started_s = trio.current_time()
-    with trio.move_on_after(float(within)) as timeout:
-        await inspection.wait_until(session.peer, lambda: check(session, what, awaited)[0])
+    has_held = await wait_at_most(
+        session.peer, float(within), lambda: check(session, what, awaited)[0]
+    )
     holds, state = check(session, what, awaited)
-    if timeout.cancelled_caught and not holds:  # with `within 0`, this is the only check
+    if not (has_held or holds):  # with `within 0`, this is the only check
         raise gb.UsageError(
             f"timed out after {within} s: {state}; wait longer with `within SECONDS`"
         )
     waited_s = round(trio.current_time() - started_s, 3)
     return Answer([Line(state, "dim")], {"what": state, "waited_s": waited_s})
+
+
+async def wait_at_most(peer: gb.Peer, limit_s: float, condition: Callable[[], bool]) -> bool:
+    """Return whether the condition holds in time. The time starts anew after a recovery wait."""
+    with trio.move_on_after(limit_s) as timeout:
+        await inspection.wait_until(peer, lambda: condition() or inspection.recovery_wait(peer))
+        if inspection.recovery_wait(peer):
+            timeout.deadline = inf
+            await inspection.wait_until(
+                peer, lambda: condition() or not inspection.recovery_wait(peer)
+            )
+            timeout.deadline = trio.current_time() + limit_s
+            await inspection.wait_until(peer, condition)
+    return not timeout.cancelled_caught
 
 
 def check(session: SessionState, what: str, value: Any) -> tuple[bool, str]:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 import trio
+from support.classroom import classroom
 from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, FAST_LINK, GENESIS, desk, linked
 
 import gossipbook as gb
+from gossipbook.cli.prompt.session import Session
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 pytestmark = virtual_time
@@ -39,6 +43,29 @@ async def test_timeout_error_of_wait_command_shows_the_current_state() -> None:
             await alice.do("wait equal within 1")
         await alice.do("wait seconds 60")
         assert trio.current_time() - began_s == pytest.approx(66)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("command", "seconds", "holds"),
+    [
+        ("wait caught-up within 5", 20, True),
+        ("wait peers 1 within 5", 0, True),
+        ("wait trades 9 within 5", 25, False),
+        ("wait caught-up within 0", 0, False),
+    ],
+)
+async def test_time_limit_starts_anew_after_a_recovery_wait(command, seconds, holds) -> None:
+    async with classroom("ann", "bob") as (room, *_):
+        await room.trade("bob", 3, 10)
+        await room.close("ann")
+        room.stores["ann"] = gb.MemoryStore()
+        ann = await room.start("ann", dials="bob", alone=False, rejoin=True)
+        await trio.sleep(0.5)
+        began_s = trio.current_time()
+        with nullcontext() if holds else pytest.raises(gb.UsageError, match="timed out"):
+            await Session(ann, notify=print).answer(command)
+        assert trio.current_time() - began_s == pytest.approx(seconds, abs=1)
 
 
 @pytest.mark.long
