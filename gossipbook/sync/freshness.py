@@ -15,7 +15,6 @@ There are two questions, because a sole witness has the latest seals without ask
     is not                          its latest finished catch-up  the same
     is not, but makes all seals     the same                      now
     recovers as the sole witness    no time                       no time
-    has recovered, without a link   now                           now
 
 ``progress.py`` does the catching up, and records its results here. All times are monotonic.
 """
@@ -49,7 +48,7 @@ class Freshness(Component):
         self.as_of_us: int | None = BEFORE_START_US if is_caught_up else None
         """The time for which the latest finished catch-up holds; None before the first."""
         self._redialling_until_us = 0
-        self._was_recovering = False  # since the latest catch-up
+        self._was_recovering = False  # since it was last caught up with a link
 
     # ---------------------------------------------------------------- questions
 
@@ -57,8 +56,6 @@ class Freshness(Component):
         """Return whether this peer has applied the entries and seals that its links held then."""
         if self.is_recovering:
             return False
-        if self.has_recovered_alone:
-            return True
         return self.is_caught_up or (self.as_of_us is not None and self.as_of_us >= as_of_us)
 
     def has_seals(self, as_of_us: int) -> bool:
@@ -106,8 +103,13 @@ class Freshness(Component):
         if self.is_recovering:
             self._was_recovering = True
 
+    def on_link_lost(self) -> None:
+        if self.is_caught_up:
+            self._was_recovering = False
+
     def on_caught_up(self) -> None:
-        self._was_recovering = False
+        if self._peering.links:
+            self._was_recovering = False
         self.is_caught_up = True
         self.as_of_us = self._outbox.now_us
 

@@ -86,6 +86,20 @@ async def test_she_catches_up_although_her_only_guest_leaves_during_the_time(sto
         assert trio.current_time() > 22
 
 
+def test_she_is_caught_up_alone_until_a_later_link_closes():
+    club = recovering_club()
+    host = club.peers[HOST]
+    club.run_for(5)
+    club.leave(EARLY)
+    host.events.clear()
+    club.run_for(14)
+    assert not host.caught_up
+    club.run_for(30)
+    assert host.caught_up and host.events.count(gb.CaughtUp()) == 1
+    visit(club, 5)
+    assert not host.caught_up
+
+
 @virtual_time
 async def test_deadline_of_the_test_kit_leaves_out_the_time():
     async with recovering_pair("lost") as cluster:
@@ -336,6 +350,17 @@ async def test_call_without_retry_waits_through_the_time(guest_leaves):
             nursery.start_soon(leave)
         await ann.place(limit("sell", 50))
         assert 20 <= trio.current_time() - began_s < 21
+
+
+@pytest.mark.parametrize(("seconds", "warns"), [(8, True), (22, False)])
+@virtual_time
+async def test_closing_during_the_time_warns(caplog, seconds, warns):
+    async with classroom("ann", "bob") as (room, *_):
+        await room.trade("bob", 3, 10)
+        await recover(room)
+        await trio.sleep(seconds)
+        await room.close("ann")
+    assert ("closing before its recovery" in caplog.text) == warns
 
 
 @virtual_time
