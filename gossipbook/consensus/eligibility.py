@@ -147,6 +147,7 @@ class Eligibility(Component):
         self._splits = splits
         self._first_state = first_state
         self._has_store_failed = is_store_lost
+        self._has_run = first_state.has_network_run
         self._recorded_seal = recorded_seal
         self._began_us = NEVER
         self._has_sealed = False  # alone, in this process
@@ -208,7 +209,7 @@ class Eligibility(Component):
         """
         if self.votes_from != NEVER or not self._sole_witness.makes_all_seals:
             return False
-        has_run = self._first_state.has_network_run or self._guard.is_log_corrupt
+        has_run = self._has_run or self._guard.is_log_corrupt
         return (has_run or self._has_store_failed) and not self._is_key_shared
 
     @property
@@ -291,6 +292,8 @@ class Eligibility(Component):
         is_unrecorded = stored.votes_from == NEVER and self._replica.has_witnesses
         if is_unrecorded and (state.signs_at_once or state is FirstState.JOIN):
             self._vote_from(1)
+        elif is_unrecorded and self._sole_witness.makes_all_seals and not self._recovery.may_be_new:
+            self._has_run = True  # the last run has stopped during its recovery
 
     def start(self) -> None:
         """Record that this process has begun to run."""
