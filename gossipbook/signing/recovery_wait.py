@@ -70,8 +70,9 @@ class RecoveryWait(Component):
         self._heard_us = 0  # when a member's frame last arrived
         self._heard_until_us = 0  # the end of the time, without the silences
         self._is_overtime_announced = False
+        self._admission_us: int | None = None  # when a newcomer stops waiting with her
         self.change_callbacks: list[Callable[[], None]] = []
-        """Called when the time begins to run, and when it has ended."""
+        """Called when the time begins and ends, and at a newcomer in each ping round between."""
         self._outbox.add_timer("recovery wait", self._notify)
         self._outbox.standstill_callbacks.append(self._on_standstill)
         peering.link_lost_callbacks.append(self._on_link_lost)
@@ -96,6 +97,13 @@ class RecoveryWait(Component):
     def remaining_us(self) -> int:
         """The time that is left; 0 unless it is running."""
         return 0 if self._until_us is None else max(self._until_us - self._outbox.now_us, 0)
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the time has begun, and its end is yet to be reported. After a standstill, that
+        can be later than ``remaining_us`` reaches 0.
+        """
+        return self._outbox.due_us("recovery wait") is not None
 
     def after_step(self) -> None:
         """Start the time once a member has linked, and forget it once the recovery has ended."""
@@ -142,10 +150,18 @@ class RecoveryWait(Component):
             self._was_left = link.has_said_goodbye
 
     def _follow_witness(self) -> None:
-        """At a guest, accept unknown keys too while the sole witness says that she recovers."""
+        """At a guest, accept unknown keys too while the sole witness says that she recovers. She
+        admits nobody meanwhile, so a newcomer waits with her, for one full time at most.
+        """
         key = self._sole_witness.key
         link = None if key is None else self._peering.by_peer.get(key)
-        self._access.set_witness_recovering(link is not None and link.has(Capability.LOST_VOTES))
+        is_recovering = link is not None and link.has(Capability.LOST_VOTES)
+        self._access.set_witness_recovering(is_recovering)
+        if is_recovering and not self._replica.may_write(self._own_id):
+            now_us = self._outbox.now_us
+            self._admission_us = self._admission_us or now_us + RECOVERY_WAIT_US
+            if now_us <= self._admission_us:
+                self._notify()
 
     def _on_standstill(self, gap_us: int) -> None:
         """Add the time in which no member could link."""

@@ -101,6 +101,35 @@ def test_she_is_caught_up_alone_until_a_later_link_closes():
 
 
 @virtual_time
+async def test_order_of_a_newcomer_waits_for_its_admission():
+    async with recovering_pair("lost") as cluster:
+        await trio.sleep(3)
+        newcomer = await cluster.join()
+        await cluster.peers[newcomer].place(ORDER)
+        assert 22 < trio.current_time() < 25
+
+
+def test_newcomer_waits_only_one_time_if_no_member_comes():
+    club = club_that_misses_a_known_member(strangers=1)
+    club.reboot(STRANGER)
+    pending = club.submit_nowait(STRANGER, ORDER)
+    assert 20 < club.seconds_until(lambda: pending.error, at_most=40) < 28
+
+
+def test_order_outlasts_a_pause_across_the_end_of_the_time():
+    club = recovering_club()
+    pending = club.submit_nowait(HOST, ORDER)
+    for _ in range(8):
+        club.run_for(1)
+        club.sleep(HOST, stops_clock=False)
+        club.run_for(8)
+        club.wake(HOST)
+        club.submit_nowait(HOST, ORDER)  # an input that precedes her timers
+    club.run_for(5)
+    assert pending.error is None and len(club.peers[HOST].orders("TEA")) == 9
+
+
+@virtual_time
 async def test_deadline_of_the_test_kit_leaves_out_the_time():
     async with recovering_pair("lost") as cluster:
         await cluster.wait_until_converged(deadline=5)
@@ -258,6 +287,18 @@ def test_her_own_outage_shuts_out_no_known_member(outage_from_s):
     assert not votes(club)
     club.heal()
     assert club.seconds_until(lambda: votes(club), at_most=20) >= 3
+
+
+def test_restart_without_rejoin_begins_the_time_anew():
+    club = club_that_misses_a_known_member()
+    club.restart(EARLY)
+    club.run_for(5)
+    club.reboot(HOST, rejoin=False)
+    club.run_for(18)
+    assert not (club.can_sign(HOST) or votes(club))
+    club.restart(LATE)
+    club.peers[EARLY].place(trade_at(3))
+    assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
 def test_first_start_with_an_empty_store_does_not_wait():
