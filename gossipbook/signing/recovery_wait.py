@@ -29,6 +29,9 @@ RECOVERY_WAIT_US = 20_000_000
 REDIAL_US = 3_000_000
 """The least time that the other members get to link, after a silence."""
 
+ADMISSION_SLACK_US = 3 * RECOVERY_WAIT_US
+"""The further time for a newcomer's submission, since she admits nobody while she recovers."""
+
 MAX_EXTENSIONS = 3
 """The number of short standstills that do not count, and likewise of silences. Her program or a
 member's may keep blocking its event loop.
@@ -70,9 +73,9 @@ class RecoveryWait(Component):
         self._heard_us = 0  # when a member's frame last arrived
         self._heard_until_us = 0  # the end of the time, without the silences
         self._is_overtime_announced = False
-        self._admission_us: int | None = None  # when a newcomer stops waiting with her
+        self._patient_until_us = 0  # at a newcomer; it outlasts a pause or a lost link
         self.change_callbacks: list[Callable[[], None]] = []
-        """Called when the time begins and ends, and at a newcomer in each ping round between."""
+        """Called when the time begins to run, and when it has ended."""
         self._outbox.add_timer("recovery wait", self._notify)
         self._outbox.standstill_callbacks.append(self._on_standstill)
         peering.link_lost_callbacks.append(self._on_link_lost)
@@ -104,6 +107,16 @@ class RecoveryWait(Component):
         can be later than ``remaining_us`` reaches 0.
         """
         return self._outbox.due_us("recovery wait") is not None
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether the time has begun, and the recovery has not ended."""
+        return self._until_us is not None
+
+    @property
+    def admission_slack_us(self) -> int:
+        """The further time for submissions; 0 unless a newcomer has lately seen her recover."""
+        return ADMISSION_SLACK_US if self._outbox.now_us < self._patient_until_us else 0
 
     def after_step(self) -> None:
         """Start the time once a member has linked, and forget it once the recovery has ended."""
@@ -150,18 +163,13 @@ class RecoveryWait(Component):
             self._was_left = link.has_said_goodbye
 
     def _follow_witness(self) -> None:
-        """At a guest, accept unknown keys too while the sole witness says that she recovers. She
-        admits nobody meanwhile, so a newcomer waits with her, for one full time at most.
-        """
+        """At a guest, accept unknown keys too while the sole witness says that she recovers."""
         key = self._sole_witness.key
         link = None if key is None else self._peering.by_peer.get(key)
         is_recovering = link is not None and link.has(Capability.LOST_VOTES)
         self._access.set_witness_recovering(is_recovering)
         if is_recovering and not self._replica.may_write(self._own_id):
-            now_us = self._outbox.now_us
-            self._admission_us = self._admission_us or now_us + RECOVERY_WAIT_US
-            if now_us <= self._admission_us:
-                self._notify()
+            self._patient_until_us = self._outbox.now_us + RECOVERY_WAIT_US
 
     def _on_standstill(self, gap_us: int) -> None:
         """Add the time in which no member could link."""

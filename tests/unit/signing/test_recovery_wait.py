@@ -100,20 +100,26 @@ def test_she_is_caught_up_alone_until_a_later_link_closes():
     assert not host.caught_up
 
 
+@pytest.mark.parametrize("paused", [HOST, LATE])
 @virtual_time
-async def test_order_of_a_newcomer_waits_for_its_admission():
+async def test_order_of_a_newcomer_waits_for_its_admission(paused):
     async with recovering_pair("lost") as cluster:
         await trio.sleep(3)
-        newcomer = await cluster.join()
-        await cluster.peers[newcomer].place(ORDER)
-        assert 22 < trio.current_time() < 25
+        assert await cluster.join() == LATE
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.peers[LATE].place, ORDER)
+            await trio.sleep(3)
+            cluster.sleep(paused, stops_clock=False)
+            await trio.sleep(8)
+            cluster.wake(paused)
+        assert 22 < trio.current_time() < 35
 
 
-def test_newcomer_waits_only_one_time_if_no_member_comes():
+def test_newcomer_waits_only_a_minute_longer_if_no_member_comes():
     club = club_that_misses_a_known_member(strangers=1)
     club.reboot(STRANGER)
     pending = club.submit_nowait(STRANGER, ORDER)
-    assert 20 < club.seconds_until(lambda: pending.error, at_most=40) < 28
+    assert 60 < club.seconds_until(lambda: pending.error, at_most=80) < 68
 
 
 def test_order_outlasts_a_pause_across_the_end_of_the_time():
