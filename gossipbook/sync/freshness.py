@@ -48,7 +48,8 @@ class Freshness(Component):
         self.as_of_us: int | None = BEFORE_START_US if is_caught_up else None
         """The time for which the latest finished catch-up holds; None before the first."""
         self._redialling_until_us = 0
-        self._was_recovering = False  # since it was last caught up with a link
+        self.was_recovering = False
+        """Whether a recovery has begun since this peer was last caught up with a member."""
 
     # ---------------------------------------------------------------- questions
 
@@ -82,7 +83,7 @@ class Freshness(Component):
         """Whether a sole witness's recovery has ended, but the members that answered it have left
         before she could catch up. She holds what they held.
         """
-        return self._was_recovering and not self._peering.links and self.has_all_seals
+        return self.was_recovering and not self._peering.links and self.has_all_seals
 
     @property
     def is_cut_off(self) -> bool:
@@ -101,15 +102,11 @@ class Freshness(Component):
 
     def follow_recovery(self) -> None:
         if self.is_recovering:
-            self._was_recovering = True
-
-    def on_link_lost(self) -> None:
-        if self.is_caught_up:
-            self._was_recovering = False
+            self.was_recovering = True
+        elif self.is_caught_up and self._peering.member_links():
+            self.was_recovering = False
 
     def on_caught_up(self) -> None:
-        if self._peering.links:
-            self._was_recovering = False
         self.is_caught_up = True
         self.as_of_us = self._outbox.now_us
 
