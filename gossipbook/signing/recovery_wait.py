@@ -169,7 +169,7 @@ class RecoveryWait(Component):
         is_recovering = link is not None and link.has(Capability.LOST_VOTES)
         self._access.set_witness_recovering(is_recovering)
         if is_recovering and not self._replica.may_write(self._own_id):
-            self._patient_until_us = self._outbox.now_us + RECOVERY_WAIT_US
+            self._patient_until_us = self._outbox.now_us + ADMISSION_SLACK_US
 
     def _on_standstill(self, gap_us: int) -> None:
         """Add the time in which no member could link."""

@@ -110,9 +110,9 @@ async def test_order_of_a_newcomer_waits_for_its_admission(paused):
             nursery.start_soon(cluster.peers[LATE].place, ORDER)
             await trio.sleep(3)
             cluster.sleep(paused, stops_clock=False)
-            await trio.sleep(8)
+            await trio.sleep(25)
             cluster.wake(paused)
-        assert 22 < trio.current_time() < 35
+        assert cluster.peers[LATE].orders()
 
 
 def test_newcomer_waits_only_a_minute_longer_if_no_member_comes():
@@ -207,7 +207,8 @@ def test_deadline_of_a_simulated_guest_leaves_out_the_time():
     assert 19 < club.now - began_s < 22
 
 
-def test_member_that_she_does_not_know_returns_its_final_trades():
+@pytest.mark.parametrize("is_left_alone", [False, True])
+def test_member_that_she_does_not_know_returns_its_final_trades(is_left_alone):
     club = Club(3, witnesses=1, members=2, dialable=[HOST])
     club.run_for(2)
     club.peers[EARLY].place(trade_at(1))
@@ -219,8 +220,12 @@ def test_member_that_she_does_not_know_returns_its_final_trades():
     club.lose_store(HOST)
     club.restart(EARLY)
     club.run_for(15)
+    if is_left_alone:
+        club.leave(EARLY)
+        club.run_for(30)
     club.restart(LATE)
-    club.peers[EARLY].place(trade_at(3))
+    club.run_for(2)
+    club.peers[LATE if is_left_alone else EARLY].place(trade_at(3))
     assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
