@@ -43,6 +43,12 @@ async def hand_over(giver, taker, version=gb):
         await until(lambda peer=peer: peer.membership.witnesses == (taker.peer_id,), "it is done")
 
 
+def is_confirmed(giver):
+    """Return whether a former witness knows that a member has the certificate of her handover."""
+    has_checkpoint = giver.replica.checkpoints[-1].witnesses == giver.membership.witnesses
+    return has_checkpoint and not giver.running.handover.is_unfinished
+
+
 async def handed_over(*guests, listen=None):
     """Leave the folders of ann, of her successor bob, and of guests who have met both. Return her
     invitation and his address.
@@ -51,6 +57,7 @@ async def handed_over(*guests, listen=None):
         invitation = ann.invite(uses=9)
         async with gb.join_market(invitation, "bob", listen=listen) as bob:
             await hand_over(ann, bob)
+            await until(lambda: is_confirmed(ann), "bob, who stops first, has confirmed it")
             for name in guests:
                 async with gb.join_market(bob.invite(), name, listen=False):
                     pass
