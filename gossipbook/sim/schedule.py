@@ -34,7 +34,7 @@ from gossipbook.sim.faults import (
 )
 from gossipbook.sim.filler import never_placed
 from gossipbook.transport.link_model import Link
-from gossipbook.util.pickles import with_defaults_for_old_pickles, with_old_subclass_pickles
+from gossipbook.util.pickles import with_added_field
 from gossipbook.util.plain import plain_arguments
 
 # ---------------------------------------------------------------- orders
@@ -137,8 +137,7 @@ class SubmitAtCounterparty(_Step):
 
 
 @plain_arguments
-@with_old_subclass_pickles("rival_percent", 0)
-@with_defaults_for_old_pickles(rival_percent=0)
+@with_added_field("rival_percent", 0)
 @dataclass(frozen=True, slots=True)
 class TradeWithProgram(_Step):
     """Have a counterparty trade ``percent`` of a program's order, at that order's price.

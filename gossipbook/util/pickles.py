@@ -25,8 +25,8 @@ def with_defaults_for_old_pickles(**defaults: object) -> Callable[[T], T]:
     return decorate
 
 
-def with_old_subclass_pickles(name: str, default: object) -> Callable[[T], T]:
-    """Return a class decorator that lets subclasses load pickles from before the field ``name``.
+def with_added_field(name: str, default: object) -> Callable[[T], T]:
+    """Return a decorator like ``with_defaults_for_old_pickles``, for one field and subclasses too.
 
     A subclass's own values follow ours, so the default is inserted before them. A state is also
     short if the subclass has gained a field, so new states end with a mark. Subclasses that
@@ -35,6 +35,7 @@ def with_old_subclass_pickles(name: str, default: object) -> Callable[[T], T]:
     mark = f"gossipbook: state with {name}"
 
     def decorate(cls: Any) -> Any:
+        with_defaults_for_old_pickles(**{name: default})(cls)
         index = [field.name for field in fields(cls)].index(name)
 
         def save(self: Any) -> list[object]:
