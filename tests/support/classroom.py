@@ -66,3 +66,10 @@ async def classroom(*names, genesis=CLASS):
         await trio.sleep(2)
         yield room, *peers
         nursery.cancel_scope.cancel()
+
+
+async def recover(room):
+    """Restart the host ann with a lost store, and return her peer, which dials bob."""
+    await room.close("ann")
+    room.stores["ann"] = gb.MemoryStore()
+    return await room.start("ann", dials="bob", alone=False, rejoin=True)

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 import trio
-from support.classroom import classroom
+from support.classroom import classroom, recover
 from support.lies import ORDER, Club, trade_at
 from support.scenario import limit
 from support.virtual_time import virtual_time
@@ -377,12 +377,6 @@ def test_simulated_submits_of_several_callbacks_all_wait_and_keep_their_order():
 
 
 # ---------------------------------------------------------------- real peers
-
-
-async def recover(room):
-    await room.close("ann")
-    room.stores["ann"] = gb.MemoryStore()
-    return await room.start("ann", dials="bob", alone=False, rejoin=True)
 
 
 @pytest.mark.parametrize("guest_leaves", [False, True])

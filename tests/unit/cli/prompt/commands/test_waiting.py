@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 import pytest
 import trio
-from support.classroom import classroom
+from support.classroom import classroom, recover
 from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, FAST_LINK, GENESIS, desk, linked
 
@@ -58,9 +58,7 @@ async def test_timeout_error_of_wait_command_shows_the_current_state() -> None:
 async def test_time_limit_starts_anew_after_a_recovery_wait(command, seconds, holds) -> None:
     async with classroom("ann", "bob") as (room, *_):
         await room.trade("bob", 3, 10)
-        await room.close("ann")
-        room.stores["ann"] = gb.MemoryStore()
-        ann = await room.start("ann", dials="bob", alone=False, rejoin=True)
+        ann = await recover(room)
         await trio.sleep(0.5)
         began_s = trio.current_time()
         with nullcontext() if holds else pytest.raises(gb.UsageError, match="timed out"):
