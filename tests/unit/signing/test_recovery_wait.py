@@ -113,6 +113,7 @@ async def test_order_of_a_newcomer_waits_for_its_admission(paused):
             await trio.sleep(25)
             cluster.wake(paused)
         assert cluster.peers[LATE].orders()
+        assert trio.current_time() < 52  # the wait, the pause and a few seconds
 
 
 def test_newcomer_waits_only_a_minute_longer_if_no_member_comes():
@@ -207,8 +208,7 @@ def test_deadline_of_a_simulated_guest_leaves_out_the_time():
     assert 19 < club.now - began_s < 22
 
 
-@pytest.mark.parametrize("is_left_alone", [False, True])
-def test_member_that_she_does_not_know_returns_its_final_trades(is_left_alone):
+def club_that_misses_an_unknown_member():
     club = Club(3, witnesses=1, members=2, dialable=[HOST])
     club.run_for(2)
     club.peers[EARLY].place(trade_at(1))
@@ -220,12 +220,23 @@ def test_member_that_she_does_not_know_returns_its_final_trades(is_left_alone):
     club.lose_store(HOST)
     club.restart(EARLY)
     club.run_for(15)
-    if is_left_alone:
-        club.leave(EARLY)
-        club.run_for(30)
+    return club
+
+
+def test_unknown_member_that_returns_after_the_time_does_not_disable_her_key():
+    club = club_that_misses_an_unknown_member()
+    club.leave(EARLY)
+    club.run_for(30)
+    club.peers[HOST].place(ORDER)
     club.restart(LATE)
-    club.run_for(2)
-    club.peers[LATE if is_left_alone else EARLY].place(trade_at(3))
+    club.run_for(30)
+    assert club.can_sign(HOST)
+
+
+def test_member_that_she_does_not_know_returns_its_final_trades():
+    club = club_that_misses_an_unknown_member()
+    club.restart(LATE)
+    club.peers[EARLY].place(trade_at(3))
     assert [trade.price for trade in club.peers[HOST].ledger("TEA")] == [1, 2, 3]
 
 
