@@ -382,3 +382,17 @@ def test_transcript_includes_market_listings() -> None:
     again: dict[str, gb.sim.Cluster] = {}
     exec(cluster.transcript(), again)
     assert again["cluster"].trace_hash == cluster.trace_hash
+
+
+@pytest.mark.parametrize("lead_s", [1, 30, 3600])
+def test_fast_clock_that_is_set_right_is_no_longer_corrected(lead_s):
+    """Found by ``schedules --seed=810278087788 --size=10``."""
+    cluster = cluster_of(3)
+    cluster.set_clock_offset(0, lead_s)
+    cluster.run_for(10)
+    peer = cluster.peers[0]
+    assert peer.running.clock.correction_us < -900_000
+    cluster.set_clock_offset(0, 0)
+    cluster.submit(0, limit())
+    cluster.run_for(0.001)
+    assert abs(peer.running.clock.correction_us) < 100_000
