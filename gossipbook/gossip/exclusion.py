@@ -4,10 +4,13 @@ Only a seal proves a removal. A peer that was offline never receives that seal, 
 refused dials as evidence. A refusal is not authenticated, and its sender may lag or lie. So
 refusals count only while the peer has no link, and a working link erases them. The refusal of one
 plain member is never enough: after the loss of its store, it refuses every key admitted later.
+
+Refusals never stop a sole witness. She is warned, since they are her only sign of a chain split in
+which the other side does not know her key.
 """
 
 from gossipbook.framework.component import Component, Context
-from gossipbook.framework.interface import Address, NotAdmitted
+from gossipbook.framework.interface import Address, NotAdmitted, Warn, shown
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
 from gossipbook.util.limits import drop_oldest
@@ -19,6 +22,12 @@ REFUSED_FOR_US = 10_000_000
 up, and a slow dial to another peer can succeed.
 """
 
+WITNESS_REFUSED = (
+    "the peer at {address} keeps refusing this sole witness as a non-member. Ask its member "
+    "whether trades become final there. If they do, the market has split, and the trades here do "
+    "not count there: see docs/reference/recovery.md#what-can-still-be-lost"
+)
+
 
 class Exclusion(Component):
     """Collects the refusals since our last link, and decides whether they indicate a removal."""
@@ -28,6 +37,7 @@ class Exclusion(Component):
         self._peering = peering
         self._first_refused_us: dict[Address, int] = {}
         self._refusing: set[Address] = set()  # for at least ``REFUSED_FOR_US``
+        self._has_warned = False
         peering.link_lost_callbacks.append(self._on_link_lost)
 
     def is_excluded(self) -> bool:
@@ -62,15 +72,31 @@ class Exclusion(Component):
         return has_unknown_refuser and self._replica.genesis.is_member(self._own_id)
 
     def on_not_admitted(self, refusal: NotAdmitted) -> None:
-        address, now_us = refusal.address, self._outbox.now_us
-        if self._peering.links or address not in self._trusted_addresses():
+        address = refusal.address
+        if self._sole_witness.ignores_refusals:
+            self._warn_of_split(address)
+        elif not self._peering.links and address in self._trusted_addresses():
+            self._record(address)
+            if self._keeps_refusing(address):
+                self._refusing.add(address)
+
+    def _warn_of_split(self, address: Address) -> None:
+        """Warn once if a peer that has been linked to us keeps refusing us."""
+        if self._has_warned or address not in self._peering.remembered_addresses():
             return
-        first_us = self._first_refused_us.setdefault(address, now_us)
-        if now_us >= first_us + REFUSED_FOR_US:
-            self._refusing.add(address)
+        self._record(address)
+        if self._keeps_refusing(address):
+            self._has_warned = True
+            self._outbox.put(Warn(WITNESS_REFUSED.format(address=shown(address)), is_grave=True))
+
+    def _record(self, address: Address) -> None:
+        self._first_refused_us.setdefault(address, self._outbox.now_us)
         # A witness can advertise a new address on each link.
         drop_oldest(self._first_refused_us, MAX_ADDRESSES)
         self._refusing &= self._first_refused_us.keys()
+
+    def _keeps_refusing(self, address: Address) -> bool:
+        return self._outbox.now_us >= self._first_refused_us[address] + REFUSED_FOR_US
 
     def _on_link_lost(self, link: Link) -> None:
         # A brief inbound link shows nothing: a peer that is catching up also dials non-members.

@@ -105,6 +105,10 @@ REGRESSIONS = [
         "2 guests, seed 830621: stop bob, join eve, stop eve, lose_folder ann, start cat, "
         "start ann, copy cat, start eve, wait"
     ),
+    (
+        "1 guests, seed 638790832162: stop bob, join eve, demote, stop eve, lose_folder ann, "
+        "start bob, start ann, start eve, wait"
+    ),
 ]
 
 

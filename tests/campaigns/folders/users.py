@@ -14,6 +14,7 @@ PATIENCE_S = 30.0
 """How long a user waits before taking a drastic remedy. That outlasts a recovery."""
 RESUME_S = 300.0
 NOT_A_MEMBER = re.compile("is not a member|as a non-member")
+WITNESS_REFUSED = "keeps refusing this sole witness"
 
 
 def give_addresses(market):
@@ -146,10 +147,11 @@ class Users:
         others = [other.machine.member for other in self._members if other is not process]
         others += market.absent
         is_last_peer = not others and not process.peer.peers()
+        is_refused = WITNESS_REFUSED in said or (is_stuck and NOT_A_MEMBER.search(said))
         if "(NTP)" in said and is_stuck and machine.clock_offset_s:
             market.note(f"{machine.folder.name}'s clock is set")
             machine.clock_offset_s = 0
-        elif NOT_A_MEMBER.search(said) and is_stuck and market.is_admission_lost(machine.member):
+        elif is_refused and market.is_admission_lost(machine.member):
             await market.leave(machine.member)
         elif "on an abandoned chain" in said and market.is_any_admission_lost:
             await market.leave(machine.member)  # with a new key, it is another member

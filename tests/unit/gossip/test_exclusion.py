@@ -126,6 +126,20 @@ async def test_sole_witness_is_not_stopped_by_refusals():
             assert witness.peers() == [] and witness.can_submit
 
 
+@pytest.mark.parametrize(("refused_s", "warning_count"), [(5, 0), (120, 1)])
+async def test_sole_witness_is_warned_once_of_lasting_refusals(caplog, refused_s, warning_count):
+    at = partial(at_address, gb.MemoryNetwork(), genesis=club(2))
+    async with at(1, "witness", "member", alone=True) as witness:
+        async with at(2, "member"):
+            await until(witness.peers, "both are linked")
+        async with at(2, "member") as member:
+            refuse(member, witness)
+            await until(lambda: witness._driver.dialer.refusals, "she is refused", within_s=60)
+            await trio.sleep(refused_s)
+            await witness.place(limit())
+    assert caplog.text.count("at member keeps refusing this sole witness") == warning_count
+
+
 @pytest.mark.long
 async def test_refused_key_keeps_waiting_for_its_admission():
     at = partial(at_address, gb.MemoryNetwork(), genesis=club(1))
