@@ -396,3 +396,15 @@ def test_fast_clock_that_is_set_right_is_no_longer_corrected(lead_s):
     cluster.submit(0, limit())
     cluster.run_for(0.001)
     assert abs(peer.running.clock.correction_us) < 100_000
+
+
+@pytest.mark.parametrize("interim_s", [0, 60])
+def test_opposite_settings_of_a_clock_cancel(interim_s):
+    cluster = cluster_of(3)
+    cluster.set_clock_offset(0, 30)
+    cluster.run_for(10)
+    cluster.set_clock_offset(0, interim_s)
+    cluster.set_clock_offset(0, 30)
+    cluster.submit(0, limit())
+    cluster.run_for(0.001)
+    assert cluster.peers[0].running.clock.correction_us == pytest.approx(-30e6, abs=100_000)
