@@ -28,7 +28,7 @@ class Access(Component):
         self.change_callbacks: list[Callable[[], None]] = []
         """Called when a linked key may have lost its permission."""
         self._accepts_unknown_keys = False
-        self._is_witness_recovering = False
+        self.is_witness_recovering = False
         self._outgoing_witnesses: tuple[PeerId, ...] = ()
         self._just_removed: set[PeerId] = set()  # within ``REMOVAL_GRACE_US``
         self._outbox.add_timer("drop removed", self._end_grace)
@@ -53,7 +53,7 @@ class Access(Component):
             return False
         if not self._replica.members_may_change:
             return False
-        if self._is_witness_recovering:
+        if self.is_witness_recovering:
             return True
         return self.is_catching_up and (dialled or self._accepts_unknown_keys)
 
@@ -84,8 +84,8 @@ class Access(Component):
         """Record whether the linked sole witness has lost her store. To have caught up with her
         then says nothing of later members, one of whom may be her successor.
         """
-        if is_recovering != self._is_witness_recovering:
-            self._is_witness_recovering = is_recovering
+        if is_recovering != self.is_witness_recovering:
+            self.is_witness_recovering = is_recovering
             self._notify()
 
     def on_members_changed(self, linked_before: Iterable[PeerId]) -> None:

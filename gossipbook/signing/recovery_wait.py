@@ -120,10 +120,11 @@ class RecoveryWait(Component):
 
     def after_step(self) -> None:
         """Start the time once a member has linked, and forget it once the recovery has ended."""
+        if self._access.is_witness_recovering and (link := self._witness_link) and link.has_pinged:
+            self._follow_witness()  # her end must not wait for our next ping round
         if not self._is_recovering():
             if self._until_us is not None:
-                self._set_end(None)
-                self._notify()
+                self._finish()
             return
         self._access.accept_unknown_keys()
         if self._until_us is None and self._peering.member_links():
@@ -138,6 +139,13 @@ class RecoveryWait(Component):
         for link in self._peering.member_links():
             self._listen_to(link)
         self._announce_overtime()
+
+    def _finish(self) -> None:
+        """Tell the guests at once: an unknown key could now bring them a conflicting history."""
+        self._set_end(None)
+        for link in self._peering.member_links():
+            self._peering.pings.send(link)
+        self._notify()
 
     def _announce_overtime(self) -> None:
         """Emit one notice if the time has ended, and her votes await a link."""
@@ -162,10 +170,14 @@ class RecoveryWait(Component):
         if self._access.may_read(link.peer_id):
             self._was_left = link.has_said_goodbye
 
+    @property
+    def _witness_link(self) -> Link | None:
+        key = self._sole_witness.key
+        return None if key is None else self._peering.by_peer.get(key)
+
     def _follow_witness(self) -> None:
         """At a guest, accept unknown keys too while the sole witness says that she recovers."""
-        key = self._sole_witness.key
-        link = None if key is None else self._peering.by_peer.get(key)
+        link = self._witness_link
         is_recovering = link is not None and link.has(Capability.LOST_VOTES)
         self._access.set_witness_recovering(is_recovering)
         if is_recovering and not self._replica.may_write(self._own_id):

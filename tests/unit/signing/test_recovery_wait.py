@@ -233,6 +233,18 @@ def test_unknown_member_that_returns_after_the_time_does_not_disable_her_key():
     assert club.can_sign(HOST)
 
 
+@pytest.mark.parametrize("index", [HOST, EARLY])
+def test_unknown_keys_are_refused_as_soon_as_she_votes(index):
+    club = club_that_misses_an_unknown_member()
+    access = club.peers[index].running._peering._access
+    may_link = partial(access.may_link, club.peers[LATE].peer_id, dialled=False)
+    while not votes(club):
+        assert may_link() and club.now < 60
+        club.run_for(0.005)
+    club.run_for(0.08)
+    assert not may_link()
+
+
 def test_member_that_she_does_not_know_returns_its_final_trades():
     club = club_that_misses_an_unknown_member()
     club.restart(LATE)
