@@ -21,7 +21,8 @@ KEYS = {name: gb.Keypair.generate() for name in ("teacher", *VALUES, *COSTS)}
 IDS = {name: key.peer_id for name, key in KEYS.items()}
 ROUND = timedelta(minutes=5)
 
-LOBBY = gb.Market("MUG-0", closes=gb.HALTED)  # a network needs a market from its start
+# A network needs a market from its start.
+LOBBY = gb.Market("MUG-0", closes=gb.HALTED, max_open_orders=100)
 GENESIS = gb.Genesis("class", [LOBBY], members=IDS, witnesses=[IDS["teacher"]])
 FUNDS = {IDS[name]: gb.Funds(cash=15) for name in VALUES}
 FUNDS |= {IDS[name]: gb.Funds(quantity=2) for name in COSTS}

@@ -25,7 +25,7 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.testing.player import Player
 
-LOBBY = gb.Market("MUG-0", closes=gb.HALTED)
+LOBBY = gb.Market("MUG-0", closes=gb.HALTED, max_open_orders=100)
 FUNDS = gb.Funds(quantity=6, cash=30)
 LENGTH = timedelta(seconds=2)
 HOST = 0

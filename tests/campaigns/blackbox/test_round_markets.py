@@ -1,9 +1,12 @@
 """The guide's loops for rounds keep every bill exact, and the check notices a removed rule."""
 
+import re
+
 import pytest
 from campaigns.blackbox.history import Violation
-from campaigns.blackbox.round_markets import check_case, guide_loops
+from campaigns.blackbox.round_markets import LOBBY, check_case, guide_loops
 from campaigns.blackbox.run import Case, case_of
+from support.programs import ROOT
 
 import gossipbook as gb
 from gossipbook import testing
@@ -37,3 +40,16 @@ def test_biller_is_cut_off_although_every_round_is_listed_after_its_close():
     counts = check_case(Case(testing.Schedule(peers=4, witnesses=4, link=slow, steps=())))
     assert counts["cut off a biller"] == 1
     assert counts["rounds"] > 1 and not counts["trades"]
+
+
+def test_campaign_begins_with_the_market_that_the_guide_advises():
+    page = (ROOT / "docs/guides/markets.md").read_text("utf-8")
+    assert {eval(text) for text in re.findall(r'gb\.Market\("MUG-0".*?\)', page)} == {LOBBY}
+
+
+@pytest.mark.long
+def test_first_round_is_listed_although_the_witnesses_need_tunnels():
+    """Found by ``black-box-markets --seed=966350687136 --size=10``."""
+    link, steps = gb.Link(latency=(0.005, 0.05)), (testing.TradeWithProgram(0),)
+    schedule = testing.Schedule(peers=5, witnesses=4, dialable=(4,), link=link, steps=steps)
+    assert check_case(Case(schedule, seed=3))["rounds"] > 1
