@@ -23,9 +23,9 @@ up, and a slow dial to another peer can succeed.
 """
 
 WITNESS_REFUSED = (
-    "the peer at {address} keeps refusing this sole witness as a non-member. Ask its member "
-    "whether trades become final there. If they do, the market has split, and the trades here do "
-    "not count there: see docs/reference/recovery.md#what-can-still-be-lost"
+    "the peer at {address} keeps refusing this sole witness as a non-member. It is out of date, or "
+    "the market has split in a recovery. Pause trading until you know which: see "
+    "docs/reference/recovery.md#a-sole-witness-is-refused"
 )
 
 

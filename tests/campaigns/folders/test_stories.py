@@ -109,6 +109,10 @@ REGRESSIONS = [
         "1 guests, seed 638790832162: stop bob, join eve, demote, stop eve, lose_folder ann, "
         "start bob, start ann, start eve, wait"
     ),
+    (
+        "3 guests, seed 394784783255: replace, stop cat, lose_folder bob, lose_folder ann, "
+        "restore_backup ann, start dan, start ann, stop dan, start bob, wait"
+    ),
 ]
 
 

@@ -147,11 +147,12 @@ class Users:
         others = [other.machine.member for other in self._members if other is not process]
         others += market.absent
         is_last_peer = not others and not process.peer.peers()
-        is_refused = WITNESS_REFUSED in said or (is_stuck and NOT_A_MEMBER.search(said))
         if "(NTP)" in said and is_stuck and machine.clock_offset_s:
             market.note(f"{machine.folder.name}'s clock is set")
             machine.clock_offset_s = 0
-        elif is_refused and market.is_admission_lost(machine.member):
+        elif WITNESS_REFUSED in said and has_waited and self._across_split(process):
+            await self._keep_one_side(process)
+        elif NOT_A_MEMBER.search(said) and is_stuck and market.is_admission_lost(machine.member):
             await market.leave(machine.member)
         elif "on an abandoned chain" in said and market.is_any_admission_lost:
             await market.leave(machine.member)  # with a new key, it is another member
@@ -173,6 +174,20 @@ class Users:
         elif "continue the network without" in now and is_stuck and self._awaits_lost_seal(process):
             followers = [other.machine for other in self._members if other is not process]
             await market.continue_network(machine, followers)
+
+    def _across_split(self, process):
+        """Return the members that are on another chain of seals than a process."""
+        have_split = self._market.judge.signatures.have_split
+        seal_ids = {it: it.peer.running.replica.sealed.id for it in self._market.running}
+        return [other for other in seal_ids if have_split(seal_ids[process], seal_ids[other])]
+
+    async def _keep_one_side(self, witness):
+        """Keep the side whose trades become final, or else the larger one."""
+        theirs = self._across_split(witness)
+        ours = [process for process in self._market.running if process not in theirs]
+        weaker = min(ours, theirs, key=lambda side: (bool(self._served & {*side}), len(side)))
+        for process in weaker:
+            await self._market.leave(process.machine.member)
 
     def _awaits_lost_seal(self, process):
         """Return whether all members are back, and none can complete the certified seal for which
