@@ -101,8 +101,11 @@ class Exclusion(Component):
     def _on_link_lost(self, link: Link) -> None:
         # A brief inbound link shows nothing: a peer that is catching up also dials non-members.
         if link.dialled or self._outbox.now_us >= link.opened_us + REFUSED_FOR_US:
-            self._first_refused_us.clear()
             self._refusing.clear()
+            if not self._sole_witness.ignores_refusals:
+                self._first_refused_us.clear()
+            elif link.address is not None:  # her own guests say nothing about the other side
+                self._first_refused_us.pop(link.address, None)
 
     def _trusted_addresses(self) -> set[Address]:
         return {*self._peering.address_book.bootstrap, *self._peering.witness_addresses()}

@@ -141,6 +141,21 @@ async def test_sole_witness_is_warned_once_of_lasting_refusals(caplog, refused_s
 
 
 @pytest.mark.long
+async def test_guest_that_comes_and_goes_does_not_suppress_her_warning(caplog):
+    at = partial(at_address, gb.MemoryNetwork(), genesis=club(3))
+    async with at(1, "witness", "member", alone=True) as witness:
+        async with at(2, "member"):
+            await until(witness.peers, "both are linked")
+        async with at(2, "member") as member:
+            member._driver.endpoint.admits = lambda key, dialled: False
+            await until(lambda: witness._driver.dialer.refusals, "she is refused", within_s=60)
+            for _ in range(6):
+                async with at(3, None, "witness"):
+                    await trio.sleep(10.5)
+    assert "at member keeps refusing this sole witness" in caplog.text
+
+
+@pytest.mark.long
 async def test_refused_key_keeps_waiting_for_its_admission():
     at = partial(at_address, gb.MemoryNetwork(), genesis=club(1))
     async with (
