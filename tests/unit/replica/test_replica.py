@@ -352,6 +352,17 @@ def test_held_back_entry_voided_by_a_fork_is_never_applied() -> None:
     assert replica.entry_count == 0 and not replica.queries.commands("AAA")
 
 
+@pytest.mark.parametrize("forked_at", [0, 1])
+def test_release_time_ends_only_if_a_fork_voids_the_waiting_entry(forked_at) -> None:
+    """Found by ``schedules --seed=733244036262 --size=10``."""
+    author, replica = TestAuthor(1), Replica(GENESIS)
+    replica.add([author.write(buy(10), hlc=at(ms)) for ms in (5_000, 6_000)], local_ms=START_MS)
+    replica.add([author.branch(forked_at).write(buy(11), hlc=at(7_000))], local_ms=START_MS)
+    assert (replica.delivery.next_release_ms is None) == (forked_at == 0)
+    settled(replica)
+    assert len(replica.queries.commands("AAA")) == forked_at
+
+
 def test_fork_rolls_back_orders_and_trades_from_the_fork_point() -> None:
     forker, victim = TestAuthor(1), TestAuthor(2)
     kept = forker.write(buy(9, 7), hlc=at(0))
