@@ -278,3 +278,16 @@ def test_peer_that_is_behind_does_not_advise_the_last_resort():
 
 def test_sole_witness_with_a_lost_store_is_advised_to_wait_for_the_members():
     assert stall_of([LOST], 1).remedy.startswith("Start the other members, and wait")
+
+
+def test_sole_witness_seals_soon_after_her_slow_clock_is_set_right():
+    """Found by ``schedules --seed=401307050350 --size=10``."""
+    cluster = cluster_of(1, witnesses=1)
+    cluster.run_for(1)
+    cluster.submit_nowait(0, limit())
+    cluster.set_clock_offset(0, -600)
+    cluster.run_for(5)
+    assert not cluster.peers[0].finality.complete
+    cluster.set_clock_offset(0, 0)
+    cluster.run_for(2)
+    assert cluster.peers[0].finality.complete
