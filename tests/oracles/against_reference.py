@@ -10,6 +10,7 @@ from gossipbook.genesis import time_at
 from gossipbook.ledger.tree import Reference, decode_block
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.listing import Listing
+from gossipbook.replica.market import CLOCK_STEP_MS
 from gossipbook.sim import Cluster, SimulatedPeer
 from gossipbook.sim.runner import NEVER_MS
 
@@ -135,13 +136,26 @@ def _check_positions(peer: PeerView, symbol: str, trades: list[gb.Trade], *, fin
         assert position == expected, f"{peer}, {symbol}: wrong position"
 
 
+def record_clocks(cluster: Cluster) -> None:
+    """Keep each peer's highest clock reading since a large step back. Use it with ``on_step``."""
+    for peer in cluster.peers:
+        if peer.alive:
+            peer.highest_ms = _highest_ms(peer)
+
+
+def _highest_ms(peer: SimulatedPeer) -> int:
+    now_ms, earlier_ms = peer.running.local_ms, getattr(peer, "highest_ms", 0)
+    return earlier_ms if now_ms < earlier_ms <= now_ms + CLOCK_STEP_MS else now_ms
+
+
 def check_own_orders(peer: SimulatedPeer, replay: Replay, *, known_from: int = 0) -> None:
     """Check the outcome of each of the peer's orders.
 
     After state sync a peer may not know why an unfilled order closed, and reports it as cancelled
     without a reason. Orders in entries before ``known_from`` may be unknown.
     """
-    now = time_at(peer.running.local_ms)
+    now = time_at(max(peer.running.local_ms, peer.replica.sealed.time_ms))
+    highest = time_at(_highest_ms(peer))
     for naive in replay.values():
         for key, expected in naive.all_statuses().items():
             if key[0] != peer.peer_id:
@@ -155,6 +169,8 @@ def check_own_orders(peer: SimulatedPeer, replay: Replay, *, known_from: int = 0
                 allowed.append(("cancelled", None))
             elif expected.state == "open" and expected.expires and expected.expires <= now:
                 allowed = [("cancelled", "expired")]  # the replay waits for the next command
+            elif expected.state == "open" and expected.expires and expected.expires <= highest:
+                allowed.append(("cancelled", "expired"))  # a small correction revives no order
             is_right = (status.state, status.reason) in allowed and status.filled == expected.filled
             is_right = is_right or _is_filled_after_final_expiry(peer, status, expected)
             assert is_right, f"{peer} reports {status}, expected {expected}"

@@ -6,6 +6,7 @@ from typing import Any
 
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
+from oracles.against_reference import record_clocks
 from oracles.exemptions import (
     TRANSIENT_CORRUPTION,
     UNCONVERGED,
@@ -93,6 +94,7 @@ def play_and_check(
     """Run a schedule, and raise if an invariant fails during or after it."""
     run = ScheduleRun(schedule, genesis, cluster_seed, witnesses=min(witnesses, schedule.peers))
     watch(run.cluster)
+    run.cluster.on_step(record_clocks)
     if not witnesses:  # with them, stores are pruned
         run.cluster.on_step(StoresWithoutGaps())
     run.play()
