@@ -104,8 +104,8 @@ class Exclusion(Component):
             self._refusing.clear()
             if not self._sole_witness.ignores_refusals:
                 self._first_refused_us.clear()
-            elif link.address is not None:  # her own guests say nothing about the other side
-                self._first_refused_us.pop(link.address, None)
+            elif address := self._peering.remembered_address(link.peer_id):
+                self._first_refused_us.pop(address, None)  # her guests say nothing about others
 
     def _trusted_addresses(self) -> set[Address]:
         return {*self._peering.address_book.bootstrap, *self._peering.witness_addresses()}

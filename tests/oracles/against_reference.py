@@ -10,9 +10,11 @@ from gossipbook.genesis import time_at
 from gossipbook.ledger.tree import Reference, decode_block
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.listing import Listing
-from gossipbook.replica.market import CLOCK_STEP_MS
 from gossipbook.sim import Cluster, SimulatedPeer
 from gossipbook.sim.runner import NEVER_MS
+
+CLOCK_STEP_MS = 1_000
+"""The largest step back of a clock after which expired orders stay expired."""
 
 
 class Replays:

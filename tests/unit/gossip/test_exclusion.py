@@ -10,6 +10,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.framework.interface import NotAdmitted
 
 pytestmark = virtual_time
 
@@ -153,6 +154,18 @@ async def test_guest_that_comes_and_goes_does_not_suppress_her_warning(caplog):
                 async with at(3, None, "witness"):
                     await trio.sleep(10.5)
     assert "at member keeps refusing this sole witness" in caplog.text
+
+
+async def test_inbound_link_erases_its_own_refusal_of_a_sole_witness(caplog):
+    at = partial(at_address, gb.MemoryNetwork(), genesis=club(2))
+    async with at(1, "witness", alone=True) as witness:
+        for _ in range(2):
+            async with at(2, "member", "witness"):
+                await trio.sleep(15)
+                assert [link.dialled for link in witness.running.links] == [False]
+            await trio.sleep(1)
+            witness._driver.give(NotAdmitted(b"member"))
+    assert "keeps refusing" not in caplog.text
 
 
 @pytest.mark.long
