@@ -1,8 +1,11 @@
 """A deterministic run leaves the process as it found it, and lets the test move its clock."""
 
 import gc
+import random
 from math import inf
 
+import numpy
+import pytest
 import trio
 import trio.testing
 
@@ -37,3 +40,22 @@ def test_frames_arrive_if_the_test_moves_the_clock():
         assert entry_count == 1
 
     assert run_deterministically(main, seed=0, limit_s=100)
+
+
+@pytest.mark.parametrize("seed", [7, -1, 2**70, b"text"])
+def test_seed_covers_both_global_generators_only_during_the_run(seed):
+    def draw():
+        return random.random(), numpy.random.random()
+
+    async def main():
+        drawn.append(draw())
+
+    drawn, outside = [], []
+    for seeds in [], [seed, seed, 8]:
+        random.seed(1)
+        numpy.random.seed(1)
+        for run_seed in seeds:
+            run_deterministically(main, seed=run_seed, limit_s=1)
+        outside.append(draw())
+    assert drawn[0] == drawn[1] and set(drawn[0]).isdisjoint(drawn[2])
+    assert outside[0] == outside[1]
