@@ -11,6 +11,7 @@ import json
 import pickle
 import sys
 from decimal import Decimal
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +33,15 @@ sys.modules.update({"released": released, "released.users_aggregates": users_agg
 
 FOLDERS = sorted(HERE.glob("*/pickles"))
 WITH_SCHEDULE = [folder for folder in FOLDERS if (folder / "testing.json").exists()]
+WITH_SIMULATION = [folder for folder in FOLDERS if (folder / "simulation.json").exists()]
+GROUPS = [
+    *product(FOLDERS, ["definitions", "results", "events"]),
+    *product(WITH_SIMULATION, ["simulation"]),
+]
+
+each_group = pytest.mark.parametrize(
+    ("folder", "group"), GROUPS, ids=[f"{named(folder)}-{group}" for folder, group in GROUPS]
+)
 
 
 @pytest.fixture(params=FOLDERS, ids=named)
@@ -45,13 +55,13 @@ def load(folder: Path, group: str) -> tuple[dict[str, Any], dict[str, Any]]:
     return values, json.loads((folder / f"{group}.json").read_text())
 
 
-@pytest.mark.parametrize("group", ["definitions", "results", "events"])
+@each_group
 def test_unpickled_values_have_the_same_attributes(folder: Path, group: str) -> None:
     values, expected = load(folder, group)
     assert differences(expected, {name: readout(value) for name, value in values.items()}) == []
 
 
-@pytest.mark.parametrize("group", ["definitions", "results", "events"])
+@each_group
 def test_objects_from_old_pickles_support_repr_equality_and_pickling(
     folder: Path, group: str
 ) -> None:
@@ -82,6 +92,13 @@ def test_resumed_aggregates_agree_with_the_pickled_book_and_position(folder: Pat
 def test_unpickled_ledger_page_keeps_the_numbers_of_its_trades() -> None:
     page = load(HERE / "fc74fae8" / "pickles", "results")[0]["ledger of a member"]
     assert ([*page.numbers], page.deferred, [*page.unresolved]) == ([0], False, [])
+
+
+@pytest.mark.parametrize("folder", WITH_SIMULATION, ids=named)
+def test_unpickled_config_remembers_whether_its_fanout_was_set(folder: Path) -> None:
+    values, _ = load(folder, "simulation")
+    assert " fanout=" not in repr(values["default config"])
+    assert " fanout=5," in repr(values["config with a fanout"])
 
 
 def test_unpickled_genesis_equals_the_genesis_in_the_network_file(folder: Path) -> None:

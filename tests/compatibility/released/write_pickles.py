@@ -4,6 +4,7 @@
     results       every type that a peer returns
     events        book events, updates and peer events
     testing       a schedule with every step and fault of ``gossipbook.testing``
+    simulation    settings, messages and counts of simulated runs
     aggregates    each class in the middle of a stream, and the rest of that stream
 
 Each pickle is a dict of values by name. ``freeze.py`` runs this module with the release's code.
@@ -41,8 +42,9 @@ from compatibility.released.write_levels import CAPPED, GUILD
 from support.trio_peers import drain_events
 
 import gossipbook as gb
-from gossipbook import testing
+from gossipbook import sim, testing
 from gossipbook.market_data import Aggregate, Candles, Depth, Positions, Windows
+from gossipbook.testing.timeline import ProgramCounts
 
 MARKET = "BTC-USD"
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -82,6 +84,7 @@ def write_pickles(folder: Path, scratch: Path) -> None:
         "definitions": definitions() | {"continued genesis": continued},
         "results": recording.results | run(results_with_terms),
         "testing": {"schedule": schedule()},
+        "simulation": simulation() | sent_messages(),
         "events": events(recording),
     }
     for name, values in groups.items():
@@ -169,6 +172,39 @@ def schedule() -> testing.Schedule:
         steps += [testing.Begin(fault), testing.RunFor(300)]
         steps += [testing.End(number)] if fault.lasts else []
     return testing.Schedule(4, gb.Link(), (0.001, 0.002), (0, 0), tuple(steps), witnesses=4)
+
+
+def simulation() -> dict[str, Any]:
+    return {
+        "default config": gb.GossipConfig(),
+        "config with a fanout": gb.GossipConfig(fanout=5, fair_share_delay_us=0),
+        "TCP link": gb.Link(latency=(0.01, 0.02), loss=0.1, tcp=True),
+        "trade with a rival": testing.TradeWithProgram(1, 2, 50, rival_percent=30),
+        "program counts": ProgramCounts(fills=4, final_fills=3, rollbacks=2, lost_fills=1),
+    }
+
+
+def sent_messages() -> dict[str, sim.SentMessage]:
+    """Return the push of peer 1's first entry, and a gossiper's message that names this entry."""
+
+    class Announcer(sim.Gossiper):
+        def on_entry(self, entry: sim.EntryRef, sender: int | None, hops: int) -> None:
+            self.push(self.links, entry)
+            self.send(self.links, "have", (entry, hops))
+
+        def on_message(self, sender: int, kind: str, value: Any) -> None:
+            pass
+
+    cluster = sim.Cluster(OPEN, peers=2, gossiper=Announcer)
+    cluster.run_for(2)
+    sent: list[sim.SentMessage] = []
+    cluster.on_message(sent.append)
+    cluster.submit(1, limit("buy", "100", "1"))
+    cluster.run_until_converged()
+    return {
+        "push": next(message for message in sent if message.entries),
+        "message of a gossiper": next(message for message in sent if message.value),
+    }
 
 
 async def record(scratch: Path) -> Recording:

@@ -8,21 +8,13 @@ from types import ModuleType
 
 import pytest
 from campaigns.e2e.machines import TODAY
-from compatibility.upgrade.mixed_network import (
-    RELEASE_0_3,
-    RELEASE_0_4,
-    RELEASE_0_5,
-    RELEASE_0_6,
-    RELEASE_0_7,
-    RELEASE_0_8,
-    import_release,
-)
+from compatibility.upgrade.mixed_network import RELEASES, import_release
 
 
 @pytest.fixture(scope="session", autouse=True)
 def history() -> None:
     """Skip the tests if the releases cannot be extracted."""
-    for commit in (RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8):
+    for commit in RELEASES:
         exists = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
         if not shutil.which("git") or subprocess.run(exists, cwd=TODAY, check=False).returncode:
             pytest.skip(f"the release {commit} needs git and the project's history")

@@ -8,6 +8,7 @@ from campaigns.differential.programs import draw_program
 from campaigns.e2e.machines import TODAY
 
 EXTENSION_SEED = 0
+"""An order follows an extension of the hours."""
 OVERTIME_SEED = 44
 """The guest hears of overtime only after an outage."""
 BAN_SEED = 13
@@ -27,11 +28,11 @@ def test_programs_differ_from_both_releases_by_exactly_the_corrections(package_o
 
 
 @pytest.mark.long
-def test_comparison_with_0_7_finds_the_shifted_bills_of_0_8(package_of):
+def test_comparison_with_0_9_finds_the_shifted_bills_of_0_8(package_of):
     program = draw_program(BILLS_SEED)
-    old, new = (play(program, package_of(commit)) for commit in RELEASES.values())
+    correct, shifted = (play(program, package_of(RELEASES[name])) for name in ("0.9", "0.8"))
     with pytest.raises(ChangedResult, match="name='bill'"):
-        compare(program, "0.7", old=old, new=new)
+        compare(program, "0.9", old=correct, new=shifted)
 
 
 @pytest.mark.parametrize("correction", CORRECTIONS, ids=lambda row: row.explains.__name__)

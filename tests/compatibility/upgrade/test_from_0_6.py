@@ -1,4 +1,4 @@
-"""Release 0.6 has this version's wire format, so its peers are not refused."""
+"""Releases 0.6 to 0.8 have this version's wire format, so their peers are not refused."""
 
 import pytest
 from compatibility.upgrade.mixed_network import RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, mixed_network

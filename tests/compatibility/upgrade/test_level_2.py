@@ -1,17 +1,16 @@
-"""Witnesses of 0.8 and of this version raise a network's level together, and use its rules."""
+"""Witnesses of 0.9 and of this version raise a network's level together, and use its rules."""
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_8, mixed_network
+from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_9, mixed_network
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.encoding import encode
-from gossipbook.gossip.capabilities import Capability
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_8
+RELEASE = RELEASE_0_9
 WITNESSES, QUORUM = NAMES[:4], NAMES[:3]
 CAPPED = gb.Market("TEA", max_open_orders=1)
 
@@ -67,7 +66,7 @@ async def test_early_approvals_change_no_root_and_a_peer_can_return(old, tmp_pat
         await network.trade("carol", "erin")
         await network.check_settlement()
         assert network["carol"].damage == () and network["bob"].protocol_level == 1
-        assert network["bob"].upgrade.ready == (KEYS["carol"],), "0.8 reads the stored consent"
+        assert network["bob"].upgrade.ready == (KEYS["carol"],), "0.9 reads the stored consent"
         assert len({network[name].checkpoint for name in network.running}) == 1
 
 
@@ -76,7 +75,7 @@ async def test_false_consent_does_not_stall_finality(old, tmp_path):
         await begin_mixed(network)
         await network.approve(["bob", "carol"], lambda it: it.Upgrade(level=2))
         pings = network["dave"].running._peering.pings
-        pings.announce(Capability.WANTS_LEVEL, True, at_once=True)
+        pings.announce(old.gossip.capabilities.Capability.WANTS_LEVEL, True, at_once=True)
         for _ in range(20):
             with trio.fail_after(5):
                 await network.trade("alice", "erin")
