@@ -44,6 +44,8 @@ class ProgramCounts:
 class Timeline:
     """A chronological log of a test, with times relative to its first line."""
 
+    _has_ended = False
+
     def __init__(self) -> None:
         self.counts: dict[int, ProgramCounts] = {}
         """The counts of each program, by peer index."""
@@ -66,6 +68,8 @@ class Timeline:
         """Add a line about a peer, or about the whole cluster. A long timeline omits the routine
         lines in its middle.
         """
+        if self._has_ended:
+            return
         now_s = trio.current_time()
         if self._start_s is None:
             self._start_s = now_s
@@ -73,6 +77,11 @@ class Timeline:
             self._notable.append(len(self._lines))
         subject = "" if peer is None else f"peer {peer}: "
         self._lines.append(f"{now_s - self._start_s:8.3f} s  {subject}{text}")
+
+    def _end_with(self, text: str, peer: int) -> None:
+        """Add the last line. What happens while the test winds down would only distract."""
+        self.add(text, peer)
+        self._has_ended = True
 
     @contextmanager
     def capturing_logs(self) -> Iterator[None]:

@@ -1,0 +1,25 @@
+"""Writes schedules as Python source that runs as it is pasted."""
+
+from collections.abc import Mapping
+
+from gossipbook.sim.faults import Adversary, Corrupt, Equivocate
+from gossipbook.sim.schedule import Schedule
+
+IMPORTS = """\
+import datetime
+from decimal import Decimal
+
+from gossipbook import Funds, LimitOrder, Link, Market, MarketOrder
+from gossipbook.testing import *
+"""
+
+SIMULATOR_IMPORTS = "from gossipbook.sim.strategies import Adversary, Corrupt, Equivocate\n"
+
+
+def source_of(schedules: Mapping[str, Schedule]) -> str:
+    """Return the imports, and an assignment of each schedule to its name."""
+    imports = IMPORTS
+    faults = [fault for schedule in schedules.values() for fault in schedule.faults]
+    if any(isinstance(fault, Adversary | Corrupt | Equivocate) for fault in faults):
+        imports += SIMULATOR_IMPORTS
+    return "\n".join([imports, *(f"{name} = {schedule!r}" for name, schedule in schedules.items())])

@@ -1,0 +1,48 @@
+"""A fault that replaces an active one gets a warning, in the simulator and on real peers."""
+
+from functools import partial
+
+import pytest
+from support.scenario import GENESIS
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim import faults
+from gossipbook.sim.replaced_faults import warn_of_replaced_faults
+from gossipbook.sim.strategies import Begin, End, Schedule, run_schedule
+
+
+def check(*steps):
+    warn_of_replaced_faults(Schedule(3, steps=steps), stacklevel=1)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (faults.Partition((0,)), faults.Partition((2,))),
+        (faults.LinkQuality(gb.Link(loss=0.1)), faults.LinkQuality(gb.Link(bandwidth=9_000))),
+        (faults.ClockOffset(0, 1), faults.ClockOffset(0, 2)),
+        (faults.DiskFull(0), faults.DiskFull(0)),
+        (faults.Undialable(0), faults.Undialable(0)),
+        (faults.Sleep(0), faults.Pause(0)),
+        (faults.Leave(0), faults.Crash(0)),
+        (faults.Adversary(0, "Forger"), faults.Adversary(0, "Garbage")),
+    ],
+)
+def test_warning_names_both_faults_unless_the_first_has_ended(first, second):
+    check(Begin(first), End(0), Begin(second))
+    with pytest.warns(UserWarning) as caught:
+        check(Begin(faults.Join()), Begin(first), Begin(second))
+    (warning,) = caught
+    assert f"fault 2, {second!r}, replaces fault 1, {first!r}" in str(warning.message)
+
+
+def test_faults_of_other_peers_or_kinds_add_up(recwarn):
+    check(*map(Begin, [faults.DiskFull(0), faults.DiskFull(1), faults.ClockOffset(0, 1)]))
+    assert not recwarn
+
+
+@pytest.mark.parametrize("run", [run_schedule, partial(testing.run_programs, programs={})])
+def test_both_runners_warn(run):
+    with pytest.warns(UserWarning, match="replaces fault 0"):
+        run(Schedule(1, steps=(Begin(faults.DiskFull(0)),) * 2), GENESIS)
