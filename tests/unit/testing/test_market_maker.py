@@ -1,17 +1,13 @@
-"""The default schedules trade with a market maker, find its planted bugs, and shrink them.
-
-``pytest -s -m soak tests/unit/testing/test_market_maker.py`` prints the statistics.
-"""
+"""The default schedules trade with a market maker, find its planted bugs, and shrink them."""
 
 from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import partial
 from itertools import accumulate
-from time import process_time
 
 import pytest
 import trio
-from hypothesis import Phase, given, seed, settings
+from support.planted_bugs import find_bug, rate
 
 import gossipbook as gb
 from gossipbook import testing
@@ -22,6 +18,7 @@ GENESIS = gb.Genesis("market maker", [COIN], members=[gb.Keypair.from_seed(bytes
 VALUE, SIZE, LIMIT = 2_000, Decimal("0.5"), Decimal("0.8")
 SIGNS = {"buy": 1, "sell": -1}
 BUGS = ("trusts its cancels", "forgets its cursor")
+SCHEDULES = testing.schedules(GENESIS, peers=4, witnesses=4)
 
 
 @dataclass
@@ -82,49 +79,31 @@ async def check(maker, peers):
         raise MakerBug("forgets its cursor")
 
 
-@dataclass
-class Search:
-    """What one run of Hypothesis has seen."""
-
-    passes: int = 0
-    with_fills: int = 0
-    failure: testing.Schedule | None = None
-    failed_at_s: float = 0.0
+def play(bug, schedule):
+    maker = Maker(bug)
+    testing.run_programs(schedule, GENESIS, {0: maker.run}, check=partial(check, maker))
+    return maker
 
 
-def search(bug, draw_seed, *, examples=100, shrinks=False):
-    result = Search()
-
-    @seed(draw_seed)
-    @settings(max_examples=examples, phases=[Phase.generate, Phase.shrink][: 1 + shrinks])
-    @given(testing.schedules(GENESIS, peers=4, witnesses=4))
-    def holds(schedule):
-        maker = Maker(bug)
-        try:
-            testing.run_programs(schedule, GENESIS, {0: maker.run}, check=partial(check, maker))
-        except MakerBug:
-            result.failure, result.failed_at_s = schedule, result.failed_at_s or process_time()
-            raise
-        result.passes += 1
-        result.with_fills += bool(maker.booked)
-
-    try:
-        holds()
-    except MakerBug as error:
-        if str(error) != bug:
-            raise
-    return result
+def count_with_fills(draw_seed, examples):
+    """Run the correct maker, and return in how many examples it has traded."""
+    makers = []
+    find_bug(
+        lambda drawn: makers.append(play(None, drawn)), SCHEDULES, (), draw_seed, examples=examples
+    )
+    assert len(makers) == examples
+    return sum(bool(maker.booked) for maker in makers)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("bug", BUGS)
 def test_planted_bug_is_found(bug):
-    assert search(bug, 0).failure
+    assert str(find_bug(partial(play, bug), SCHEDULES, MakerBug).error) == bug
 
 
 @pytest.mark.long
 def test_correct_maker_trades_and_passes():
-    assert search(None, 0, examples=10).with_fills >= 9
+    assert count_with_fills(0, 10) >= 9
 
 
 @pytest.mark.long
@@ -132,18 +111,13 @@ def test_correct_maker_trades_and_passes():
 @pytest.mark.parametrize("bug", BUGS)
 @pytest.mark.power
 def test_planted_bug_is_found_with_eight_of_ten_seeds_and_shrinks_to_ten_steps(bug):
-    sizes = []
-    for draw_seed in range(100, 110):
-        if (result := search(bug, draw_seed, shrinks=True)).failure:
-            sizes.append(len(result.failure.steps))
-            spent_s = process_time() - result.failed_at_s
-            print(f"{bug}, seed {draw_seed}: {sizes[-1]} steps after {spent_s:.0f} s of CPU time")
+    findings = rate(partial(play, bug), SCHEDULES, MakerBug, seeds=range(100, 110), shrunk_count=10)
+    sizes = [len(found.reported.steps) for found in findings]
+    assert {str(found.error) for found in findings} == {bug}
     assert len(sizes) >= 8 and max(sizes) <= 10
 
 
 @pytest.mark.long
 @pytest.mark.soak
 def test_correct_maker_passes_and_has_a_fill_in_nine_of_ten_examples():
-    result = search(None, 100)
-    print(f"{result.with_fills} of {result.passes} examples have a fill")
-    assert result.passes == 100 and result.with_fills >= 90
+    assert count_with_fills(100, 100) >= 90

@@ -1,9 +1,11 @@
 """The default schedules take tentative fills away from a program that only rests an order."""
 
 from contextlib import suppress
+from functools import partial
 
 import pytest
 from hypothesis import Phase, given, seed, settings
+from support.planted_bugs import rate
 
 import gossipbook as gb
 from gossipbook import testing
@@ -61,7 +63,8 @@ def test_delivery_on_tentative_fills_is_found(side, witnesses):
 @pytest.mark.power
 @pytest.mark.parametrize(("side", "witnesses"), SETUPS)
 def test_delivery_on_tentative_fills_is_found_with_nine_of_ten_seeds(side, witnesses):
-    assert sum(fails(side, witnesses, draw_seed) for draw_seed in range(10)) >= 9
+    hasty = partial(play, side=side, waits_for_finality=False)
+    assert len(rate(hasty, testing.schedules(GENESIS, witnesses=witnesses), Overdelivered)) >= 9
 
 
 @pytest.mark.long

@@ -7,7 +7,8 @@ from math import inf
 
 import pytest
 import trio
-from hypothesis import HealthCheck, Phase, find, given, seed, settings
+from hypothesis import HealthCheck, Phase, find, given, settings
+from support.planted_bugs import find_bug, rate
 from support.repetition import repeated
 from support.scenario import GENESIS
 
@@ -286,54 +287,37 @@ async def buyer(peer, bug):
                 await peer.place(order)
 
 
-def failing_schedule(bug, draw_seed, *, shrinks=False, examples=100):
-    """Return the last schedule under which the buyer bought too much; None if there was none.
+WITHOUT_COUNTERPARTIES = testing.schedules(TEA, peers=4, witnesses=4, orders=False)
+"""They would take the seller's only offer."""
 
-    There are no counterparties, since they would take the seller's only offer.
-    """
-    failures = []
-    phases = [Phase.generate, Phase.shrink] if shrinks else [Phase.generate]
 
-    @seed(draw_seed)
-    @settings(SEARCH, phases=phases, max_examples=examples)
-    @given(schedule=testing.schedules(TEA, peers=4, witnesses=4, orders=False))
-    def never_overbuys(schedule):
-        def check(peers):
-            if peers[0].position("TEA").quantity > BUDGET:
-                failures.append(schedule)
-                raise OverflowError
+def never_overbuys(bug, schedule):
+    def within_budget(peer):
+        if peer.position("TEA").quantity > BUDGET:
+            raise OverflowError
 
-        testing.run_programs(schedule, TEA, {0: partial(buyer, bug=bug), 1: seller}, check=check)
-
-    with suppress(OverflowError):
-        never_overbuys()
-    return failures[-1] if failures else None
+    programs = {0: partial(buyer, bug=bug), 1: seller}
+    testing.run_programs(schedule, TEA, programs, invariant=within_budget)
 
 
 @pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.parametrize("bug", ["restart", "timeout"])
 @pytest.mark.power
-def test_planted_bug_is_found_with_at_least_nine_of_ten_seeds(bug):
-    assert sum(failing_schedule(bug, draw_seed) is not None for draw_seed in range(10)) >= 9
-
-
-@pytest.mark.long
-@pytest.mark.soak
-@pytest.mark.parametrize("bug", ["timeout", "restart"])
-def test_planted_bug_shrinks_to_three_faults(bug):
-    shrunken = (failing_schedule(bug, draw_seed, shrinks=True) for draw_seed in range(10))
-    assert len(next(filter(None, shrunken)).faults) <= 3
+def test_planted_bug_is_found_with_nine_of_ten_seeds_and_shrinks_to_three_faults(bug):
+    findings = rate(partial(never_overbuys, bug), WITHOUT_COUNTERPARTIES, OverflowError)
+    assert len(findings) >= 9 and len(findings[0].reported.faults) <= 3
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("examples", repeated([8, 100], in_ci=1))
 def test_correct_bot_never_exceeds_its_budget(examples):
-    assert failing_schedule(None, 0, examples=examples) is None
+    play = partial(never_overbuys, None)
+    assert find_bug(play, WITHOUT_COUNTERPARTIES, OverflowError, examples=examples) is None
 
 
-def loses_an_order(draw_seed, *, retry):
-    """Return whether some schedule costs a program, which acts for 3 s, one of its orders."""
+def loses_no_order(schedule, *, retry):
+    """Raise OverflowError if a program, which acts for 3 s, loses one of its orders."""
 
     async def bidder(peer):
         order = gb.LimitOrder("TEA", "buy", price=1, quantity=1)
@@ -346,26 +330,19 @@ def loses_an_order(draw_seed, *, retry):
         if peers[0].position("TEA").quantity + peers[0].exposure("TEA")["buy"] != 6:
             raise OverflowError
 
-    @seed(draw_seed)
-    @settings(SEARCH, phases=[Phase.generate], max_examples=100)
-    @given(testing.schedules(TEA, witnesses=4))
-    def holds(schedule):
-        testing.run_programs(schedule, TEA, {0: bidder}, check=check)
-
-    with suppress(OverflowError):
-        holds()
-        return False
-    return True
+    testing.run_programs(schedule, TEA, {0: bidder}, check=check)
 
 
 @pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.power
 def test_short_program_that_does_not_retry_is_caught_with_nine_of_ten_seeds():
-    assert sum(loses_an_order(draw_seed, retry=False) for draw_seed in range(10)) >= 9
+    play = partial(loses_no_order, retry=False)
+    assert len(rate(play, testing.schedules(TEA, witnesses=4), OverflowError)) >= 9
 
 
 @pytest.mark.long
 @pytest.mark.soak
 def test_short_program_that_retries_passes():
-    assert not loses_an_order(0, retry=True)
+    play = partial(loses_no_order, retry=True)
+    assert find_bug(play, testing.schedules(TEA, witnesses=4), OverflowError) is None
