@@ -21,8 +21,6 @@ from typing import Any
 import httpx
 import pytest
 import trio
-from hypothesis import Phase, settings
-from hypothesis.stateful import run_state_machine_as_test
 from support.notebook import run_cell
 from support.programs import run_python
 from support.repetition import repeated
@@ -136,7 +134,7 @@ holds [05], cash [+-]\d+\.\d\d
 both hold the same book, root [0-9a-f]{16}
 """,
     "own_invariant.py": r"""
-\d\d runs with [1-9]\d+ trades: both invariants held
+10 runs, in which the bot spent [1-9]\d\d+: both invariants held
 """,
     "beside_asyncio.py": r"""
 alice places: sell 10 at 9\.50 in TEA: resting
@@ -201,17 +199,10 @@ def test_example_leaves_no_command_unsent_on_slow_links(
 
 
 @pytest.mark.long
-def test_property_test_catches_bot_that_ignores_open_orders() -> None:
-    class IgnoresOpenOrders(own_invariant.Exchange):  # type: ignore[name-defined, misc]
-        def bot_turn(self) -> None:
-            self.ordered = self.spent()
-            super().bot_turn()
-
+def test_property_test_catches_bot_that_ignores_open_orders(monkeypatch) -> None:
+    monkeypatch.setattr(own_invariant, "open_lots", lambda peer: 0)
     with pytest.raises(AssertionError, match="the bot spent"):
-        run_state_machine_as_test(
-            IgnoresOpenOrders,
-            settings=settings(deadline=None, database=None, phases=[Phase.generate]),
-        )
+        own_invariant.test_bot_keeps_its_budget()
 
 
 # ---------------------------------------------------------------- the notebook

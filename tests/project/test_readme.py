@@ -49,15 +49,15 @@ def test_property_test_passes() -> None:
 @pytest.mark.long
 @pytest.mark.soak
 def test_property_test_fails_with_a_new_client_id_at_each_start() -> None:
-    with pytest.raises(AssertionError, match="have converged"):
+    with pytest.raises(AssertionError, match="THE INVARIANT FAILS"):
         run_property_test(
             PROPERTY_TEST.replace("id=1", "id=int(peer.now().timestamp() * 1000)"), examples=100
         )
 
 
 @pytest.mark.long
-def test_property_test_fails_if_the_buyer_does_nothing() -> None:
-    with pytest.raises(AssertionError, match="have converged"):
+def test_property_test_warns_if_the_buyer_does_nothing() -> None:
+    with pytest.warns(UserWarning, match="may test nothing"):
         run_property_test(re.sub("await peer.submit.*", "pass", PROPERTY_TEST), examples=1)
 
 
