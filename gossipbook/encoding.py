@@ -66,6 +66,21 @@ def decode(data: bytes, *, max_size: int) -> Item:
     return items[0]
 
 
+def leading_integer(data: bytes) -> int | None:
+    """Return the integer with which an encoded array begins, or None if `data` begins otherwise.
+
+    The rest is not read, and may be malformed.
+    """
+    try:
+        if not 0x80 < data[0] <= 0x9B:
+            return None
+        position = 1 if data[0] < 0x98 else _argument(data, 1, data[0] - 0x98)[1]
+        (item,), _ = _decode_items(data, position, 1, 0, len(data))
+    except (EncodingError, IndexError, struct_error):
+        return None
+    return item if isinstance(item, int) else None
+
+
 def _decode_items(
     data: bytes, position: int, count: int, depth_left: int, end: int
 ) -> tuple[list[Item], int]:

@@ -146,6 +146,18 @@ def test_batches_meet_the_challenge_and_survive_a_partition(example, name):
     assert len(latencies_s) == 50 and max(latencies_s) > 1
 
 
+def test_batch_of_many_authors_travels_along_the_line_after_a_partition(example):
+    maelstrom = example("maelstrom")
+    cluster, messages = maelstrom.linked(maelstrom.LINE, 0.01, maelstrom.Batched)
+    cluster.partition({23, 24})
+    for node in range(25):
+        cluster.submit(node, maelstrom.ORDER)
+    cluster.run_for(15)
+    cluster.heal()
+    assert {peer.entries for peer in cluster.run_until_converged().peers} == {25}
+    assert max(len(message.entries) for message in messages) == 23
+
+
 @pytest.mark.parametrize("examples", repeated([6, 200], in_ci=1))
 def test_batches_converge_under_generated_faults_without_repair(example, examples):
     genesis, protocol = make_genesis(), partial(example("batched").Batched, period_s=0.2)

@@ -8,6 +8,7 @@ import cbor2
 import pytest
 from support.message_examples import ALICE_HEAD, EXAMPLES
 
+from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError, ProtocolViolation, RemoteError
 from gossipbook.protocol.messages import (
     KINDS,
@@ -17,6 +18,7 @@ from gossipbook.protocol.messages import (
     News,
     decode_message,
     encode_message,
+    kind_of,
 )
 
 LIMIT = 1 << 20
@@ -189,3 +191,16 @@ def test_ranges_and_ids_are_packed_in_fixed_width() -> None:
     want = encode_message(GetEntries(((A, 5, 7),)))  # type: ignore[arg-type]
     assert want == cbor2.dumps([1, A + (5).to_bytes(8) + (7).to_bytes(4)])
     assert encode_message(GetIds(A, (1, 300))) == cbor2.dumps([5, A, 1, 300])  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("items", [1, 23, 24, 255, 256, 65_536])
+def test_kind_is_read_behind_an_array_header_of_any_size(items: int) -> None:
+    for number in 0, 23, 24:
+        assert kind_of(encode([number, *[1] * (items - 1)])) is KINDS[number]
+
+
+@pytest.mark.parametrize(
+    "frame", ["", "0000", "8000", "81", "9900", "8118", "8140", "818100", "8115", "811863", "ff00"]
+)
+def test_frame_that_begins_with_no_known_number_has_no_kind(frame: str) -> None:
+    assert kind_of(bytes.fromhex(frame)) is None

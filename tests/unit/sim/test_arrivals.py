@@ -144,3 +144,17 @@ def test_arrivals_require_tracking_and_a_receipt_from_the_same_cluster() -> None
     for query in (other.arrivals, other.copies):
         with pytest.raises(gb.UsageError, match="was not issued by this cluster"):
             query(receipt)
+
+
+def test_batch_with_a_long_array_header_reaches_the_gossiper_and_counts_as_copies() -> None:
+    cluster = gb.sim.Cluster(
+        GENESIS, peers=2, gossiper=gb.sim.Gossiper, repair=False, track_arrivals=True
+    )
+    cluster.run_for(1)
+    receipts = [cluster.submit(0, limit()) for _ in range(42)]
+    scattered = sorted(cluster.gossiper_of(0).entries)[::2]  # 21 runs
+    for _ in range(2):
+        cluster.gossiper_of(0).push(1, scattered)
+        cluster.run_for(0.1)
+    assert sorted(cluster.gossiper_of(1).entries) == scattered
+    assert [len(cluster.copies(receipt)) for receipt in receipts] == [1, 0] * 21
