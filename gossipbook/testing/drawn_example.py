@@ -19,7 +19,9 @@ from gossipbook.testing.recipe import source_of
 class Example:
     """A test that has its fixtures, and the values that were drawn for its other arguments."""
 
-    def __init__(self, test: Callable[..., None], drawn: Mapping[str, Any]) -> None:
+    def __init__(
+        self, test: Callable[..., None], drawn: Mapping[str, Any], *, copies: bool = True
+    ) -> None:
         self.schedules = {name: drawn[name] for name in drawn if isinstance(drawn[name], Schedule)}
         if not self.schedules:
             raise UsageError(
@@ -28,6 +30,7 @@ class Example:
             )
         self._test = test
         self._arguments = dict(drawn)
+        self._copies = copies
         self._further: dict[str, Any] = {}
         """The other values as they were drawn, since the test may change its arguments."""
         self._runs: list[RunRecord] = []
@@ -36,7 +39,7 @@ class Example:
                 self._further[name] = _Replay()
                 self._arguments[name] = _Recorder(value, self._further[name])
             elif name not in self.schedules:
-                self._further[name] = _copied(value)
+                self._further[name] = self._kept(value)
 
     @property
     def step_count(self) -> int:
@@ -54,8 +57,16 @@ class Example:
                 raise
 
     def with_schedules(self, schedules: Mapping[str, Schedule]) -> Example:
-        further = {name: _copied(value) for name, value in self._further.items()}
-        return Example(self._test, {**further, **self.schedules, **schedules})
+        further = {name: self._kept(value) for name, value in self._further.items()}
+        return Example(self._test, {**further, **self.schedules, **schedules}, copies=self._copies)
+
+    def sharing_values(self) -> Example:
+        """Return an example whose runs all get the drawn objects themselves, and not copies."""
+        replays = {name: kept for name, kept in self._further.items() if isinstance(kept, _Replay)}
+        return Example(self._test, self._arguments | replays, copies=False)
+
+    def _kept(self, value: Any) -> Any:
+        return _copied(value) if self._copies or isinstance(value, _Replay) else value
 
     def played_schedules(self) -> dict[str, Schedule]:
         """Return the schedules without the steps that their latest runs did not reach."""

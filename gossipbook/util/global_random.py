@@ -14,18 +14,18 @@ from zlib import crc32
 NUMPY_SEEDS = 2**32
 
 
-def seed_global_generators(seed: int | bytes) -> None:
+def seed_global_generators(seed: int | bytes, *, with_numpy: bool = True) -> None:
     random.seed(seed)
-    if numpy_random := _numpy_random():
+    if with_numpy and (numpy_random := _numpy_random()):
         numpy_random.seed(seed % NUMPY_SEEDS if isinstance(seed, int) else crc32(b"%a" % seed))
 
 
 @contextmanager
-def restoring_global_generators() -> Iterator[None]:
+def restoring_global_generators(*, with_numpy: bool = True) -> Iterator[None]:
     """Undo all seeding and drawing within the ``with`` block when it ends."""
     with ExitStack() as restore:
         restore.callback(random.setstate, random.getstate())
-        if numpy_random := _numpy_random():
+        if with_numpy and (numpy_random := _numpy_random()):
             restore.callback(numpy_random.set_state, numpy_random.get_state(legacy=False))
         yield
 

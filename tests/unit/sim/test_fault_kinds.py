@@ -66,6 +66,11 @@ def test_unknown_kind_is_refused(faults):
         given(fault_schedules(GENESIS, faults=faults))(lambda schedule: None)()
 
 
+def test_kinds_that_cannot_occur_are_refused():
+    with pytest.raises(gb.UsageError, match="need witnesses"):
+        given(fault_schedules(GENESIS, faults=["absence"]))(lambda schedule: None)()
+
+
 class Trusting(gb.sim.Gossiper):
     """Pushes until it is acknowledged. The bug: it trusts an acknowledgement across a crash."""
 

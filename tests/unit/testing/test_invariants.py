@@ -107,6 +107,21 @@ def test_invariant_pauses_during_a_fault_and_resumes_without_going_back(witnesse
     assert seen == sorted(seen) and set(seen) == {0, 1, 2, 3}
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("store", ["kept", "lost"])
+def test_tentative_fill_is_not_missed_after_a_restart(store):
+    seen = []
+    stall = Begin(testing.Partition((0, 1))), TradeWithProgram(), RunFor(3_000)
+    steps = RunFor(500), *stall, Begin(Crash(0, store)), End(1), RunFor(2_000)
+    testing.run_programs(
+        Schedule(4, witnesses=4, steps=steps),
+        GENESIS,
+        {0: buyer},
+        invariant=lambda peer: seen.append(peer.position("TEA").quantity),
+    )
+    assert seen == sorted(seen) and seen[-1] == 1
+
+
 def test_invariant_that_never_knows_does_not_pass():
     def unknown(peer):
         raise gb.PositionUnknown("never")
