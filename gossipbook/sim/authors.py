@@ -29,10 +29,13 @@ class Authors:
 
     def ref(self, author: PeerId, seq: int) -> EntryRef:
         """Return an entry's name. It consists of integers, so sets of names iterate repeatably."""
+        return EntryRef(self.number(author), seq)
+
+    def number(self, author: PeerId) -> int:
         number = self._numbers.get(author)
         if number is None:  # an adversary has invented the key
             number = ~int.from_bytes(b"\x01" + author[:STRANGER_BYTES])
-        return EntryRef(number, seq)
+        return number
 
     def with_indices(self, text: str) -> str:
         """Return a text in which each abbreviated key of a peer is followed by the peer's index."""

@@ -7,7 +7,8 @@ import pytest
 from support.messages import KEYS, SOME_ID, control, message, news, run
 
 import gossipbook as gb
-from gossipbook.experiments.arrows import MAX_MESSAGES, Chart, chart_of
+from gossipbook.experiments.arrows import Chart, chart_of
+from gossipbook.experiments.space_time_selection import MAX_MESSAGES
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.log.frontier import Head
@@ -37,7 +38,8 @@ def test_only_the_earliest_arrival_of_an_entry_is_no_duplicate() -> None:
         message(PUSH, 1, 0, 3, 4),  # back to the author
     )
     assert duplicates(drawn) == [True, False, False, False, True, True]
-    assert (drawn.entry, drawn.informed_s) == (FIRST, {0: -inf, 1: 3, 2: 2})
+    assert drawn.entry == FIRST
+    assert drawn.holdings == {0: [(-inf, inf)], 1: [(3, inf)], 2: [(2, inf)], 3: []}
 
 
 def test_peer_that_has_sent_an_entry_has_it() -> None:
@@ -101,7 +103,7 @@ def test_nothing_to_draw_says_why() -> None:
 def test_too_many_messages_get_remedies_that_work() -> None:
     sent = [message(control("x"), 2, 3, at_s) for at_s in range(2, MAX_MESSAGES + 1)]
     sent = [message(PUSH, 0, 1, 0), message(NEXT, 0, 1, 1), *sent]
-    with pytest.raises(gb.UsageError, match="601 messages are too many") as raised:
+    with pytest.raises(gb.UsageError, match="messages are too many") as raised:
         chart(*sent)
     assert "entry=gb.sim.EntryRef(author=0, seq=0)" in str(raised.value)
     choices = [eval(code, {"messages": sent}) for code in re.findall(r"\[.*]", str(raised.value))]

@@ -118,6 +118,7 @@ def schedules(call):
     schedule = call(strategies.Schedule, 1, gb.sim.Link(), (0, 0), (0, 0), (), 1, dialable=(0,))
     call(call(strategies.ScheduleRun, schedule, GENESIS, 1, witnesses=1).calm, deadline=60)
     call(call(strategies.run_schedule, schedule, GENESIS, 1).transcript)
+    call(gb.sim.messages_of, schedule, GENESIS, 1)
     call(
         testing.run_programs,
         schedule,

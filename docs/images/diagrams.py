@@ -1,6 +1,6 @@
-"""Regenerates hasty.svg, the diagram of guides/protocols.md: python docs/images/hasty.py
+"""Regenerates hasty.svg and crash.svg, of guides/protocols.md: python docs/images/diagrams.py
 
-It runs the guide's code, up to the block that saves the diagram.
+It runs the guide's code, up to the block that saves the last diagram.
 """
 
 import re
@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-PICTURE = Path(__file__).with_suffix(".svg")
+PICTURE = Path(__file__).with_name("crash.svg")
 GUIDE = Path(__file__).parents[1] / "guides" / "protocols.md"
 
 if __name__ == "__main__":
