@@ -110,12 +110,14 @@ def schedules(call):
         call(strategies.orders, call(strategies.make_genesis, 2), **RANGES),
         call(strategies.flows, GENESIS, peers=2, min_size=1, max_size=2, **RANGES),
         call(strategies.links, max_loss_percent=5),
-        call(strategies.fault_schedules, dialable=[0], **counts, **RANGES),
+        call(strategies.fault_schedules, dialable=[0], faults=["crash"], **counts, **RANGES),
         call(testing.schedules, GENESIS, dialable=[0], **options, **RANGES),
     ):
         first = settings(database=None, phases=[Phase.generate], derandomize=True)
         call.note(find(strategy, lambda _: True, settings=first))
-    schedule = call(strategies.Schedule, 1, gb.sim.Link(), (0, 0), (0, 0), (), 1, dialable=(0,))
+    schedule = call(
+        strategies.Schedule, 1, gb.sim.Link(), (0, 0), (0, 0), (), 1, dialable=(0,), seed=1
+    )
     call(call(strategies.ScheduleRun, schedule, GENESIS, 1, witnesses=1).calm, deadline=60)
     call(call(strategies.run_schedule, schedule, GENESIS, 1).transcript)
     call(gb.sim.messages_of, schedule, GENESIS, 1)
