@@ -38,7 +38,8 @@ def run(settings: RunSettings, seed: int) -> Measures:
     cluster.run_for(seconds)
     flow.stop()
     cluster.run_for(settings["disk_ms"][1] / 1_000)  # the last order is being written
-    simulated.converge(cluster)
+    simulated.converge(cluster, settings)
+    flow.traffic.wind_down()
     deliveries.submits = flow.submits[lead_count:]
     times = deliveries.measures()
     delays_s = times["delivery_s"]

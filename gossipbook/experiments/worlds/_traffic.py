@@ -23,6 +23,7 @@ from statistics import mean
 from typing import Any
 
 from gossipbook.experiments.worlds import Measures
+from gossipbook.experiments.worlds._new_entries import NewEntries
 from gossipbook.experiments.worlds._uptimes import Uptimes
 from gossipbook.experiments.worlds._watching import Submit, share
 from gossipbook.log.entry import encode_run
@@ -42,14 +43,17 @@ SAMPLE_US = 10_000
 QUIET_US = 1_000_000
 """No further copy is expected after a silence this much longer than the last deliveries took."""
 OVERTIME_US = 10_000_000
-"""The longest that a cluster runs on after the end of its run, for the count alone. A silence
-of half as long then suffices.
+"""The longest that a cluster runs on after equal books, for the count alone. A silence of half as
+long then suffices.
 """
 
 
 class Traffic:
-    """Counts traffic. Call ``start`` and ``stop`` around ``load.seconds``, ``pause`` at the end of
-    the run, and ``finish`` once nothing else will read the cluster.
+    """Counts traffic. Call ``start`` and ``stop`` around ``load.seconds``, ``wind_down`` once the
+    books are equal, ``pause`` before any code of the user runs, and ``finish`` last.
+
+    From ``stop`` on, the count has a timer of its own. So its end does not depend on who advances
+    the cluster, or for how long.
     """
 
     def __init__(self, cluster: Any, submits: Sequence[Submit], batch: int) -> None:
@@ -57,6 +61,13 @@ class Traffic:
         self._submits = submits
         self._batch = batch
         self._statistics: list[Any] = []  # kept here, since a peer that stops loses them
+        self._frame_counts: Counter[str] = Counter()  # by kind
+        self._frame_bytes: Counter[str] = Counter()
+        try:  # without the history that `on_message` keeps, which would count as the peers' memory
+            cluster._network.message_hooks.append(self._on_frame)
+        except AttributeError:  # an older package keeps its hooks elsewhere
+            cluster.on_message(self._on_frame)
+        self._new = NewEntries(cluster)
         self._uptimes = Uptimes(cluster, self._keep_statistics)
         for peer in cluster.peers:
             self._keep_statistics(peer)
@@ -71,15 +82,16 @@ class Traffic:
     def stop(self) -> None:
         """Note that the load has stopped, and follow its deliveries while the cluster runs."""
         submits = self._submits[self._lead_count :]
-        self._needed = sum(len(self._uptimes.stops_us(submit.at_us)) - 1 for submit in submits)
+        receivers = (len(self._uptimes.stops_us(submit.at_us)) - 1 for submit in submits)
+        self._needed = self._batch * sum(receivers)
         self._in_load = self._counted = self._until_delivered = self._count_since_start()
         self._seen_copies = self._copies()
-        self._sampled_us: int = self._cluster.now_us
-        self._last_copy_us = self._last_delivery_us = self._sampled_us
+        self._last_copy_us = self._last_delivery_us = self._cluster.now_us
         self._is_closed = not self._needed or self._has_enough_deliveries()
         self._calls_at_end: int | None = None
-        if not self._is_closed:
-            self._cluster.on_step(self._after_step)
+        self._deadline_us: int | None = None
+        self._is_known = True
+        self._schedule_tick()
         peers = len(self._cluster.peers)
         passed_s = (self._cluster.now_us - self._began_us) / 1_000_000
         self._of_load: Measures = {
@@ -87,17 +99,17 @@ class Traffic:
             "seals": self._seals() - self._seals_before,
             "peer_bytes_per_s": self._in_load["sent"] / (peers * passed_s),
         }
-        if submits and peers > 1:
-            replicas = [peer.replica for peer in self._cluster.correct_peers]
-            entries = replicas[0].merged_entries() if replicas else []
-            sizes = [len(encode_run([entry])) for entry in entries]
-            self._of_load["entry_bytes"] = mean(sizes) if sizes else None
+        self._has_receivers = bool(submits) and peers > 1
+
+    def wind_down(self) -> None:
+        """Let the count end as soon as no further messages are expected."""
+        self._deadline_us = self._cluster.now_us + OVERTIME_US
+        self._control_bytes, self._last_control_us = 0, self._cluster.now_us - QUIET_US
 
     def pause(self) -> None:
         """Note that the run has ended. A user's ``measures`` may let time pass, but the count ends
         if it acts on the cluster.
         """
-        self._sample()
         self._calls_at_end = len(self._cluster._script)
         frontiers = {peer.replica.frontier.root() for peer in self._cluster.correct_peers}
         self._was_delivered = len(frontiers) == 1 or not self._expects_copies()
@@ -106,55 +118,80 @@ class Traffic:
         """Run the cluster until the count is complete, and return the measures. Those that need the
         complete count are unavailable if there is none.
         """
-        if self._is_disturbed():
-            is_known = self._was_delivered or self._counted["novel_entries"] >= self._needed
-        else:
-            self._cluster._checks.clear()  # a user's hooks have been told that the run is over
-            with suppress(AttributeError):  # an older package keeps them elsewhere
-                self._cluster._network.message_hooks.clear()
-            try:
-                is_known = self._run_until_quiet()
-            except Exception:  # a gossiper's or an event's; the run itself has succeeded
-                is_known = False
-        return (self._costs() if is_known else dict.fromkeys(self._costs())) | self._of_load
+        if self._has_receivers:
+            self._of_load["entry_bytes"] = self._entry_bytes()
+        self._close_if_disturbed()
+        self._calls_at_end = None  # churn may go on
+        self._cluster._checks.clear()  # a user's hooks have been told that the run is over
+        with suppress(AttributeError):  # an older package keeps them elsewhere
+            self._cluster._network.message_hooks[:] = [self._on_frame]
+        try:
+            while not self._is_closed:
+                self._cluster.run_for(SAMPLE_US / 1_000_000)
+        except Exception:  # a gossiper's or an event's; the run itself has succeeded
+            self._is_known = False
+        return (self._costs() if self._is_known else dict.fromkeys(self._costs())) | self._of_load
 
-    def _is_disturbed(self) -> bool:
-        return self._calls_at_end not in (None, len(self._cluster._script))
+    def _entry_bytes(self) -> float | None:
+        """Return the mean size of the load's entries that the peers retain."""
+        ids = {
+            submit.pending.receipts[0].entry_id
+            for submit in self._submits
+            if submit.pending.receipts
+        }
+        sizes = [
+            len(encode_run([entry]))
+            for peer in self._cluster.correct_peers[:1]
+            for entry in peer.replica.merged_entries()
+            if entry.id in ids
+        ]
+        return mean(sizes) if sizes else None
 
-    def _run_until_quiet(self) -> bool:
-        """Count while further messages are expected. Return False if deliveries do not cease."""
+    def _schedule_tick(self) -> None:
+        if not self._is_closed:
+            self._cluster.call_at(SAMPLE_US / 1_000_000, self._tick)
+
+    def _tick(self) -> None:
+        self._close_if_disturbed()
         self._sample()
-        cluster = self._cluster
-        deadline_us = cluster.now_us + OVERTIME_US
-        control_bytes, last_control_us = 0, cluster.now_us - QUIET_US
-        while self._expects_copies() or self._expects_control(last_control_us):
-            if cluster.now_us >= deadline_us:
-                quiet_since_us = deadline_us - OVERTIME_US // 2
-                if self._last_copy_us >= quiet_since_us:
-                    self._counted = self._until_delivered
-                elif last_control_us < quiet_since_us:
-                    self._add_late_control()
-                return bool(self._last_delivery_us < quiet_since_us)
-            cluster.run_for(SAMPLE_US / 1_000_000)
-            self._sample()
-            if (sent_bytes := self._count()["control"]) != control_bytes:
-                control_bytes, last_control_us = sent_bytes, cluster.now_us
-        self._add_late_control()
-        return True
+        if self._deadline_us is not None and not self._is_closed:
+            self._close_if_quiet(self._deadline_us)
+        self._schedule_tick()
 
-    def _expects_control(self, last_us: int) -> bool:
+    def _close_if_disturbed(self) -> None:
+        if not self._is_closed and self._calls_at_end not in (None, len(self._cluster._script)):
+            self._is_known = self._was_delivered or self._counted["deliveries"] >= self._needed
+            self._is_closed = True
+
+    def _close_if_quiet(self, deadline_us: int) -> None:
+        """End the count if no further messages are expected, or if they seem never to cease."""
+        now_us = self._cluster.now_us
+        if (sent_bytes := self._count()["control"]) != self._control_bytes:
+            self._control_bytes, self._last_control_us = sent_bytes, now_us
+        if not (self._expects_copies() or self._expects_control()):
+            self._add_late_control()
+            self._is_closed = True
+        elif now_us >= deadline_us:
+            quiet_since_us = deadline_us - OVERTIME_US // 2
+            if self._last_copy_us >= quiet_since_us:
+                self._counted = self._until_delivered
+            elif self._last_control_us < quiet_since_us:
+                self._add_late_control()
+            self._is_known = self._last_delivery_us < quiet_since_us
+            self._is_closed = True
+
+    def _expects_control(self) -> bool:
         gossipers = getattr(self._cluster, "_gossipers", None)  # an older package lacks these
         has_timers = getattr(gossipers, "has_timers", False)
-        return not self._is_closed and (has_timers or self._cluster.now_us < last_us + QUIET_US)
+        return bool(has_timers or self._cluster.now_us < self._last_control_us + QUIET_US)
 
     def _add_late_control(self) -> None:
         """Add the gossipers' messages that have followed the last copy."""
-        if not self._is_closed:
-            late = self._count_since_start() - self._counted
-            self._counted = self._counted.copy()
-            self._counted.update(
-                requests=late["control"], sent=late["control"], messages=late["control_messages"]
-            )
+        late = self._count_since_start() - self._counted
+        self._counted = self._counted.copy()
+        self._counted.update(
+            requests=late["control"], sent=late["control"], messages=late["control_messages"]
+        )
 
     def _costs(self) -> Measures:
         """Return the measures of the traffic that has been counted."""
@@ -168,40 +205,43 @@ class Traffic:
             "messages": counted["messages"],
             "order_bytes": share(counted["sent"], peers * orders),
         }
-        if "entry_bytes" not in self._of_load:  # there was nothing to deliver
+        if not self._has_receivers:
             return costs
-        deliveries = counted["novel_entries"] * self._batch
+        deliveries = counted["deliveries"]
         return costs | {
             **{f"{part}_bytes": share(counted[part], deliveries) for part in PARTS},
             "bytes_per_delivery": share(sum(counted[part] for part in PARTS), deliveries),
             "copies_again": share(counted["duplicate_entries"], counted["novel_entries"]),
         }
 
-    def _after_step(self, cluster: Any) -> None:
-        if cluster.now_us >= self._sampled_us + SAMPLE_US and not self._is_disturbed():
-            self._sample()
-
     def _sample(self) -> None:
         """Extend the count to this moment, if a copy of an entry has arrived since the last."""
-        self._sampled_us = self._cluster.now_us
         if self._is_closed or self._copies() == self._seen_copies:
             return
         counted = self._count_since_start()
-        if counted["novel_entries"] > self._counted["novel_entries"]:
-            self._last_delivery_us, self._until_delivered = self._sampled_us, counted
-        self._last_copy_us = self._sampled_us
+        if counted["deliveries"] > self._counted["deliveries"]:
+            self._last_delivery_us, self._until_delivered = self._cluster.now_us, counted
+        self._last_copy_us = self._cluster.now_us
         self._seen_copies = self._copies()
         self._counted = counted
         self._is_closed = self._has_enough_deliveries()
 
     def _has_enough_deliveries(self) -> bool:
-        return self._lead_count > 0 and self._counted["novel_entries"] >= self._needed
+        return self._lead_count > 0 and self._counted["deliveries"] >= self._needed
 
     def _expects_copies(self) -> bool:
         if self._is_closed:
             return False
         took_us = self._last_delivery_us - self._submits[-1].at_us
         return bool(self._cluster.now_us < self._last_copy_us + took_us + QUIET_US)
+
+    def _on_frame(self, message: Any) -> None:
+        """Count on the wire. A peer's own counters lack the frames that it relays or forges, and
+        include those that a full queue has dropped.
+        """
+        kind = message.kind
+        self._frame_counts[kind] += 1
+        self._frame_bytes[kind] += message.size_bytes
 
     def _keep_statistics(self, peer: Any) -> None:
         if peer.alive:
@@ -227,20 +267,23 @@ class Traffic:
         framing. The split uses the receivers' counters. Entries lost in transit therefore count as
         log heads, but the total is correct.
         """
-        counters = self._cluster.counters
-        total = Counter(messages=counters.messages, sent=counters.message_bytes)
+        total = Counter(messages=self._frame_counts.total(), sent=self._frame_bytes.total())
+        for kind, size_bytes in self._frame_bytes.items():
+            purpose = PURPOSE_OF.get(kind.partition(" ")[0], "upkeep")
+            total[purpose] += size_bytes
+            if purpose == "upkeep":
+                total["upkeep_messages"] += self._frame_counts[kind]
+            elif kind.startswith("Control"):
+                total["control"] += size_bytes
+                total["control_messages"] += self._frame_counts[kind]
         for statistics in self._statistics:
-            for kind, size_bytes in statistics.sent_bytes.items():
-                purpose = PURPOSE_OF.get(kind.partition(" ")[0], "upkeep")
-                total[purpose] += size_bytes
-                if purpose == "upkeep":
-                    total["upkeep_messages"] += statistics.sent_count[kind]
-                elif kind.startswith("Control"):
-                    total["control"] += size_bytes
-                    total["control_messages"] += statistics.sent_count[kind]
             total["first"] += statistics.novel_bytes
             total["again"] += statistics.duplicate_bytes
             total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes
             total["novel_entries"] += statistics.novel_entries
             total["duplicate_entries"] += statistics.duplicate_entries
+        new = self._new
+        total.subtract({"first": new.repeat_bytes, "novel_entries": new.repeat_count})
+        total.update({"again": new.repeat_bytes, "duplicate_entries": new.repeat_count})
+        total["deliveries"] = new.delivered_orders
         return total

@@ -18,9 +18,15 @@ class Waits:
         self.started_us: dict[Any, int] = {}
         """The start of each open wait, by a key that the caller chooses."""
         self._ended_s: list[float] = []
+        self._is_closed = False
 
     def start(self, key: object) -> None:
-        self.started_us.setdefault(key, self._cluster.now_us)
+        if not self._is_closed:
+            self.started_us.setdefault(key, self._cluster.now_us)
+
+    def close(self) -> None:
+        """Start no further waits. Under endless churn, some would always be open."""
+        self._is_closed = True
 
     def finish(self, key: object) -> None:
         self._ended_s.append(self._end(key))

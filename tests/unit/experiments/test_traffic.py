@@ -186,7 +186,7 @@ def test_cost_is_known_if_measures_act_once_all_live_peers_have_the_orders():
 
 def test_all_peers_may_be_down_when_the_load_ends():
     at = [{"s": 0.3, "do": f"{__name__}:crash_all"}, {"s": 1, "do": "restart"}]
-    assert measured(Flood, latency_ms=1, at=at)["entry_bytes"] is None
+    assert measured(Flood, latency_ms=1, at=at)["entry_bytes"] == pytest.approx(ENTRY_BYTES, abs=3)
 
 
 def test_what_the_users_measures_cause_is_not_counted():
@@ -245,8 +245,9 @@ def test_protocol_that_never_stops_is_counted_until_its_last_delivery(monkeypatc
 
 
 def test_deliveries_that_outlast_the_overtime_leave_the_costs_unknown(monkeypatch):
-    monkeypatch.setattr(_traffic, "OVERTIME_US", 0)
-    found = measured(Flood, peers=2)
+    monkeypatch.setattr(_traffic, "OVERTIME_US", 500_000)
+    monkeypatch.setattr(simulated, "LATER_DEADLINE_S", 0)
+    found = measured(Flood, peers=6)
     assert found["bytes_per_delivery"] is found["messages"] is found["again_bytes"] is None
     assert found["peer_bytes_per_s"] > 0
     monkeypatch.undo()

@@ -1,0 +1,42 @@
+"""Counts the orders that reach simulated peers, which the peers' own statistics do not.
+
+Those count the entries that a peer verifies. But one entry can hold the orders of several submits,
+and an entry that waits behind a gap in its log is verified again whenever it arrives.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import groupby
+from typing import Any
+
+from gossipbook.experiments.worlds._waits import after_each_call
+from gossipbook.log.entry import Entry, encode_run
+
+
+class NewEntries:
+    """Sorts the entries that any peer verifies from now on into deliveries and repeats."""
+
+    def __init__(self, cluster: Any) -> None:
+        self.delivered_orders = self.repeat_count = self.repeat_bytes = 0
+        self._receipts = cluster.receipts
+        self._read_count = 0
+        self._order_counts: Counter[bytes] = Counter()  # by entry
+        driver = getattr(cluster, "_driver", cluster)  # an older cluster is its own driver
+        after_each_call(driver, "_verify", self._on_verify)
+
+    def _on_verify(self, _: None, peer: Any, verify: Any) -> None:
+        if unread := self._receipts[self._read_count :]:
+            self._order_counts.update(receipt.entry_id for receipt in unread)
+            self._read_count += len(unread)
+        for author, run in groupby(verify.entries, lambda entry: entry.author):
+            self._count(list(run), peer.replica.logs.get(author))
+
+    def _count(self, run: list[Entry], log: Any) -> None:
+        new = run
+        if hasattr(log, "own_copy"):  # which an older package lacks
+            new = [entry for entry in run if log.own_copy(entry) is None]
+        self.delivered_orders += sum(self._order_counts.get(entry.id, 1) for entry in new)
+        self.repeat_count += len(run) - len(new)
+        if not new:
+            self.repeat_bytes += len(encode_run(run))
