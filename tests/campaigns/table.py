@@ -43,6 +43,7 @@ IN_PROCESS = SIMULATOR | {
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
 }
 CAMPAIGNS = IN_PROCESS | {
+    "measures": Campaign("measures.campaign:play_seed", "the measures of a study are recounted"),
     "differential": Campaign("differential.campaign:play_seed", "a program on three releases"),
     "fuzz": Campaign("fuzz.campaign:fuzz", "coverage-guided fuzzing; counts inputs", "inputs"),
     "crash": Campaign("crash.campaign:play_trial", "a peer is killed; counts kills", "kills"),
