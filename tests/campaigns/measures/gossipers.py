@@ -9,12 +9,15 @@ class Flood(gb.sim.Gossiper):
 
 
 class Batching(gb.sim.Gossiper):
-    """Collects entries for a while, and pushes them in one frame, which has many authors."""
+    """Collects others' entries for a while, and relays them in one frame with many authors."""
 
     def on_start(self):
         self.batch = []
 
     def on_entry(self, entry, sender, hops):
+        if sender is None:
+            self.push(self.links, entry)
+            return
         if not self.batch:
             self.after(0.3, self.flush)
         self.batch.append(entry)
@@ -35,3 +38,8 @@ class Announcing(gb.sim.Gossiper):
             self.push(sender, entry)
         elif kind == "have" and entry not in self.entries:
             self.send(sender, "want", entry)
+
+
+def star(peers, degree, random):
+    """A topology whose hub relays all entries, so that no other path hides a missed batch."""
+    return [(0, leaf) for leaf in range(1, peers)]

@@ -69,7 +69,8 @@ def draw_scenario(random: Random) -> dict:
 def _burst(random):
     """Return a scenario in which more authors than fit a short CBOR array write at once."""
     burst = {"peers": 26, "load.seconds": 0.1, "load.orders_per_s": 700, "watch": ["deliveries"]}
-    return burst | random.choice([{}, {"push": GOSSIPERS[1], "repair": False}])
+    hub = {"push": GOSSIPERS[1], "repair": False, "topology": "campaigns.measures.gossipers:star"}
+    return burst | random.choice([{}, hub])
 
 
 def _regions(random):
