@@ -7,7 +7,6 @@ from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import PeerId, is_valid_peer_id, short
 from gossipbook.replica.approval_payload import decode_statements, encode_statements
 from gossipbook.replica.member_changes import MemberChange, Remove, Replace
-from gossipbook.replica.membership import sole_witness_of
 from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, NO_SUCCESSOR, Name, Roster
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.statements import SEALED_VERSION, Claim, Kind, Statement
@@ -77,9 +76,7 @@ def roster_warning(change: MemberChange, replica: Replica) -> str:
     """Return the sentences to add to the refusal of a change whose new witness is not linked, if no
     other witness could teach it the roster. A linked one has learned it like any peer.
     """
-    is_only_witness = isinstance(change, Replace) and (
-        sole_witness_of(replica.sealed.membership.witnesses) == change.old
-    )
+    is_only_witness = isinstance(change, Replace) and (replica.sealed.sole_witness == change.old)
     if is_only_witness and any(claim.value for _, _, claim in replica.roster.held_statements()):
         return (
             ". The new witness might also never learn the members' names and earlier keys. To "

@@ -4,10 +4,11 @@ from math import inf
 
 import pytest
 import trio
+import trio.testing
 from trio.testing import MockClock
 
 from gossipbook.testing.determinism import run_deterministically
-from gossipbook.util.alarms import Alarm, new_alarm
+from gossipbook.util.alarms import Alarm, new_alarm, pause
 
 
 def run_with_trio_deadlines(main):
@@ -53,3 +54,20 @@ def test_alarm_is_due_once_at_its_latest_deadline(run, moves, due_s):
 
     run(main)
     assert woken_s == due_s
+
+
+@pytest.mark.parametrize("is_queued", [True, False])
+def test_pause_lasts_its_time_and_can_be_cancelled(is_queued):
+    times_s = []
+
+    async def main():
+        for seconds in 0, 2, 9:
+            with trio.move_on_after(3):
+                await pause(seconds)
+            times_s.append(trio.current_time())
+
+    if is_queued:
+        run_deterministically(main, seed=0, limit_s=60)
+    else:
+        trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+    assert times_s == [0, 2, 5]
