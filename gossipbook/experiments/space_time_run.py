@@ -6,7 +6,7 @@ Of any others, such as unpickled ones, a ``Run`` knows only what they say themse
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import cached_property
 from math import inf
 from operator import attrgetter
@@ -59,7 +59,7 @@ class Run:
         return None
 
     def missing_entry(self) -> EntryRef | None:
-        """Return an entry that some peer is known to lack at the end."""
+        """Return an entry that a peer, if possible a running one, is known to lack at the end."""
         return None
 
     def has(self, peer: int, entry: EntryRef, at_s: float) -> bool:
@@ -137,11 +137,19 @@ class RecordedRun(Run):
     def missing_entry(self) -> EntryRef | None:
         if not self._is_whole:
             return None
-        peers_logs = self._history.lengths.values()
-        for author in sorted({author for logs in peers_logs for author in logs}):
-            copies = [[length for _, length in logs.get(author, [(0, 0)])] for logs in peers_logs]
-            shortest = min(lengths[-1] for lengths in copies)
-            if shortest < max(map(max, copies)):
+        peers = self._history.lengths.keys()
+        running = peers - self.absent(inf, Cause.CRASHED, Cause.LEFT)
+        return self._missing_at(running) or self._missing_at(peers)
+
+    def _missing_at(self, peers: Collection[int]) -> EntryRef | None:
+        logs = self._history.lengths
+        for author in sorted({author for peer in logs for author in logs[peer]}):
+            copies = {
+                peer: [length for _, length in logs[peer].get(author, [(0, 0)])] for peer in logs
+            }
+            longest = max(map(max, copies.values()))
+            shortest = min((copies[peer][-1] for peer in peers), default=longest)
+            if shortest < longest:
                 return EntryRef(author, shortest)
         return None
 

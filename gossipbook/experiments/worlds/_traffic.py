@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from math import inf
 from statistics import mean
 from typing import Any
 
@@ -67,6 +68,7 @@ class Traffic:
             cluster._network.message_hooks.append(self._on_frame)
         except AttributeError:  # an older package keeps its hooks elsewhere
             cluster.on_message(self._on_frame)
+        self._in_flight_until_s = 0.0  # of the frames that carry or request entries
         self._new = NewEntries(cluster)
         self._uptimes = Uptimes(cluster, self._keep_statistics)
         for peer in cluster.peers:
@@ -232,6 +234,8 @@ class Traffic:
     def _expects_copies(self) -> bool:
         if self._is_closed:
             return False
+        if self._cluster.now <= self._in_flight_until_s:  # as in the queue of a narrow link
+            return True
         took_us = self._last_delivery_us - self._submits[-1].at_us
         return bool(self._cluster.now_us < self._last_copy_us + took_us + QUIET_US)
 
@@ -242,6 +246,8 @@ class Traffic:
         kind = message.kind
         self._frame_counts[kind] += 1
         self._frame_bytes[kind] += message.size_bytes
+        if kind in ("News", "GetEntries") and inf not in message.arrives_s:
+            self._in_flight_until_s = max([self._in_flight_until_s, *message.arrives_s])
 
     def _keep_statistics(self, peer: Any) -> None:
         if peer.alive:

@@ -88,3 +88,16 @@ def test_message_that_an_outage_holds_on_a_tcp_link_informs_nobody() -> None:
     (push,) = [one for one in sent if one.entries]
     assert str(push).endswith("held by an outage") and not push.lost
     assert legend_of(diagram([push]))[1:3] == ["lost or held (1)", "got the entry (1 of 2)"]
+
+
+@pytest.mark.long
+def test_diagram_follows_what_a_running_peer_lacks_before_what_a_stopped_one_does():
+    cluster, messages = gb.sim.Cluster(gb.Genesis("gaps", [gb.Market("TEA")]), peers=4), []
+    cluster.run_for(2)
+    cluster.on_message(messages.append)
+    for author, fault in (0, lambda: cluster.crash(3)), (1, lambda: cluster.partition({2})):
+        fault()
+        cluster.submit(author, gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        cluster.run_for(0.3)
+    (legend,) = diagram(messages).legends
+    assert any("author=1, seq=0) (2 of 4)" in text.get_text() for text in legend.get_texts())

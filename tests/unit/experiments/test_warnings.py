@@ -28,6 +28,10 @@ def worsen(cluster, random):
     cluster.set_link(lossy(0, 1))
 
 
+def distinct_books(cluster):
+    return {"distinct": len({peer.root for peer in cluster.correct_peers})}
+
+
 def command(*words):
     with pytest.raises(SystemExit) as end:
         command_line.main(list(map(str, words)))
@@ -58,7 +62,8 @@ def test_rule_applies_to_both_directions_unless_the_other_has_its_own(rules, bac
         ({"watch": ["finality"]}, "set witnesses"),
         ({"at": [{"s": 0, "do": "heal"}]}, "heal has no effect"),
         ({"at": [{"s": 0, "do": "restart"}]}, "restart has no effect"),
-        ({"at": [{"s": 0, "do": "split"}] * 2}, "replaces an earlier partition"),
+        ({"at": [{"s": 0, "do": do} for do in ("split", "split", "heal")]}, "replaces an earlier"),
+        ({"at": [{"s": 0, "do": "split"}]}, "the run itself healed a partition"),
         ({"repair": False, "link.loss": 1.0}, "the limit of 10 s cut short settled_s"),
     ],
 )
@@ -92,6 +97,20 @@ def test_endless_churn_does_not_keep_a_run_waiting():
     churn = {"s": 0, "do": "churn", "share_per_s": 0.2, "down_s": 0.5}
     settings = settings_of(peers=8, load={"seconds": 2}, at=[churn], watch=["links", "joins"])
     assert simulated.run(settings, 1)["joined_s"] and not settings.warnings
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_own_measures_get_equal_books_although_churn_goes_on(seed):
+    churn = {"at": [{"s": 0, "do": "churn", "share_per_s": 0.2}], "watch": ["links", "joins"]}
+    own = f"{__name__}:distinct_books"
+    settings = settings_of(peers=4, load={"seconds": 2}, measures=own, **churn)
+    assert simulated.run(settings, seed)["distinct"] == 1
+
+
+def test_partition_that_the_scenario_leaves_open_has_no_recovery():
+    settings = settings_of(at=[{"s": 0, "do": "split"}], watch=["roots"])
+    assert simulated.run(settings, 1)["equal_s"] == inf
 
 
 @pytest.mark.long
