@@ -1,0 +1,37 @@
+"""A harness for signing without a network."""
+
+from reference.authors import GENESIS, START_MS, TestAuthor
+
+from gossipbook.framework.config import GossipConfig
+from gossipbook.log.clock import Instant, NetworkClock
+from gossipbook.replica.replica import Replica
+from gossipbook.signing.clock_check import ClockCheck
+from gossipbook.signing.guard import KeyState, SigningGuard
+from gossipbook.signing.own_log import InFlight, OwnLog
+
+NOW = Instant(1_000_000, START_MS * 1_000 + 5_000_000)
+NOW_MS = START_MS + 5_000
+
+
+class Harness:
+    """A peer's own log with its replica, clock and signing guard, but no network."""
+
+    def __init__(self, *, confirmed: bool = True) -> None:
+        self.author = TestAuthor(1)
+        self.replica = Replica(GENESIS)
+        self.clock = NetworkClock()
+        self.clock.update([0])
+        standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED
+        guard = SigningGuard(self.author.author, self.replica, standing)
+        clock_check = ClockCheck(self.author.author, self.replica, self.clock)
+        self.own = OwnLog(
+            self.author.keypair, self.replica, clock_check, GossipConfig(), guard, lambda _: None
+        )
+
+    def take(self, now: Instant = NOW) -> InFlight:
+        batch, refused = self.own.take_batch(now)
+        assert batch is not None and not refused
+        return batch
+
+    def commit(self) -> None:
+        self.replica.add([self.own.on_persisted().entry], local_ms=NOW_MS)
