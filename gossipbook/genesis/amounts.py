@@ -38,11 +38,16 @@ class Unit(NamedTuple):
     mantissa: int
     decimals: int
 
-    def whole_units(self, value: DecimalLike, what: str, unit: str, symbol: str) -> int:
-        """Return the value in units. Raises InvalidCommand if it is not a multiple of the unit."""
+    def whole_units(
+        self, value: DecimalLike, what: str, unit: str, symbol: str, hint: str = ""
+    ) -> int:
+        """Return the value in units. If it is not a multiple of the unit, raises InvalidCommand
+        with a message that ends in `hint`.
+        """
         count, rest = self._divide(value, what, unit, symbol)
         if rest:
-            raise InvalidCommand(self._not_a_multiple_message(value, count, what, unit, symbol))
+            message = self._not_a_multiple_message(value, count, what, unit, symbol)
+            raise InvalidCommand(message + hint)
         return count
 
     def rounded(
