@@ -74,8 +74,8 @@ def test_nothing_is_signed_before_head_of_own_log_is_confirmed() -> None:
     assert harness.own.take_batch(NOW) == (None, [])
     deadline_us = 10 + GossipConfig().confirm_timeout_us
     assert harness.own.next_deadline_us() == deadline_us
-    assert harness.own.expired(deadline_us - 1) == []
-    assert harness.own.expired(deadline_us) == [1]
+    assert harness.own.take_expired(deadline_us - 1) == []
+    assert harness.own.take_expired(deadline_us) == [1]
     obstacle = harness.own.guard.obstacle(["nobody answers at x:1"])
     assert type(obstacle) is OwnHeadUnconfirmed and "nobody answers at x:1" in str(obstacle)
     harness.own.guard.confirm()
