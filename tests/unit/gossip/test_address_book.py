@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import Address
+from gossipbook.framework.interface import Address, FailureCause
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
@@ -237,3 +237,12 @@ def test_sample_prefers_verified_addresses_only_if_it_cannot_hold_all() -> None:
     assert book.sample(3, leave_out=OWN) == [(A, b"a"), (B, b"b"), (C, b"c")]
     samples = {frozenset(dict(book.sample(2, leave_out=OWN))) for _ in range(20)}
     assert samples == {frozenset([A, C]), frozenset([B, C])}
+
+
+def test_problems_are_selected_by_the_cause_of_the_latest_failure() -> None:
+    book = new_book(b"x:1", b"x:2", b"x:3")
+    book.record_failure(b"x:1", 0, "x:1 is full", cause=FailureCause.NO_ROOM)
+    assert book.problems((), 2, cause=FailureCause.NO_ROOM) == ["x:1 is full"]
+    assert book.problems((), 2, cause=FailureCause.OTHER_NETWORK) == []
+    book.record_failure(b"x:1", 0, "nobody answers at x:1")
+    assert book.problems((), 2, cause=FailureCause.NO_ROOM) == []
