@@ -59,6 +59,7 @@ def test_rule_applies_to_both_directions_unless_the_other_has_its_own(rules, bac
         ({"regions": 2, "between": [THERE, THERE]}, "only the last applies"),
         ({"regions": 2, "between": [THERE], "apart_ms": 5}, "between replaces apart_ms"),
         ({"regions": 3, "between": [THERE | {"regions": [0, 2]}]}, "region 2 starts without"),
+        ({"at": [{"s": 0, "do": "churn"}]}, "churn has crashed no peer"),
         ({"watch": ["finality"]}, "set witnesses"),
         ({"at": [{"s": 0, "do": "heal"}]}, "heal has no effect"),
         ({"at": [{"s": 0, "do": "restart"}]}, "restart has no effect"),
