@@ -12,8 +12,9 @@ from campaigns.blackbox.floods import (
 from campaigns.blackbox.history import Violation
 from support.repetition import soak_except
 
-from gossipbook.signing.fair_share import FloodWatch, Throttle
+from gossipbook.signing.fair_share import FloodWatch
 from gossipbook.signing.own_log import OwnLog
+from gossipbook.signing.throttle import Throttle
 
 pytestmark = pytest.mark.long
 

@@ -16,8 +16,8 @@ from gossipbook.framework.outbox import Outbox
 from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.gossip.pings import Ping
-from gossipbook.signing import fair_share
-from gossipbook.signing.fair_share import REGAIN_US, THROTTLED, Throttle
+from gossipbook.signing import fair_share, throttle
+from gossipbook.signing.throttle import MAX_HOLD_US, REGAIN_US, THROTTLED, Throttle
 
 HOST, BOT, GUEST = range(3)
 FLOOR = 1_000
@@ -29,6 +29,7 @@ GUEST_BYTES_PER_S = 4_000
 def low_floor(monkeypatch):
     """Scale the rule down, so that a flood takes few orders."""
     monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", FLOOR)
+    monkeypatch.setattr(throttle, "MIN_BYTES_PER_S", FLOOR)
 
 
 class Flood(Club):
@@ -248,7 +249,7 @@ def test_queue_that_keeps_building_up_slowly_is_not_taken_for_spikes(monkeypatch
         author.throttle.slow_down(rates[-1])
     assert rates == [100_000, 100_000, 50_000]
 
-    author.outbox.now_us += fair_share.MAX_HOLD_US
+    author.outbox.now_us += MAX_HOLD_US
     author.throttle.slow_down([author.write_for_a_second() for _ in range(15)][-1])
     assert [author.write_for_a_second() for _ in range(4)][-1] == 100_000
 
