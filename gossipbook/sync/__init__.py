@@ -2,7 +2,7 @@
 
 Modules, in reading order::
 
-    certification and pruning  checkpoints.py, checkpoint_recheck.py, handover.py
+    certification and pruning  checkpoints.py, checkpoint_recheck.py, handover.py, pruning.py
     installing a checkpoint    state_sync.py, chunk_download.py, retention.py
     its missing trade totals   totals_download.py
     catching up                progress.py, freshness.py

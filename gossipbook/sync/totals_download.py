@@ -29,7 +29,7 @@ from gossipbook.log.seal import UpgradeSeal
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.trade_sums import TradeTotals, digest_of, most_bytes
 from gossipbook.sync.checkpoint_recheck import divergence_at
-from gossipbook.sync.checkpoints import Checkpoints
+from gossipbook.sync.pruning import Pruning
 
 POLL_US = 250_000
 """The interval at which unanswered requests are checked and repeated."""
@@ -122,10 +122,10 @@ class _Download:
 class TotalsDownload(Component):
     """Fetches and serves trade totals by their digest."""
 
-    def __init__(self, context: Context, *, peering: Peering, checkpoints: Checkpoints) -> None:
+    def __init__(self, context: Context, *, peering: Peering, pruning: Pruning) -> None:
         super().__init__(context)
         self._peering = peering
-        self._checkpoints = checkpoints
+        self._pruning = pruning
         self._download: _Download | None = None
         self._lacking_since_us: int | None = None
         self._encoded: _Encoded | None = None
@@ -197,7 +197,7 @@ class TotalsDownload(Component):
         watched = self._replica.emits_updates
         for update in self._replica.checkpointer.take_totals_updates(watched=watched):
             self._outbox.emit(update)
-        self._checkpoints.save_oldest()
+        self._pruning.save_oldest()
 
     # ---------------------------------------------------------------- fetching
 

@@ -25,7 +25,7 @@ from gossipbook.replica.history.unwritten_blocks import UnwrittenBlocks
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sim.adversaries import Adversary
-from gossipbook.sync.checkpoints import Checkpoints
+from gossipbook.sync.pruning import Pruning
 
 
 @pytest.mark.long
@@ -84,7 +84,7 @@ def test_new_market_ignores_an_unsealed_order_from_a_removed_author() -> None:
 
 MIGHT_PROPOSE, PRUNE, RESOLVE = (
     ConsensusEngine.might_propose,
-    Checkpoints.prune,
+    Pruning.prune,
     MarketTable._resolve,
 )
 
@@ -171,11 +171,11 @@ def test_schedules_detect_each_injected_bug(rule: str, monkeypatch: pytest.Monke
 
 
 def test_pruning_before_the_ledger_is_written_loses_trades(monkeypatch: pytest.MonkeyPatch) -> None:
-    def prune_at_once(checkpoints: Checkpoints) -> None:
+    def prune_at_once(pruning: Pruning) -> None:
         with monkeypatch.context() as patch:
             patch.setattr(UnwrittenBlocks, "until", lambda *_: [])
-            PRUNE(checkpoints)
+            PRUNE(pruning)
 
-    monkeypatch.setattr(Checkpoints, "prune", prune_at_once)
+    monkeypatch.setattr(Pruning, "prune", prune_at_once)
     with pytest.raises(gb.HistoryForgotten, match="lacks trades"):
         test_history_is_not_pruned_while_the_ledger_cannot_be_written()

@@ -131,7 +131,7 @@ def falsify_positions(peer: SimulatedPeer) -> None:
     totals = history.totals_at(number)
     swapped = dict(zip(totals.markets[0], reversed(totals.markets[0].values()), strict=True))
     history.adopt(number, replace(totals, markets=(swapped, *totals.markets[1:])))
-    peer.running.checkpoints.save_oldest()
+    peer.running._pruning.save_oldest()
 
 
 def seconds_for_trades(cluster: LateCluster, count: int) -> float:
