@@ -29,7 +29,8 @@ class Timers:
 
     def __init__(self) -> None:
         self.clock = NetworkClock()
-        self._now = _BEFORE_START
+        self.now = _BEFORE_START
+        """The time of the latest input or read. Only ``advance`` writes this."""
         self.now_us = 0
         """The monotonic time of ``now``. It is a plain attribute because it is read very often."""
         self.late_us = 0
@@ -55,20 +56,12 @@ class Timers:
         self._due_at_once: list[str] = []
         self._held_us: dict[str, int] = {}  # the delays left to the held timers
 
-    @property
-    def now(self) -> Instant:
-        """The time of the latest input or read. Assign it for an input."""
-        return self._now
-
-    @now.setter
-    def now(self, now: Instant) -> None:
-        self.advance(now)
-        self._ran_us = now.monotonic_us
-
-    def advance(self, now: Instant) -> None:
-        """Set the time for a read. That runs no timer and receives nothing, so it ends no pause."""
+    def advance(self, now: Instant, *, is_input: bool = False) -> None:
+        """Set the time for an input or a read. A read runs no timer and receives nothing, so it
+        ends no pause.
+        """
         has_stood_still = self.has_stood_still(now)
-        self._now = now
+        self.now = now
         self.now_us = now.monotonic_us
         if change_us := self.clock.detect_jump(now):
             self.on_clock_change(change_us)
@@ -76,6 +69,8 @@ class Timers:
             gap_us, self._ran_us = self.now_us - self._ran_us, self.now_us
             for callback in self.standstill_callbacks:
                 callback(gap_us)
+        elif is_input:
+            self._ran_us = self.now_us
 
     def has_stood_still(self, now: Instant) -> bool:
         """Return whether this peer has stood still since its latest input, whichever clock ran on.
@@ -83,7 +78,7 @@ class Timers:
         In a sleep the monotonic clock stands, so the wall clock gains on it. In a pause, such as
         Ctrl-Z or a sleep on Windows, both run on, so the driver's timer is overdue.
         """
-        before = self._now
+        before = self.now
         monotonic_us, wall_us = now
         lost_us = (wall_us - before.wall_us) - (monotonic_us - before.monotonic_us)
         if monotonic_us > self._expected_us and self.can_be_paused:
@@ -101,7 +96,7 @@ class Timers:
     @property
     def local_ms(self) -> int:
         """The network-corrected time, in milliseconds since 1970."""
-        return self.clock.local_ms(self._now.wall_us)
+        return self.clock.local_ms(self.now.wall_us)
 
     # ---------------------------------------------------------------- timers
 
@@ -116,7 +111,10 @@ class Timers:
             self.reset(name, at_us)
 
     def after(self, name: str, delay_us: int) -> None:
-        self.at(name, self.now_us + delay_us)
+        """Like ``at``, with a delay from now. It does not call ``at``, because it is hot."""
+        at_us = self.now_us + delay_us
+        if at_us < self._due_us.get(name, _NEVER_US):
+            self.reset(name, at_us)
 
     def reset(self, name: str, at_us: int | None) -> None:
         """Set the timer to ``at_us``, replacing its deadline. None cancels it."""
@@ -156,7 +154,8 @@ class Timers:
         self.lag_us = sorted(self._recent_late_us)[LAG_SAMPLES // 2]
         self._announced_us = self._expected_us = _NEVER_US  # the driver needs a new deadline
         self._is_sooner = True
-        self._run([name for name, at_us in self._due_us.items() if at_us <= self.now_us])
+        now_us = self.now_us
+        self._run([name for name, at_us in self._due_us.items() if at_us <= now_us])
 
     def run_at_once(self) -> bool:
         """Run the timers that this step has scheduled with no delay, without waiting for the

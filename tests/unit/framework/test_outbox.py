@@ -30,7 +30,7 @@ def outbox_with_timer(*, now_us, due_us):
 
 
 def set_time(outbox, now_us):
-    outbox.now = Instant(monotonic_us=now_us, wall_us=now_us)
+    outbox.advance(Instant(monotonic_us=now_us, wall_us=now_us), is_input=True)
 
 
 def test_any_input_shows_that_the_timer_is_overdue():

@@ -87,7 +87,7 @@ class Harness:
         """Compare a peer's cuts (Merkle roots of log prefixes and of their books) with ours. Run
         any rechecks that are due, and return the ``Divergence`` events.
         """
-        self.outbox.now = Instant(self.elapsed_s * SECOND_US, 0)
+        self.outbox.advance(Instant(self.elapsed_s * SECOND_US, 0), is_input=True)
         self.detector.compare(self.links[peer_id], theirs)
         while self.outbox.due_us("audit") is not None:
             self.outbox.reset("audit", None)
