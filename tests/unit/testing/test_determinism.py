@@ -65,10 +65,9 @@ def test_clock_runs_only_while_a_test_gives_it_a_rate():
     async def main():
         clock = trio.lowlevel.current_clock()
         clock.rate = 1_000
-        running_s = trio.current_time()
         clock.rate = 0
-        assert 0 < running_s <= trio.current_time() == trio.current_time()
+        stopped_s = trio.current_time()
         await trio.sleep(1)
-        assert trio.current_time() >= running_s + 1
+        assert stopped_s > 0 and trio.current_time() == pytest.approx(stopped_s + 1)
 
     assert run_deterministically(main, seed=0, limit_s=1e9)
