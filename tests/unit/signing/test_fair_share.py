@@ -17,7 +17,7 @@ from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.gossip.pings import Ping
 from gossipbook.signing import fair_share, throttle
-from gossipbook.signing.throttle import MAX_HOLD_US, REGAIN_US, THROTTLED, Throttle
+from gossipbook.signing.throttle import REGAIN_US, THROTTLED, Throttle
 
 HOST, BOT, GUEST = range(3)
 FLOOR = 1_000
@@ -146,7 +146,7 @@ def test_bystander_that_computes_between_its_orders_throttles_nobody(pause_s):
 
 
 @pytest.mark.long
-def test_first_request_halves_the_rate_of_an_author_without_a_backlog():
+def test_first_request_slows_an_author_without_a_backlog():
     club = Flood(slow=None, **STAR)
     unthrottled = club.flood(3)
     link = club.peers[HOST].running.link_to(club.bot.peer_id)
@@ -157,13 +157,13 @@ def test_first_request_halves_the_rate_of_an_author_without_a_backlog():
 
 
 @pytest.mark.long
-def test_spike_on_a_bystanders_line_slows_a_steady_author_only_while_it_lasts():
+def test_spike_on_a_bystanders_line_slows_a_steady_author_only_until_it_has_climbed_back():
     club = Flood(slow=None, **STAR)
     unthrottled = club.flood(12)
     club.set_link(lambda *ends: gb.Link((0.5, 0.5) if GUEST in ends else (0.002, 0.002)))
     club.flood(3)
     club.set_link(gb.Link((0.002, 0.002)))
-    club.flood(3)
+    club.flood(3 + round(unthrottled / FLOOR))
     assert club.reports() and club.flood(3) > 0.99 * unthrottled
 
 
@@ -236,22 +236,20 @@ class Author:
 
 def test_attempts_to_regain_the_rate_become_rarer():
     flagged = Author().flagged_seconds(600, capacity=5_000)
-    gaps = [later - earlier for earlier, later in pairwise(flagged) if later > earlier + 1]
+    gaps = [later - earlier for earlier, later in pairwise(flagged)]
+    gaps = [gap for gap in gaps if gap >= REGAIN_US / 1e6]  # an attempt has several flags
     assert 3 <= len(gaps) <= 5
     assert all(later >= 1.5 * earlier for earlier, later in pairwise(gaps))
 
 
-def test_queue_that_keeps_building_up_slowly_is_not_taken_for_spikes(monkeypatch):
-    monkeypatch.setattr(Throttle, "is_asked", False)
-    author, rates = Author(), []
-    for _ in range(3):
-        rates.append([author.write_for_a_second() for _ in range(15)][-1])
-        author.throttle.slow_down(rates[-1])
-    assert rates == [100_000, 100_000, 50_000]
-
-    author.outbox.now_us += MAX_HOLD_US
-    author.throttle.slow_down([author.write_for_a_second() for _ in range(15)][-1])
-    assert [author.write_for_a_second() for _ in range(4)][-1] == 100_000
+@pytest.mark.parametrize(("second_flag_s", "last_rate"), [(3, 10_000), (5, 3_333), (12, 10_000)])
+def test_only_a_flag_late_in_a_spell_cuts_the_rate(second_flag_s, last_rate):
+    author = Author()
+    for seconds in second_flag_s, 15:
+        author.throttle.slow_down(10_000)
+        rates = [author.write_for_a_second(10_000) for _ in range(seconds)]
+    assert rates[:2] == pytest.approx([1.5 * FLOOR, 2.5 * FLOOR], abs=400)
+    assert rates[-1] == pytest.approx(last_rate, abs=200)
 
 
 def test_throttle_ends_once_the_author_has_paused():
