@@ -12,6 +12,7 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
+import trio
 from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from support.lockstep import Cancelling, Lockstep, finish, run_steps
 from support.repetition import repeated
@@ -417,5 +418,33 @@ def test_cancelled_opening_or_closing_releases_thread_store_and_address(
             if not task.cancelled():
                 assert isinstance(task.exception(), gb.StoreError) == is_refused
             await finish(run_workers, open_and_close())
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("error", [None, ValueError("clean-up"), gb.UsageError("clean-up")])
+def test_cancelled_function_with_a_nursery_raises_the_cancellation_or_its_error(error):
+    async def bot(on_start, _):
+        async with trio.open_nursery() as outer, trio.open_nursery() as inner:
+            outer.start_soon(trio.sleep_forever)
+            inner.start_soon(trio.sleep_forever)
+            try:
+                on_start()
+                await trio.sleep_forever()
+            finally:
+                if error:
+                    raise error
+
+    async def main():
+        started = asyncio.Event()
+        on_start = partial(asyncio.get_running_loop().call_soon_threadsafe, started.set)
+        async with aio.open_peer(GENESIS, OWN) as peer:
+            task = asyncio.create_task(peer.call(partial(bot, on_start)))
+            await started.wait()
+            task.cancel()
+            with pytest.raises(ExceptionGroup if error else asyncio.CancelledError) as raised:
+                await task
+            assert error is None or raised.group_contains(type(error), match="clean-up")
+            assert await peer.orders() == []
 
     asyncio.run(main())
