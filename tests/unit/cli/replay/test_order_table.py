@@ -188,7 +188,10 @@ def test_partly_understood_column_is_refused(
 @pytest.mark.parametrize(
     ("heads", "rows", "line", "sign", "resting"),
     [
-        ("action", "EVENT_NEW EVENT_CANCEL", "line 3", "'action' may mark", 2),
+        ("action", "EVENT_NEW CANCEL_REJECTED", "line 3", "'action' may mark", 2),
+        ("action", "EVENT_NEW EVENT_CANCEL_ALL", "line 3", "'action' may mark", 2),
+        ("action", "EVENT_NEW EVENT_OTHER", "line 3", "'action' has an unknown", 2),
+        ("note", "EVENT_NEW EVENT_CANCEL", "line 3", "'note' may mark", 2),
         ("what", "orderCxl orderCxl", "lines 2, 3", "'what' may mark", 2),
         ("is_canceled", "0 TRUE", "line 3", "'is_canceled' may mark", 2),
         ("action,x", "new,Removed ,Removed", "line 3", "'x' may mark", 2),
@@ -237,6 +240,32 @@ def test_ignored_column_that_hides_no_cancel_is_only_listed(
     outcome = replay(bids(heads, rows))
     assert len(outcome.rows("bids")) == resting
     assert "ignored columns" in outcome.stderr and "although" not in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    ("heads", "rows"),
+    [
+        ("OrderHash,Action", "a,EVENT_NEW b,EVENT_NEW a,EVENT_CANCEL b,EVENT_FILL"),
+        ("OrderHash,Action", "a,new b,new a,cancel"),
+        ("id,type", "a,OrderAddedEvent b,OrderAddedEvent a,OrderDeletedEvent"),
+        ("id,action", "a,new b,new a,MSG_TYPE_CXL"),
+        ("id,order id,event", "1,a,EVENT_NEW 2,b,EVENT_NEW 3,a,EVENT_CANCEL"),
+        ("id,op,status", "a,OP_NEW,open b,OP_NEW,open c,OP_NEW,rejected a,OP_CANCEL,done"),
+    ],
+)
+def test_cancel_in_an_event_log_removes_its_order(replay: Replay, heads: str, rows: str) -> None:
+    outcome = replay(bids(heads, rows))
+    assert outcome.rows("bids") == ["b 10 1"]
+    assert "although" not in outcome.stderr and outcome.stderr.count("prices in units") == 1
+
+
+def test_table_that_is_invalid_as_an_event_log_is_replayed_without_its_actions(
+    replay: Replay,
+) -> None:
+    rows = "a,EVENT_NEW,limit,buy,10,2\na,EVENT_UPDATE,stop,buy,?,1"
+    outcome = replay(f"id,action,type,side,price,qty\n{rows}")
+    assert outcome.rows("bids") == ["a 10 2"]
+    assert "ignored columns: 'action'" in outcome.stderr
 
 
 def bids(heads: str, rows: str) -> str:
