@@ -8,4 +8,5 @@ Modules, in reading order::
     the Merkle forest of blocks    tree.py
     collecting an engine's trades  builder.py
     reading pages of trades        query.py, newest.py
+    finding an order's fills       order_fills.py
 """

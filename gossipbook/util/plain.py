@@ -4,6 +4,7 @@ The code behind that boundary relies on exact types: a NumPy integer overflows, 
 ``(str, Enum)`` class formats as its name. Nothing is validated here, and a bool stays a bool.
 """
 
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
@@ -16,6 +17,7 @@ _Function = TypeVar("_Function", bound=Callable[..., object])
 
 _UNCHANGED = frozenset({int, str, bool, float, bytes, Decimal, NoneType})
 _NUMPY_KINDS = tuple("biufU")  # bools, numbers and text; a time would become a bare integer
+_INTEGER = re.compile("0|-?[1-9][0-9]{0,39}")  # longer than any cursor or client id
 
 
 def plain(value: Any) -> Any:
@@ -34,6 +36,12 @@ def plain(value: Any) -> Any:
     with suppress(TypeError):
         return index(value)  # any other integer, such as a member of an IntEnum
     return value
+
+
+def plain_integer(value: Any) -> Any:
+    """Like ``plain``, but also convert an integer's decimal text, as ``to_jsonable`` writes it."""
+    value = plain(value)
+    return int(value) if type(value) is str and _INTEGER.fullmatch(value) else value
 
 
 def plain_arguments(function: _Function) -> _Function:

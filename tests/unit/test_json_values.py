@@ -15,6 +15,7 @@ import trio
 from compatibility.released.examples import _header
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
+from trio.testing import MockClock
 
 import gossipbook as gb
 from gossipbook import market_data
@@ -301,6 +302,8 @@ class Trade:
     ("value", "form"),
     [
         (Decimal("1E-18"), "0.000000000000000001"),
+        ([2**53, -(2**53)], [9007199254740992, -9007199254740992]),
+        ([2**53 + 1, -(2**53) - 1], ["9007199254740993", "-9007199254740993"]),
         (Decimal("2E+3"), "2000"),
         (Decimal("0E-8"), "0.00000000"),
         (Decimal("-1234567890123456789012345678901.50"), "-1234567890123456789012345678901.50"),
@@ -335,6 +338,29 @@ def test_plain_values_are_exact_in_any_decimal_context(value: object, form: obje
 def test_value_without_a_json_form_raises_usage_error(value: object, message: str) -> None:
     with pytest.raises(gb.UsageError, match=re.escape(message)):
         gb.to_jsonable(value)
+
+
+def test_cursors_and_ids_are_accepted_as_text() -> None:
+    async def main() -> None:
+        async with gb.open_peers(gb.Genesis("shop", [TEA]), 1, witnesses=1) as (peer,):
+            bid, client_id = gb.LimitOrder("TEA", "buy", price=1, quantity=2), 2**53 + 1
+            placed = await peer.place(bid, client_id=client_id)
+            assert await peer.place(bid, client_id=checked(client_id)) == placed
+            assert await peer.receipts(checked(client_id)) == [placed.receipt]
+            order_id, text = placed.order.order_id, checked(placed)["order"]["order_id"]
+            assert peer.order(text) == placed.order
+            assert isinstance(peer.outcome(text), gb.Accepted)
+            assert gb.CancelOrder(text) == gb.CancelOrder(order_id)
+            assert gb.ReplaceOrder(text, price=2) == gb.ReplaceOrder(order_id, price=2)
+            await peer.place(gb.MarketOrder("TEA", "sell", quantity=1))
+            for commands, trades in (1, 1), (2, 0):
+                cursor = checked(-(8_200 << 40 | commands))  # after 8,200 expiries
+                assert len(await peer.ledger("TEA", since=cursor)) == trades
+                assert len(peer.fills("TEA", since=cursor)) == 2 * trades
+            async with peer.subscribe("TEA", final=True, since="1") as updates:
+                assert (await anext(updates)).final_position == 2
+
+    trio.run(main, clock=MockClock(autojump_threshold=0))
 
 
 def test_call_that_was_not_awaited_is_explained() -> None:

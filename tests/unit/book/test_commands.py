@@ -71,7 +71,7 @@ def test_empty_or_contradictory_replacement_is_rejected():
 @pytest.mark.parametrize(
     "order_id",
     [
-        str(ID),
+        f"{ID}/0",
         tuple(ID),
         None,
         CommandId("X", b"short", 0, 0),

@@ -41,7 +41,7 @@ async def test_client_id_cannot_be_reused_for_other_commands() -> None:
         assert len(peer.orders()) == 1
 
 
-@pytest.mark.parametrize("client_id", [0, -1, 1.5, "7", True, 1 << 63])
+@pytest.mark.parametrize("client_id", [0, -1, 1.5, "7.0", "07", "0", True, 1 << 63])
 async def test_invalid_client_id_raises_with_an_example(client_id: object) -> None:
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         for call in (peer.submit(limit(), client_id=client_id), peer.receipts(client_id)):  # type: ignore[arg-type, call-overload]

@@ -12,6 +12,7 @@ from support.trio_peers import keypair, linked_peers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 
 pytestmark = virtual_time
 
@@ -183,3 +184,56 @@ async def test_seal_wakes_only_the_calls_whose_entries_it_covers(monkeypatch):
                 await trio.sleep(0.05)
         assert peer.replica.sealed.number > first_seal + 2
         assert len(waits) == 20
+
+
+@pytest.mark.long
+async def test_result_has_the_fills_that_a_state_sync_has_skipped() -> None:
+    genesis = gb.Genesis("outage", [TEA], checkpoint_every=20)
+    link = gb.Link(latency=(0.05, 0.05))
+    async with testing.open_cluster(genesis, 2, witnesses=1, link=link) as cluster:
+        seller, buyer = cluster.peers
+        await seller.place([limit("sell", 8), limit("sell", 9), limit("sell", 10)])
+
+        async def outage() -> None:
+            await trio.sleep(0.08)  # the orders have arrived, but their seal has not
+            cluster.partition({1})
+            for _ in range(8):
+                await seller.place([limit("sell", 90), limit("buy", 90)] * 10)
+                await trio.sleep(3)
+            await seller.place(limit("sell", 11))
+            cluster.heal()
+
+        cluster.start_soon(0, outage)
+        orders = [limit("buy", 9, 2), limit("buy", 11, 3), limit("buy", 1)]
+        filled, resting, _ = await buyer.place(orders, client_id=1)
+        assert [fill.price for fill in filled.fills] == [8, 9]
+        assert resting.fills[0].price == 10
+        await trio.sleep(3)
+        assert [fill.price for fill in buyer.fills("ONE")] == [11], "the others were skipped"
+        results = await buyer.place(orders, client_id=1)
+        assert [[fill.price for fill in r.fills] for r in results] == [[8, 9], [10, 11], []]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("blocks", ["lost", "withheld", "closed"])
+async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
+    blocks: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def load(_: object) -> None:
+        if blocks == "withheld":
+            await trio.sleep_forever()
+        if blocks == "closed":
+            raise gb.PeerClosed("closed")
+
+    genesis = gb.Genesis("pruning", [TEA], checkpoint_every=4)
+    async with gb.open_peers(genesis, 1, witnesses=1) as (peer,):
+        orders = [limit("sell", 8), limit("buy", 8)]
+        first = await peer.place(orders, client_id=1)
+        while peer.fills("ONE"):
+            await peer.place([limit("sell", 90)] * 4)
+            await trio.sleep(1)
+        assert (await peer.place(orders, client_id=1))[0].fills == first[0].fills
+        monkeypatch.setattr(peer._driver.ledger, "load", load)
+        with trio.fail_after(11):
+            result, _ = await peer.place(orders, client_id=1)
+        assert (result.filled, result.fills, result.average_price) == (1, (), None)

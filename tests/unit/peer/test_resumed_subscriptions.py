@@ -153,7 +153,7 @@ async def test_resuming_from_a_future_cursor_waits_until_the_peer_reaches_it() -
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"since": -1}, {"since": "7"}, {"since": 1, "history": False}], ids=str
+    "wrong", [{"since": -1}, {"since": "7.0"}, {"since": 1, "history": False}], ids=str
 )
 async def test_resuming_from_an_invalid_cursor_raises_usage_error(wrong: dict[str, object]) -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):

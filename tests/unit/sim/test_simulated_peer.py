@@ -17,3 +17,24 @@ def test_placing_orders_returns_their_outcomes() -> None:
     cluster.crash(0)
     with pytest.raises(gb.NotConverged, match="final"):
         cluster.peers[1].place(limit(), deadline=2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("quantity", "state"), [(2, "filled"), (3, "open")])
+def test_result_has_the_fills_that_a_state_sync_has_skipped(quantity: int, state: str) -> None:
+    genesis = gb.Genesis("outage", SEALED.markets, checkpoint_every=20)
+    link = gb.Link(latency=(0.05, 0.05))
+    cluster = gb.sim.Cluster(genesis, peers=2, seed=1, witnesses=1, link=link)
+    seller, buyer = cluster.peers
+    seller.place([limit("sell", 8), limit("sell", 9)])
+    cluster.run_for(3)
+    cluster.submit(1, limit("buy", 9, quantity), client_id=1)
+    cluster.run_for(0.08)  # the order has arrived, but its seal has not
+    cluster.partition({1})
+    for _ in range(8):
+        seller.place([limit("sell", 90), limit("buy", 90)] * 10)
+        cluster.run_for(3)
+    cluster.heal()
+    result = buyer.place(limit("buy", 9, quantity), client_id="1")
+    assert (result.state, [fill.price for fill in result.fills]) == (state, [8, 9])
+    assert buyer.fills("ONE") == []
