@@ -215,7 +215,7 @@ async def _open_network(
                 genesis,
                 key,
                 transport=network.transport(dialable=index == 0 or not is_star),
-                bootstrap=[peer.address for peer in contacts],
+                bootstrap=[str(peer.address) for peer in contacts],
                 store=f"{folder}/{index}.db" if on_disk else None,
                 alone=True,
                 seed=seed * count + index,

@@ -5,7 +5,7 @@ optional settings, as does ``...``; and ``[{}]`` declares a list of tables, whic
 ``run(settings, seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or
 lists for time series and distributions. What never happened is infinite, and None means
 unavailable. A harness that needs system programs also has ``why_unavailable()``, and one with a
-figure of its own has ``save_figure(rows, path, title=...)``. ``print_details(rows)``, if it exists,
+figure of its own has ``save_figure(rows, path, title=...)``. print_details(rows), if it exists,
 is called after the table.
 """
 
