@@ -11,17 +11,17 @@ from campaigns.folders.conflicts import RECOVERY_S, Run
 from campaigns.folders.judge import MARKET, Violation
 from campaigns.folders.machines import Machine, Process
 from campaigns.folders.steps import Step
+from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.watermark import Watermark
+from gossipbook.signing.first_state import FirstState
 
 LINK = gb.Link(latency=(0.005, 0.02))
 CLOCK_ERRORS_S = (-30, -3, 3, 30)
 HAND_OVER_S = 40.0
 JOIN_S = 40.0
-FILE_TICK_S = 0.011
-"""File times advance in ticks of up to 10 ms, and are the only thing here that is not virtual."""
 
 
 class Market:
@@ -41,6 +41,7 @@ class Market:
         self._in_doubt = set()  # changed, and no run has recovered since
         self._crashed_as_host = set()  # after which a watermark cannot know the store's times
         self._old_stores, self._backups = defaultdict(list), defaultdict(list)
+        self._chowned = set()  # since their last start
         self._behind_nat = set()
         self._admissions = {}  # a late guest's first seal
 
@@ -167,11 +168,28 @@ class Market:
 
     async def open(self, machine, **options):
         self.note(f"{machine.folder.name} starts {options or ''}")
+        must_resume = self._settle_chown(machine)
         process = await self._run(machine, gb.open_folder, machine.folder, **options)
+        if must_resume and process.peer.running.first_state is FirstState.RECOVER:
+            raise Violation(f"chown: {process} takes a change of owner for a copy")
         if machine in self._provably_old and "alone=True" in " ".join(process.warnings):
             raise Violation(f"alone: {process} is advised to start alone from an old store")
         self._provably_old.discard(machine)
         self.read_bills(process)
+
+    def _settle_chown(self, machine):
+        """Count a chown as a change if a crash or the file system has left no stop stamp.
+        Return whether a sole witness's folder is untouched despite a chown.
+        """
+        if machine not in self._chowned:
+            return False
+        self._chowned.remove(machine)
+        is_untouched = machine in self._untouched | self._untouched_former
+        if is_untouched and not (machine.folder / "me.db.stopped").exists():
+            self.change(machine)
+        if machine in self._untouched:
+            self.judge.counts["harmless chowns"] += 1
+        return machine in self._untouched
 
     async def _stop(self, process, *, crashes=False):
         self.note(f"{process} {'crashes' if crashes else 'stops'}")
@@ -315,6 +333,16 @@ class Market:
         shutil.copytree(source.folder, target.folder)
         self.judge.recorded[target] = set(self.judge.recorded[source])
         self.copies[member] = target
+
+    async def chown(self, member):
+        """Reset the folder's owner and mode. A running peer restarts for it, like a container."""
+        machine = self.machine_in_use(member)
+        was_running = machine.is_running
+        await self.close(machine)
+        reset_permissions(machine.folder)
+        self._chowned.add(machine)
+        if was_running:
+            await self.open(machine)
 
     async def lose_store(self, member):
         machine = await self._halt(member)

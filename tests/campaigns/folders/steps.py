@@ -26,6 +26,8 @@ RECOVERY_SHARE = 0.35
 """The random stories that follow ``_recovery_plot``, which independent steps would hardly form."""
 DETOUR_SHARE = 0.15
 """The steps of a plot that a random step precedes."""
+CHOWN_SHARE = 0.15
+"""The steps of a random story that a change of owner and mode follows."""
 RECOVERIES = (
     ("lose_store", "start"),
     ("old_store", "start"),
@@ -167,6 +169,7 @@ def short_stories(length=3) -> list[Story]:
 def draw_story(seed) -> Story:
     """Return a random story about all members. Most of its steps concern the witness."""
     draw = random.Random(seed)
+    chowns = random.Random(f"chown {seed}")  # leaves the seed's other steps as they are
     guests = draw.randint(1, 3)
     situation, steps = _first_situation(guests), []
     if draw.random() < RECOVERY_SHARE:
@@ -178,6 +181,8 @@ def draw_story(seed) -> Story:
         if after := _after(situation, step):
             steps.append(step)
             situation = after
+            if chowns.random() < CHOWN_SHARE:
+                steps.append(Step("chown", chowns.choice([situation.witness, "ann"])))
     return Story(tuple(steps), guests, seed)
 
 
