@@ -21,6 +21,8 @@ _HEADS = frozenset(map(spelling, (*ACTION_NAMES, *TYPE_NAMES)))
 
 def as_event_log(table: Table) -> Table:
     """Return the table with such actions and ids in use; an equal table if it has none."""
+    if table.status is not None:
+        return table  # a status says what became of each request
     log = table._replace(words=[_completed(words) for words in table.words])
     for column in table.ignored:
         if column_for("action", log.words) is None and _is_action_head(column):

@@ -250,13 +250,18 @@ def test_ignored_column_that_hides_no_cancel_is_only_listed(
         ("id,type", "a,OrderAddedEvent b,OrderAddedEvent a,OrderDeletedEvent"),
         ("id,action", "a,new b,new a,MSG_TYPE_CXL"),
         ("id,order id,event", "1,a,EVENT_NEW 2,b,EVENT_NEW 3,a,EVENT_CANCEL"),
-        ("id,op,status", "a,OP_NEW,open b,OP_NEW,open c,OP_NEW,rejected a,OP_CANCEL,done"),
+        ("id,op,status", "a,OP_NEW,new b,OP_NEW,new a,OP_UPDATE,canceled"),
     ],
 )
 def test_cancel_in_an_event_log_removes_its_order(replay: Replay, heads: str, rows: str) -> None:
     outcome = replay(bids(heads, rows))
     assert outcome.rows("bids") == ["b 10 1"]
     assert "although" not in outcome.stderr and outcome.stderr.count("prices in units") == 1
+
+
+def test_status_overrides_the_cancel_of_an_event_log(replay: Replay) -> None:
+    outcome = replay(bids("id,event,status", "a,EVENT_NEW,NEW a,EVENT_CANCEL,CANCEL_REJECTED"))
+    assert outcome.rows("bids") == ["a 10 1"]
 
 
 def test_table_that_is_invalid_as_an_event_log_is_replayed_without_its_actions(
