@@ -215,9 +215,11 @@ async def test_result_has_the_fills_that_a_state_sync_has_skipped() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("blocks", ["lost", "withheld", "closed"])
+@pytest.mark.parametrize(
+    ("blocks", "timeout_s"), [("lost", 1), ("withheld", 5), ("withheld", 60), ("closed", 1)]
+)
 async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
-    blocks: str, monkeypatch: pytest.MonkeyPatch
+    blocks: str, timeout_s: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def load(_: object) -> None:
         if blocks == "withheld":
@@ -234,6 +236,8 @@ async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
             await trio.sleep(1)
         assert (await peer.place(orders, client_id=1))[0].fills == first[0].fills
         monkeypatch.setattr(peer._driver.ledger, "load", load)
-        with trio.fail_after(11):
+        began_s = trio.current_time()
+        with trio.fail_after(timeout_s):
             result, _ = await peer.place(orders, client_id=1)
+        assert trio.current_time() < began_s + 11
         assert (result.filled, result.fills, result.average_price) == (1, (), None)
