@@ -167,6 +167,15 @@ def test_spike_on_a_bystanders_line_slows_a_steady_author_only_until_it_has_clim
     assert club.reports() and club.flood(3) > 0.99 * unthrottled
 
 
+@pytest.mark.long
+def test_bystanders_new_route_becomes_its_usual_one():
+    club = Flood(slow=None, **STAR)
+    unthrottled = club.flood(12)
+    club.set_link(lambda *ends: gb.Link((0.6, 0.6) if GUEST in ends else (0.002, 0.002)))
+    club.flood(8 + round(unthrottled / FLOOR))
+    assert club.flood(3) > 0.99 * unthrottled
+
+
 def with_flag(ping, _):
     return ping._replace(token=ping.token | ping_token(Capability.SLOW_DOWN, 0))
 
