@@ -2,7 +2,7 @@
 
 The matching engine implements the types. Code that reasons about an order without matching it reads
 this table instead, and a test holds the table against the engine. A new type needs a new protocol
-level (docs/design/architecture.md#an-order-type).
+level (docs/design/changing_rules.md#an-order-type).
 """
 
 from typing import Any, Literal, NamedTuple, TypeAlias

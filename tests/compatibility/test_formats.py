@@ -86,7 +86,7 @@ def test_payloads_have_only_the_order_types_of_the_released_levels() -> None:
     """Released peers ignore an entry with a fifth type, so matching it would split the network.
 
     If this fails, do not raise the code: make the new type wait for a new protocol level, and pass
-    a released level here (docs/design/architecture.md#an-order-type).
+    a released level here (docs/design/changing_rules.md#an-order-type).
     """
     order = bytes.fromhex("81 86 00 00 00 01 01")  # [[limit order, market 0, buy, 1, 1, ...
     assert decode_payload(order + b"\x03", 1)
