@@ -1,7 +1,7 @@
 """Chain splits: detects that a linked peer holds certified seals which contradict ours.
 
-That takes a third of the witnesses, so in practice a sole witness who has run from two copies of
-her store, or has recovered without a member. No seal replaces one of ours. But a peer that is
+That takes a third of the witnesses, so in practice a sole witness that has run from two copies of
+its store, or has recovered without a member. No seal replaces one of ours. But a peer that is
 cut off from the market by the split says so, with the remedy.
 
 The proof is a certified seal that differs from ours of the same number, or that follows another

@@ -13,7 +13,7 @@ AFTER_TAKEOVER = (
 
 ALL_MEMBERS = (
     "have ALL members resume their folders first: 20 s after the first has linked,",
-    "a sole witness signs again: trades that only absent ones hold are lost, and her log may fork",
+    "a sole witness signs again: trades that only absent ones hold are lost, and its log may fork",
 )
 IF_UNSENT = "if all have linked and it still waits, its last entries or seals reached nobody:"
 DELETE_WATERMARK = "stop it, and delete {watermark}"

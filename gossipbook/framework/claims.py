@@ -1,9 +1,9 @@
-"""Unbacked claims: limits how long another peer's mere word can make this peer wait."""
+"""Unproven claims: limits how long another peer's claim without signed data can delay us."""
 
 from gossipbook.identity import PeerId
 
 CLAIM_TIMEOUT_US = 20_000_000
-"""How long a claim to hold something that we signed may stay unbacked. A correct peer backs it in
+"""How long a claim to hold something that we signed may stay unproven. A correct peer proves it in
 one round trip, and ignoring a true claim could make us equivocate, so this allows many retries.
 """
 

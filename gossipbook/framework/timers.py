@@ -1,4 +1,4 @@
-"""A peer's time and timers: multiplexes named timers, and detects lateness and standstills.
+"""A peer's time and timers: multiplexes named timers, and detects lateness, sleeps and pauses.
 
 Each component registers named timers, and the driver receives a single ``SetTimer`` for the
 earliest deadline. How late that one fires shows whether this peer is busy, or has been paused.
@@ -11,8 +11,8 @@ from gossipbook.framework.interface import Output, SetTimer
 from gossipbook.log.clock import Instant, NetworkClock
 
 STANDSTILL_US = 2_000_000
-"""A peer that loses more time than this between two inputs has stood still. Garbage collection,
-checkpoints and NTP's steps stay below it.
+"""A peer that loses more time than this between two inputs has slept or paused. Garbage
+collection, checkpoints and NTP's steps stay below it.
 """
 
 _NEVER_US = 1 << 62
@@ -42,10 +42,10 @@ class Timers:
         self._recent_late_us = deque([0] * LAG_SAMPLES, maxlen=LAG_SAMPLES)
         self.on_clock_change: Callable[[int], None] = lambda change_us: None
         self.standstill_callbacks: list[Callable[[int], None]] = []
-        """Called before the first input or read after a standstill, with the monotonic time that
-        has passed in it.
+        """Called before the first input or read after a sleep or pause, with the monotonic time
+        that has passed in it.
         """
-        self._ran_us = 0  # the latest input, or the latest standstill that a read has noticed
+        self._ran_us = 0  # the latest input, or the latest sleep or pause that a read has noticed
         self.can_be_paused = True
         """False if a late timer only means that a test has moved the time of all peers."""
         self._actions: dict[str, Callable[[], None]] = {}
@@ -73,7 +73,7 @@ class Timers:
             self._ran_us = self.now_us
 
     def has_stood_still(self, now: Instant) -> bool:
-        """Return whether this peer has stood still since its latest input, whichever clock ran on.
+        """Return whether this peer has slept or paused since its latest input.
 
         In a sleep the monotonic clock stands, so the wall clock gains on it. In a pause, such as
         Ctrl-Z or a sleep on Windows, both run on, so the driver's timer is overdue.

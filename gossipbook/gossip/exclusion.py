@@ -5,8 +5,8 @@ refused dials as evidence. A refusal is not authenticated, and its sender may la
 refusals count only while the peer has no link, and a working link erases them. The refusal of one
 plain member is never enough: after the loss of its store, it refuses every key admitted later.
 
-Refusals never stop a sole witness. She is warned, since they are her only sign of a chain split in
-which the other side does not know her key.
+Refusals never stop a sole witness. It is warned, since they are its only sign of a chain split in
+which the other side does not know its key. One lying member can cause that warning.
 """
 
 from gossipbook.framework.component import Component, Context
@@ -43,7 +43,7 @@ class Exclusion(Component):
     def is_excluded(self) -> bool:
         """Return whether we have no link, and cannot expect one: a seal has removed our key, or
         more witnesses refuse it than a quorum can leave out, or all trusted addresses do, unless
-        that is only one plain member's word.
+        they all belong to one plain member.
         """
         if self._peering.links or not self._replica.members_may_change:
             return False
@@ -105,7 +105,7 @@ class Exclusion(Component):
             if not self._sole_witness.ignores_refusals:
                 self._first_refused_us.clear()
             elif address := self._peering.remembered_address(link.peer_id):
-                self._first_refused_us.pop(address, None)  # her guests say nothing about others
+                self._first_refused_us.pop(address, None)  # a link says nothing of other peers
 
     def _trusted_addresses(self) -> set[Address]:
         return {*self._peering.address_book.bootstrap, *self._peering.witness_addresses()}

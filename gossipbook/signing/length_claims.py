@@ -1,4 +1,4 @@
-"""Claims that our own log is longer than we know, and how long each may stay unbacked.
+"""Claims that our own log is longer than we know, and how long each may stay unproven.
 
 Claims expire together, in *cohorts*. A peer whose claim has expired, or that has withdrawn it,
 cannot make another. A further peer can, since it may be the honest holder of the entries. But its

@@ -2,7 +2,7 @@
 
 That takes a chain split. We signed the entry on a chain on which the key was a member, and that
 chain was then abandoned. The entry is never delivered, and neither is any later one, so only a
-warning can tell the user why her orders do not become final.
+warning can tell the user why the orders do not become final.
 """
 
 from gossipbook.framework.component import Component, Context

@@ -79,7 +79,7 @@ def describe_finality(network: gb.Genesis) -> list[str]:
         return [NO_WITNESSES, f"  To get witnesses, {remedy}."]
     if needed < count:
         return [f"{needed} of the {count} witnesses must be online for trades to become final."]
-    who = "the only witness" if count == 1 else f"all {count} witnesses"
+    who = "the sole witness" if count == 1 else f"all {count} witnesses"
     return [
         f"warning: {who} must be online for trades to become final.",
         '  One may be offline if there are 4 witnesses, or 3 with quorum = "majority".',

@@ -27,7 +27,7 @@ def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
     Creates your key, the network file and the store in the folder NAME, and opens the prompt once
     you are admitted and have caught up. Repeat the command to return; the invitation need not be
     valid any more. Without --listen, the peer listens at the address that leads to the inviter.
-    A member who has become the only witness resumes as with `start`.
+    A member who has become the sole witness resumes as with `start`.
     """
     options = PeerOptions(**others)
     if no_listen and options.listen is not None:

@@ -41,7 +41,7 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
     """Wait until a condition holds; useful in scripts.
 
     Fails after 30 seconds, or after the time given with `within`. At a sole witness, that time
-    starts anew after her recovery wait.
+    starts anew after its recovery wait.
 
     \b
     wait seconds 1.5       this much time has passed

@@ -38,7 +38,7 @@ def test_toml_is_compiled_to_network_file_in_same_folder(toml: Path) -> None:
     ("count", "options", "text"),
     [
         (0, "", "warning: this network has no witnesses"),
-        (1, "", "warning: the only witness must be online"),
+        (1, "", "warning: the sole witness must be online"),
         (3, "", "warning: all 3 witnesses must be online"),
         (3, 'quorum = "majority"', "2 of the 3 witnesses must be online"),
         (3, "witnesses = []", "warning: this network has no witnesses"),

@@ -126,7 +126,7 @@ async def test_ineffective_or_unsafe_membership_change_is_refused(line: str, wor
 async def test_refusal_to_drop_the_only_witness_gives_the_remedy(change) -> None:
     genesis = gb.Genesis("club", MARKETS, MEMBERS, witnesses=[ALICE.peer_id])
     async with gb.open_peer(genesis, ALICE) as alice:
-        with pytest.raises(gb.UsageError, match="keeps its only witness; first make another"):
+        with pytest.raises(gb.UsageError, match="keeps its sole witness; first make another"):
             await alice.approve(change(ALICE.peer_id), force=True)
 
 
