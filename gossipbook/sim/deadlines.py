@@ -1,4 +1,4 @@
-"""The deadlines of simulated and real test clusters stand still during a recovery wait.
+"""The deadlines of simulated and real test clusters are paused during a recovery wait.
 
 That wait has a fixed length, so it says nothing about the network that a test times.
 """

@@ -1,4 +1,4 @@
-"""What the simulator keeps about the sleeps of a peer's host."""
+"""What the simulator keeps about the sleeps of a peer's machine."""
 
 from __future__ import annotations
 
