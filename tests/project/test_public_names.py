@@ -27,6 +27,12 @@ def test_released_names_are_declared(surface: Path) -> None:
     assert names and undeclared(names) == []
 
 
+def test_reference_lists_exactly_the_public_modules() -> None:
+    page = (ROOT / "docs/reference/modules.md").read_text()
+    first_cells = re.findall(r"^\| ([^|]+)", page, re.MULTILINE)
+    assert sorted(re.findall(r"`(.+?)`", " ".join(first_cells))) == sorted(MODULES)
+
+
 def test_names_in_the_reference_are_declared() -> None:
     names = [name for page in ROOT.glob("docs/reference/*.md") for name in directives_of(page)]
     assert "gossipbook.sim.Cluster" in names and undeclared(names) == []
