@@ -1,4 +1,4 @@
-"""Generate the API lists in `docs/reference/`: signatures, and first sentences of docstrings.
+"""Generate the API lists in `docs/reference/`: signatures with their docstrings.
 
 Each list follows a comment with Sphinx directives. It is for readers of the Markdown source::
 
@@ -10,7 +10,8 @@ Each list follows a comment with Sphinx directives. It is for readers of the Mar
 
     <!-- end -->
 
-On the site, the whole docstrings replace the list. After changing docstrings or signatures, run::
+A docstring is never shortened, because any of its sentences may be a caveat. On the site, Sphinx
+renders the directives instead of the list. After changing docstrings or signatures, run::
 
     .venv/bin/python docs/write_reference.py        # with --check it writes nothing
 """
@@ -20,6 +21,7 @@ import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from textwrap import indent
 
 import griffe
 
@@ -27,7 +29,6 @@ PAGES = Path(__file__).parent / "reference"
 BLOCK = re.compile(r"<!-- (eval-rst|toctree)\n(.*?)-->\n.*?<!-- end -->", re.DOTALL)
 DIRECTIVE = re.compile(r"^\.\. ([\w:]+):: (\S+)\n((?:(?:   .*)?\n)*)", re.MULTILINE)
 MEMBER_DIRECTIVES = {"automethod", "autoproperty", "autoattribute"}
-FIRST_SENTENCE = re.compile(r".+?(?:\.(?=\s)|(?=::?\n\n)|$)", re.DOTALL)
 
 PRIVATE_CONSTRUCTORS = {
     "gossipbook.Book",
@@ -79,7 +80,7 @@ class ListGenerator:
     def regenerate(self, block: re.Match[str]) -> str:
         directives = [found.groups() for found in DIRECTIVE.finditer(block[2])]
         items = "\n".join(item for directive in directives for item in self._items(*directive))
-        return f"<!-- {block[1]}\n{block[2]}-->\n\n{items}\n\n<!-- end -->"
+        return f"<!-- {block[1]}\n{block[2]}-->\n\n{items.rstrip()}\n\n<!-- end -->"
 
     def _items(self, directive: str, name: str, rest: str) -> Iterator[str]:
         if directive in ("currentmodule", "py:module"):
@@ -126,7 +127,7 @@ def items_of(obj: griffe.Object, path: str, *, options: str = "") -> Iterator[st
     yield item(code, text_of(obj))
     for member in members + (public(obj.inherited_members) if inherited else []):
         if text_of(member) or member in fields:
-            yield "  " + item(code_of(member), text_of(member))
+            yield indent(item(code_of(member), text_of(member)), "  ")
 
 
 def public(members: dict[str, griffe.Object | griffe.Alias]) -> list[griffe.Object]:
@@ -185,10 +186,11 @@ def text_of(obj: griffe.Object) -> str:
 
 
 def item(code: str, text: str) -> str:
-    """Return a bullet with the code and the first sentence of the text."""
-    sentence = FIRST_SENTENCE.match(text.strip())
-    summary = " ".join(sentence[0].split()).replace("``", "`") if sentence else ""
-    return f"- `{code}` {summary}".rstrip()
+    """Return a bullet with the code and the whole text. The first paragraph is on its line."""
+    markdown = re.sub(r"::$", ":", text.strip().replace("``", "`"), flags=re.MULTILINE)
+    summary, _, details = markdown.partition("\n\n")
+    bullet = f"- `{code}` {' '.join(summary.split())}".rstrip()
+    return f"{bullet}\n\n{indent(details, '  ')}\n" if details else bullet
 
 
 if __name__ == "__main__":

@@ -157,6 +157,12 @@ def test_generated_reference_is_up_to_date() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def test_generated_reference_keeps_the_caveats_after_a_first_sentence() -> None:
+    page = " ".join(text_of("reference/peers.md").split())
+    assert re.search(r"`busted_trades: int` [^`]*subscri", page)
+    assert " ".join(gb.Peer.wait_until_final.__doc__.replace("``", "`").split()) in page
+
+
 @pytest.mark.parametrize("name", ["adversaries", "checkers"])
 def test_public_names_of_simulator_modules_in_the_reference_have_docstrings(name: str) -> None:
     assert f"gossipbook.sim.{name}" in names_in_the_reference()
