@@ -24,6 +24,7 @@ class Liar:
         self.changed = Counter()
         """How many frames or entries each rule has changed."""
         self.false_time = None
+        self.has_mistimed = False
         """The act ``Mistime``, once it has begun."""
         self._random = Random(seed)
         self._rewriter = Rewriter(signer, Mutator(self._random, keys))
@@ -60,6 +61,7 @@ class Liar:
         if self.false_time is None or name_of(frame) != "Pong":
             return frame
         pong = decode_message(frame, max_size=len(frame))
+        self.has_mistimed = True
         error_us = round(self.false_time.by_s * 1e6)
         if self.false_time.denies_sleep:
             error_us -= slept_us
