@@ -4,6 +4,7 @@ Each check applies to every running correct peer, unless a row of ``exemptions.p
 judge lets no time pass, so waiting for convergence and finality is the task of the run.
 """
 
+from collections.abc import Callable
 from types import SimpleNamespace
 
 from oracles import against_reference as reference
@@ -54,10 +55,10 @@ REFERENCE_CHECKS = {
 """Each takes a peer, and the reference model's replay of that peer's history."""
 
 
-def watch(cluster: Cluster) -> None:
+def watch(cluster: Cluster, seals_agree: Callable[[Cluster], None] | None = None) -> None:
     """Check after every step that peers persist their entries first, and that their seals agree."""
     cluster.on_step(checkers.OwnWordsFirst())
-    cluster.on_step(checkers.SealsAgree())
+    cluster.on_step(seals_agree or checkers.SealsAgree())
 
 
 def judge(cluster: Cluster, *claimed: Exemption) -> reference.Replays:
