@@ -16,7 +16,7 @@ from support.permissions import FILE_TICK_S, reset_permissions
 import gossipbook as gb
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.watermark import Watermark
-from gossipbook.signing.first_state import FirstState
+from gossipbook.signing.first_state import FolderState
 
 LINK = gb.Link(latency=(0.005, 0.02))
 CLOCK_ERRORS_S = (-30, -3, 3, 30)
@@ -168,9 +168,9 @@ class Market:
 
     async def open(self, machine, **options):
         self.note(f"{machine.folder.name} starts {options or ''}")
-        must_resume = self._settle_chown(machine)
+        is_untouched = self._settle_chown(machine)
         process = await self._run(machine, gb.open_folder, machine.folder, **options)
-        if must_resume and process.peer.running.first_state is FirstState.RECOVER:
+        if is_untouched and process.folder_state is not FolderState.UNTOUCHED:
             raise Violation(f"chown: {process} takes a change of owner for a copy")
         if machine in self._provably_old and "alone=True" in " ".join(process.warnings):
             raise Violation(f"alone: {process} is advised to start alone from an old store")

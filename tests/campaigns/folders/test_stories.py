@@ -113,6 +113,15 @@ REGRESSIONS = [
         "3 guests, seed 394784783255: replace, stop cat, lose_folder bob, lose_folder ann, "
         "restore_backup ann, start dan, start ann, stop dan, start bob, wait"
     ),
+    (
+        "3 guests, seed 368146664239: join eve, stop bob, stop cat, stop eve, chown ann, "
+        "lose_folder ann, restore_backup ann, chown ann, start cat, start dan, start bob, "
+        "chown ann, start ann, demote, wait, start eve"
+    ),
+    (
+        "1 guests, seed 368146664298: stop bob, join eve, stop eve, lose_folder ann, "
+        "restore_backup ann, start bob, start ann, wait, chown ann, start eve"
+    ),
 ]
 
 

@@ -162,6 +162,8 @@ class Users:
             await self._give_up(machine)
         elif "delete its store (me.db*)" in now and has_waited and self._do_witnesses_vote(process):
             await self._restart(machine, "it is on another chain", deleting="store")
+        elif "no link to any other" in now and is_stuck and self._bans_other_chain(process):
+            await self._restart(machine, "it cannot verify the other chain", deleting="store")
         elif "run `gossipbook continue`" in said and is_stuck and is_last_peer:
             await market.continue_network(machine)
         elif "stop it, and delete" in said and is_stuck and self._have_linked(process, others):
@@ -180,6 +182,18 @@ class Users:
         have_split = self._market.judge.signatures.have_split
         seal_ids = {it: it.peer.running.replica.sealed.id for it in self._market.running}
         return [other for other in seal_ids if have_split(seal_ids[process], seal_ids[other])]
+
+    def _bans_other_chain(self, process):
+        """Return whether a member has refused the seals of a sole witness that took office on
+        another chain. No message has the remedy for that, but the reference does.
+        """
+        peer = process.peer
+        return peer.running.statistics.refused_messages and any(
+            other.is_sole_witness
+            and other in self._served
+            and other.peer.peer_id not in peer.membership.witnesses
+            for other in self._across_split(process)
+        )
 
     async def _keep_one_side(self, witness):
         """Keep the side whose trades become final, or else the larger one."""
