@@ -3,7 +3,7 @@
     python examples/classroom_auction.py
 
 Buyers get cash and a private value per mug. Sellers get mugs and a private cost per mug.
-The teacher is the only witness: she opens and closes the rounds. Bots play the students. Sid also
+The teacher is the sole witness: she opens and closes the rounds. Bots play the students. Sid also
 tries to sell mugs that he does not have, and to sell after the close. Every peer rejects that, so
 no bill overdraws anybody. A few hundred rounds are sensible; docs/guides/markets.md has loops that
 also survive a restart.

@@ -3,7 +3,7 @@
     python examples/healed_partition.py
 
 Alice bids for five. Then Bob is partitioned from the others, and he and Carol both sell to that
-bid. Each side sees only its own trade. Bob is the only witness (validator), so his trade is final
+bid. Each side sees only its own trade. Bob is the sole witness (validator), so his trade is final
 at once. Carol's is tentative, and is busted when the partition heals. Her subscription reports
 this, and her order rests in the book instead.
 """

@@ -2,7 +2,7 @@
 
     python examples/live_ladder.py
 
-Three peers trade at random. Ann, the only witness (validator), is partitioned for a while, so the
+Three peers trade at random. Ann, the sole witness (validator), is partitioned for a while, so the
 others' trades stay tentative. A fourth peer only watches. Its ladder never reads the book: it sets
 the new quantity at each price that changes, also when the partition heals and trades are busted
 (rolled back). At the end, the ladder is compared with the book, level by level.

@@ -3,7 +3,7 @@
     python examples/position_keeper.py
 
 Bob is partitioned from the others and sells to Alice's bid; a little later, Carol sells to the same
-bid. Bob is the only witness (validator), so his trade is final at once. Carol's is busted (rolled
+bid. Bob is the sole witness (validator), so his trade is final at once. Carol's is busted (rolled
 back) when the partition heals, and her position returns to zero. A program that acts on positions
 should read only final ones: ``subscribe("TEA", aggregate=Positions(), final=True)``.
 """

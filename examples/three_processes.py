@@ -3,9 +3,9 @@
     python examples/three_processes.py
 
 Alice's process starts this program twice more, for Bob and Carol. They read the network file,
-bootstrap from her address, and discover each other through her. Each process places a few orders,
+bootstrap from the first process, and discover each other through it. Each places a few orders,
 waits until the results are final, and matches all orders locally. At the end, all three print the
-same Merkle root. Alice is the witness (validator), so she stays until the others have exited.
+same Merkle root. Alice is the witness (validator), and so stays until the others have exited.
 
 The same program works on three machines: listen on a reachable address, such as "0.0.0.0:7000", and
 give the others your address and the network file.

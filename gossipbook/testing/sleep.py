@@ -1,4 +1,4 @@
-"""The sleep of a test machine: its tasks stand still, and perhaps its peer's monotonic clock.
+"""The sleep of a test machine: it stops its tasks, and perhaps its peer's monotonic clock.
 
 trio cannot suspend a task from outside, but it runs each step through the task's ``context``. A
 stand-in for that context parks the task instead, and runs the step after waking. trio's own clock

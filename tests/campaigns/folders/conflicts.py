@@ -138,7 +138,7 @@ def _two_copies_run_at_once(conflict):
 EXCEPTIONS = {
     "No other member holds it": _nobody_holds_it,
     "Only absent members hold it": _only_absent_members_hold_it,
-    "A folder looks untouched": _folder_looks_untouched,
+    "A folder looks unchanged": _folder_looks_untouched,
     "Two copies run at once": _two_copies_run_at_once,
 }
 """The ways to lose a final trade or to fork a log."""
