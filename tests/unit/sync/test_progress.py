@@ -41,6 +41,21 @@ def test_link_that_timed_out_during_state_sync_gets_another_five_seconds():
     assert club.seconds_until(lambda: newcomer.caught_up, at_most=6) == pytest.approx(5, abs=0.5)
 
 
+@pytest.mark.parametrize("is_withheld_for_good", [False, True])
+def test_peer_waits_up_to_five_seconds_for_a_links_seal_number(is_withheld_for_good):
+    club = Club(2, witnesses=1)
+    witness, guest = club.peers
+    club.crash(guest.index)
+    club.withhold(witness.index, Compare)
+    club.restart(guest.index)
+    club.run_for(2)
+    assert not guest.caught_up
+    if not is_withheld_for_good:
+        club.lie(witness.index, Compare, lambda compare, _: compare)
+    waited_s = club.seconds_until(lambda: guest.caught_up, at_most=4)
+    assert guest.caught_up and (waited_s > 2.9) == is_withheld_for_good
+
+
 def test_only_the_latest_defaults_of_the_latest_peers_are_remembered(monkeypatch):
     monkeypatch.setattr(progress, "MAX_DEFAULTERS", 2)
     peer = Peer(b"contact", alone=False)
