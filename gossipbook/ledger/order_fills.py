@@ -13,9 +13,9 @@ from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, anchors_within, decode_block
 
-SEARCH_LIMIT_S = 10
-"""How long ``place`` searches in all. Its result is final already, so peers that withhold blocks
-must not use up the caller's timeout.
+SEARCH_LIMIT_S = 2
+"""How long ``place`` searches in all. Its result is final already, so a lost link or a peer that
+withholds blocks must not use up the caller's timeout. One of asyncio cannot be seen from here.
 """
 
 

@@ -216,7 +216,7 @@ async def test_result_has_the_fills_that_a_state_sync_has_skipped() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("blocks", "timeout_s"), [("lost", 1), ("withheld", 5), ("withheld", 60), ("closed", 1)]
+    ("blocks", "timeout_s"), [("lost", 1), ("withheld", 1), ("withheld", 60), ("closed", 1)]
 )
 async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
     blocks: str, timeout_s: int, monkeypatch: pytest.MonkeyPatch
@@ -239,5 +239,5 @@ async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
         began_s = trio.current_time()
         with trio.fail_after(timeout_s):
             result, _ = await peer.place(orders, client_id=1)
-        assert trio.current_time() < began_s + 11
+        assert trio.current_time() < began_s + 3
         assert (result.filled, result.fills, result.average_price) == (1, (), None)
