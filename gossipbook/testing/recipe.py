@@ -6,7 +6,6 @@ from gossipbook.sim.faults import Adversary, Corrupt, Equivocate
 from gossipbook.sim.schedule import Schedule
 
 IMPORTS = """\
-import datetime
 from decimal import Decimal
 
 from gossipbook import Funds, LimitOrder, Link, Market, MarketOrder
@@ -18,8 +17,11 @@ SIMULATOR_IMPORTS = "from gossipbook.sim.strategies import Adversary, Corrupt, E
 
 def source_of(schedules: Mapping[str, Schedule]) -> str:
     """Return the imports, and an assignment of each schedule to its name."""
+    assignments = "\n".join(f"{name} = {schedule!r}" for name, schedule in schedules.items())
     imports = IMPORTS
+    if "datetime." in assignments:  # many test files give that name to the class
+        imports = f"import datetime\n{imports}"
     faults = [fault for schedule in schedules.values() for fault in schedule.faults]
     if any(isinstance(fault, Adversary | Corrupt | Equivocate) for fault in faults):
         imports += SIMULATOR_IMPORTS
-    return "\n".join([imports, *(f"{name} = {schedule!r}" for name, schedule in schedules.items())])
+    return f"{imports}\n{assignments}"

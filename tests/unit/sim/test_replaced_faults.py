@@ -46,3 +46,8 @@ def test_faults_of_other_peers_or_kinds_add_up(recwarn):
 def test_both_runners_warn(run):
     with pytest.warns(UserWarning, match="replaces fault 0"):
         run(Schedule(1, steps=(Begin(faults.DiskFull(0)),) * 2), GENESIS)
+
+
+def test_steps_that_can_be_read_only_once_are_played():
+    steps = iter([Begin(faults.Join())])
+    assert len(run_schedule(Schedule(1, steps=steps), GENESIS).peers) == 2
