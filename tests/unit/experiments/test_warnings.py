@@ -94,6 +94,15 @@ def test_limit_that_cuts_a_measure_short_names_the_setting_that_helps(monkeypatc
 
 
 @pytest.mark.long
+def test_own_measures_that_the_limit_has_postponed_get_a_warning(monkeypatch):
+    monkeypatch.setattr(_overtime, "LIMIT_S", 1.0)
+    crash = {"at": [{"s": 0.1, "do": "crash"}], "watch": ["links"]}
+    settings = settings_of(**crash, measures=f"{__name__}:distinct_books")
+    simulated.run(settings, 1)
+    assert any("your `measures` saw the cluster" in warning for warning in settings.warnings)
+
+
+@pytest.mark.long
 def test_endless_churn_does_not_keep_a_run_waiting():
     churn = {"s": 0, "do": "churn", "share_per_s": 0.2, "down_s": 0.5}
     settings = settings_of(peers=8, load={"seconds": 2}, at=[churn], watch=["links", "joins"])
