@@ -207,3 +207,18 @@ def test_restarted_witness_soon_replaces_its_resting_tunnels(seed):
     cluster.crash(3)
     cluster.restart(3)
     assert seconds_until(cluster, lambda: len(cluster.peers[3].running.links) == 3) < 5
+
+
+@pytest.mark.long
+def test_link_whose_round_trip_has_risen_above_a_second_becomes_idle_again():
+    def frames_per_minute(latency_s):
+        genesis, sent = gb.Genesis("far", [gb.Market("TEA")]), []
+        cluster = gb.sim.Cluster(genesis, peers=2, link=gb.Link((0.02, 0.02)))
+        cluster.run_for(10)
+        cluster.set_link(gb.Link((latency_s, latency_s)))
+        cluster.run_for(120)
+        cluster.on_message(sent.append)
+        cluster.run_for(60)
+        return len(sent)
+
+    assert frames_per_minute(0.55) < 1.5 * frames_per_minute(0.45)
