@@ -48,6 +48,7 @@ class Throttle(Component):
         self._regain_from_us = 0
         self._limited_us = 0  # when the rate was last cut, or used to the full
         self._warn_us = 0
+        self._charged_rate = 0  # at which ``paid_us`` was computed
         self.paid_us = 0
         """When the rate will have covered all entries so far."""
 
@@ -67,9 +68,9 @@ class Throttle(Component):
     def excess_bytes(self) -> int:
         """How far the entries so far exceed the rate."""
         ahead_us = self.paid_us - self._outbox.now_us
-        if ahead_us <= 0 or (rate := self._bytes_per_s) is None:
+        if ahead_us <= 0 or not self.is_on:
             return 0
-        return ahead_us * rate // 1_000_000
+        return ahead_us * self._charged_rate // 1_000_000
 
     @property
     def is_asked(self) -> bool:
@@ -108,6 +109,9 @@ class Throttle(Component):
             self._regain_from_us = now_us
         if (rate := self._bytes_per_s) is None:
             return
+        if self.paid_us > now_us:  # the debt is in bytes, whatever the rate
+            self.paid_us = now_us + (self.paid_us - now_us) * self._charged_rate // rate
+        self._charged_rate = rate
         # What was not used in the last moments is not lost, since timers and writes are late.
         begin_us = max(self.paid_us, now_us - self._config.ping_us // 10)
         self.paid_us = begin_us + size_bytes * 1_000_000 // rate

@@ -146,6 +146,19 @@ def test_bystander_that_computes_between_its_orders_throttles_nobody(pause_s):
 
 
 @pytest.mark.long
+def test_host_that_computes_does_not_take_an_authors_distance_for_a_queue():
+    club = Flood(slow=None, **STAR)
+    club.set_link(gb.Link((0.15, 0.15)))
+    club.run_for(10)
+    club.flood(3)
+    for start_s in (0.1505 * number for number in range(20)):
+        club.call_at(start_s, partial(club.sleep, HOST, stops_clock=False))
+        club.call_at(start_s + 0.15, partial(club.wake, HOST))
+    club.flood(5)
+    assert not club.reports()
+
+
+@pytest.mark.long
 def test_first_request_slows_an_author_without_a_backlog():
     club = Flood(slow=None, **STAR)
     unthrottled = club.flood(3)
@@ -259,6 +272,17 @@ def test_only_a_flag_late_in_a_spell_cuts_the_rate(second_flag_s, last_rate):
         rates = [author.write_for_a_second(10_000) for _ in range(seconds)]
     assert rates[:2] == pytest.approx([1.5 * FLOOR, 2.5 * FLOOR], abs=400)
     assert rates[-1] == pytest.approx(last_rate, abs=200)
+
+
+def test_debt_does_not_grow_while_the_rate_climbs():
+    author = Author()
+    author.throttle.slow_down(10 * FLOOR)
+    author.throttle.charge(10 * FLOOR)
+    debt_bytes = author.throttle.excess_bytes
+    author.outbox.now_us += 3_000_000
+    assert author.throttle.excess_bytes == debt_bytes - 3 * FLOOR
+    author.throttle.charge(FLOOR)
+    assert author.throttle.excess_bytes == debt_bytes - 2 * FLOOR
 
 
 def test_throttle_ends_once_the_author_has_paused():
