@@ -43,14 +43,15 @@ def test_guarantees_hold_under_all_default_faults():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("kind", "effect"),
     [
         ("lost_store", "wipes"),
-        pytest.param("disk_full", "refusals", marks=pytest.mark.soak),
-        pytest.param("clock", "ClockOffset", marks=pytest.mark.soak),
-        pytest.param("absence", "gaps", marks=pytest.mark.soak),
-        pytest.param("membership", "ended keys", marks=pytest.mark.soak),
+        ("disk_full", "refusals"),
+        ("clock", "ClockOffset"),
+        ("absence", "gaps"),
+        ("membership", "ended keys"),
     ],
 )
 def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):

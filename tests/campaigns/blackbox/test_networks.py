@@ -17,6 +17,7 @@ def test_guarantees_hold_behind_nat_from_start_to_end():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_guarantees_hold_with_slow_links_nat_and_crashes():
     counts = check_cases(cases(("nat", "latency", "bandwidth", "crash")), draws=10, draw_seed=6)
     assert counts["Undialable"] and counts["LinkQuality"] and counts["trades"], counts

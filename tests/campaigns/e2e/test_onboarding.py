@@ -7,6 +7,7 @@ import time
 import pytest
 from campaigns.e2e.namespaces import Internet, why_unavailable
 from support.programs import run_python
+from support.repetition import soak_except
 
 import gossipbook as gb
 from bench.worlds._members import Member
@@ -151,7 +152,7 @@ def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows
     assert not (club.directory / "dan").exists()
 
 
-@pytest.mark.parametrize("accident", ["old copy", "lost store"])
+@pytest.mark.parametrize("accident", soak_except(["old copy", "lost store"], "old copy"))
 def test_founder_signs_nothing_on_the_word_of_a_member_who_is_out_of_date(club, accident):
     folder, copy = club.directory / "ann", club.directory / "copy"
     invitation = club.run("ann", "start", "--listen", "127.0.0.1:0").read_invitation()

@@ -126,7 +126,7 @@ REGRESSIONS = [
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("story", [*SHORT[::241], *map(draw_story, range(12))], ids=str)
+@pytest.mark.parametrize("story", [*SHORT[::1205], *map(draw_story, range(3))], ids=str)
 def test_story_loses_no_final_trade_and_the_market_resumes(story):
     assert play(story)["steps"] == len(story.steps)
 

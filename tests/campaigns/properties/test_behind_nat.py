@@ -73,7 +73,13 @@ def play_with_byzantine_witness(schedule, cluster_seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("faults", [testing.FAULT_KINDS, ["absence", "membership", "lost_store"]])
+@pytest.mark.parametrize(
+    "faults",
+    [
+        testing.FAULT_KINDS,
+        pytest.param(["absence", "membership", "lost_store"], marks=pytest.mark.soak),
+    ],
+)
 def test_orders_become_final_after_faults_behind_nat(faults):
     counts = play_behind_nat(play_until_final, schedules_of(faults), count=10)
     assert counts["relayed"] >= 5 and counts["Crash"], counts

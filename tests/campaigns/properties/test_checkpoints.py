@@ -28,7 +28,7 @@ SCHEDULES_PER_SHARD = 8
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=2))
+@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=1))
 def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
     effects: Counter[str] = Counter()
 

@@ -5,7 +5,7 @@ timestamps stay close to the true time.
 from dataclasses import dataclass
 
 import pytest
-from hypothesis import event, example, given
+from hypothesis import event, example, given, settings
 from hypothesis import strategies as st
 from oracles.exemptions import (
     UNCONVERGED,
@@ -124,12 +124,24 @@ STEPS = (
 
 
 @pytest.mark.long
+@settings(max_examples=15)
 @given(clocks(), st.integers(0, 999))
 @example(Clocks((0.0, 0.0), (0.6,), STEPS), 883)  # shifts an accurate clock by 1.18 s
 @example(Clocks((0.0, 0.0), (-3.0,), (("drift", 0, 0.6), ("glitch", 1, -3.0))), 0)
 def test_accurate_clocks_outvote_clocks_that_jump_drift_and_restart(
     drawn: Clocks, seed: int
 ) -> None:
+    check_clocks(drawn, seed)
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@given(clocks(), st.integers(0, 999))
+def test_accurate_clocks_outvote_the_others_in_further_draws(drawn: Clocks, seed: int) -> None:
+    check_clocks(drawn, seed)
+
+
+def check_clocks(drawn: Clocks, seed: int) -> None:
     scenario = ClockScenario(drawn, seed)
     scenario.check()
     for kind, at, seconds in drawn.steps:

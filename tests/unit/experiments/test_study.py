@@ -235,6 +235,7 @@ sweep = { params.bids = [[[1, 1]], [[1, 1], [2, 1]]] }
 """
 
 
+@pytest.mark.soak
 def test_programs_in_a_toml_file_run_on_dask_and_resume_without_it(capsys):
     distributed = pytest.importorskip("distributed")
     Path("traders.py").write_text(TRADERS)

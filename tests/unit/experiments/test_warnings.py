@@ -68,6 +68,7 @@ def test_rule_applies_to_both_directions_unless_the_other_has_its_own(rules, bac
         ({"repair": False, "link.loss": 1.0}, "the limit of 10 s cut short settled_s"),
     ],
 )
+@pytest.mark.long
 def test_run_warns_once(changes, text):
     settings = settings_of(**changes)
     simulated.run(settings, 1)
@@ -118,6 +119,7 @@ def test_own_measures_get_equal_books_although_churn_goes_on(seed):
     assert simulated.run(settings, seed)["distinct"] == 1
 
 
+@pytest.mark.long
 def test_partition_that_the_scenario_leaves_open_has_no_recovery():
     settings = settings_of(at=[{"s": 0, "do": "split"}], watch=["roots"])
     assert simulated.run(settings, 1)["equal_s"] == inf

@@ -56,6 +56,7 @@ def wipes(fault):
         ("latency", {"LinkQuality"}),
     ],
 )
+@pytest.mark.long
 def test_only_the_selected_fault_kind_is_drawn(kind, types):
     schedules = drawn(15, witnesses=4, faults=[kind], orders=False)
     faults = [fault for schedule in schedules for fault in schedule.faults]
