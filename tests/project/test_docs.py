@@ -67,6 +67,7 @@ def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) 
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_protocol_guides_property_test_finds_the_bug_and_passes_its_mend(tmp_path: Path) -> None:
     code = code_of("guides/protocols.md").partition("for protocol in Lazy")[0]
     code = code.replace("max_examples=30", "max_examples=10, derandomize=True")

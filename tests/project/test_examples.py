@@ -201,6 +201,7 @@ def test_example_leaves_no_command_unsent_on_slow_links(
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_property_test_catches_bot_that_ignores_open_orders(monkeypatch) -> None:
     monkeypatch.setattr(own_invariant, "open_lots", lambda peer: 0)
     with pytest.raises(AssertionError, match="the bot spent"):

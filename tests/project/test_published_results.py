@@ -46,6 +46,7 @@ def test_blind_push_follows_the_residue_law(example):
         assert measured == pytest.approx(law, abs=4 * standard_error), f"{pushes} pushes"
 
 
+@pytest.mark.soak
 def test_constrained_traders_reach_97_per_cent_efficiency_on_quick_links(example):
     scenario = example("zero_intelligence", "study.toml")
     for key in "sweep", "cases", "small", "show":

@@ -30,8 +30,8 @@ def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: floa
 @pytest.mark.parametrize(
     ("seed", "loss"),
     [
-        *repeated([(seed, loss) for seed in range(4) for loss in (0, 0.1)], in_ci=2),
-        *repeated([(seed, 0.3) for seed in range(8)], in_ci=2),
+        *repeated([(seed, loss) for seed in range(4) for loss in (0, 0.1)], in_ci=1),
+        *repeated([(seed, 0.3) for seed in range(8)], in_ci=1),
     ],
 )
 def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed: int, loss: float) -> None:

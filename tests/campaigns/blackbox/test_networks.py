@@ -42,6 +42,7 @@ def test_tunnels_on_slow_links_recover_after_the_only_relay_loses_its_store():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_direct_links_replace_tunnels_when_ports_reopen():
     closed = [Begin(Undialable(index)) for index in range(4)]
     restart = Begin(Crash(0)), Begin(Crash(1)), End(4), End(5), RunFor(8000)

@@ -9,19 +9,10 @@ pytestmark = pytest.mark.long
 
 FIELD_SHARDS = field_shards()
 ACT_SHARDS = act_shards()
-ACTS_IN_CI = (
-    "departures, witness",
-    "forked large bursts, member",
-    "held back, member",
-    "late activations, witness",
-    "levels, witness",
-    "long runs, member",
-    "lost stores, witness",
-    "lures, member",
-)
+ACTS_IN_CI = "late activations, witness", "lures, member"
 
 
-@pytest.mark.parametrize("shard", FIELD_SHARDS)
+@pytest.mark.parametrize("shard", soak_except(FIELD_SHARDS, "trading 3", "signing 1"))
 def test_each_field_is_mutated_and_the_guarantees_hold(shard):
     paths = FIELD_SHARDS[shard]
     changed = set()

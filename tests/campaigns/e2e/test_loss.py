@@ -45,7 +45,7 @@ async def until_more_orders(club: Club, count: int) -> None:
     ("loss", "has_witnesses"),
     [
         ("killed", True),
-        ("held", False),
+        pytest.param("held", False, marks=pytest.mark.soak),
         pytest.param("stopped", False, marks=pytest.mark.soak),
         pytest.param("blackholed", True, marks=pytest.mark.soak),
     ],

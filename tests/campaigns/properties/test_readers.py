@@ -31,7 +31,7 @@ def genesis(checkpoint_every: int) -> Genesis:
 @pytest.mark.parametrize("shard", repeated(range(2), in_ci=1))
 @pytest.mark.parametrize(
     ("witnesses", "checkpoint_every"),
-    [(0, 16_384), pytest.param(4, 16_384, marks=pytest.mark.soak), (4, 40)],
+    repeated([(4, 40), (0, 16_384), (4, 16_384)], in_ci=1),
     ids=str,
 )
 def test_readers_reconstruct_the_book_under_any_fault_schedule(

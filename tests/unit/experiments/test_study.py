@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.programs import run_python
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook import experiments
@@ -78,15 +79,18 @@ def test_output_global_randomness_and_number_types_do_not_disturb_a_run():
 
 @pytest.mark.parametrize(
     ("body", "message"),
-    [
-        ("import absent_package", "cannot import absent_package"),
-        ("from os import absent_name", "ImportError: cannot import name 'absent_name'"),
-        ("yield", "returned a generator"),
-        ("input()", "has no terminal"),
-        ("pass", "play returned a NoneType"),
-        ("return {'x': {1}}", "measure 'x' contains a set"),
-        ("return {'seed': 5}", "'seed' has the name of a setting"),
-    ],
+    repeated(
+        [
+            ("import absent_package", "cannot import absent_package"),
+            ("from os import absent_name", "ImportError: cannot import name 'absent_name'"),
+            ("yield", "returned a generator"),
+            ("input()", "has no terminal"),
+            ("pass", "play returned a NoneType"),
+            ("return {'x': {1}}", "measure 'x' contains a set"),
+            ("return {'seed': 5}", "'seed' has the name of a setting"),
+        ],
+        in_ci=2,
+    ),
 )
 def test_broken_function_fails_with_its_cause(body, message):
     with pytest.raises(gb.UsageError, match=message):
@@ -119,7 +123,14 @@ def test_failures_that_differ_only_in_an_address_are_reported_once():
 
 @pytest.mark.parametrize(
     ("body", "changes"),
-    [("return {'resting': 1}", {}), ("return {'x': {1}}", {}), ("return {}", {"measures": "a:b"})],
+    repeated(
+        [
+            ("return {'resting': 1}", {}),
+            ("return {'x': {1}}", {}),
+            ("return {}", {"measures": "a:b"}),
+        ],
+        in_ci=1,
+    ),
 )
 def test_error_that_all_runs_share_ends_the_study_at_the_first(body, changes, capsys):
     with pytest.raises(gb.UsageError, match=r"^4 runs are missing"):
@@ -235,7 +246,6 @@ sweep = { params.bids = [[[1, 1]], [[1, 1], [2, 1]]] }
 """
 
 
-@pytest.mark.soak
 def test_programs_in_a_toml_file_run_on_dask_and_resume_without_it(capsys):
     distributed = pytest.importorskip("distributed")
     Path("traders.py").write_text(TRADERS)

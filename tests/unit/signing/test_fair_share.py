@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 from support.lies import Club
+from support.repetition import repeated
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -114,7 +115,9 @@ def test_member_that_falls_behind_the_seals_is_delayed_despite_prompt_pongs(has_
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("index", "pause_s", "period_s"),
-    [(GUEST, 1, 2), (GUEST, 2.8, 3), (GUEST, 20, 21), (HOST, 0.6, 2), (HOST, 0.9, 1)],
+    repeated(
+        [(GUEST, 2.8, 3), (HOST, 0.9, 1), (GUEST, 1, 2), (GUEST, 20, 21), (HOST, 0.6, 2)], in_ci=2
+    ),
 )
 def test_pause_of_a_bystander_throttles_nobody(index, pause_s, period_s):
     club = Flood(slow=None, **STAR)
@@ -127,7 +130,7 @@ def test_pause_of_a_bystander_throttles_nobody(index, pause_s, period_s):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("pause_s", [0.8, 0.95, 3])
+@pytest.mark.parametrize("pause_s", repeated([0.8, 0.95, 3], in_ci=1))
 def test_bystander_that_computes_between_its_orders_throttles_nobody(pause_s):
     club = Flood(slow=None, **STAR)
 
