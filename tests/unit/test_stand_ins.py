@@ -107,7 +107,7 @@ def test_printed_schedule_reproduces_its_market_listings():
     )
     schedule = testing.Schedule(3, gb.Link(), (0.001, 0.001), (0.0, 0.0), steps)
     names = {}
-    exec(f"{testing.recipe.IMPORTS}\nschedule = {schedule!r}", names)
+    exec(testing.recipe.source_of({"schedule": schedule}), names)
 
     def check(peers):
         assert [peer.available("X") for peer in peers] == [ONE, ONE, THREE]
