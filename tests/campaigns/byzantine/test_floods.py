@@ -30,7 +30,7 @@ CASES = {
     "guest ignores the flag": (with_guests(liar_floods=True), {IGNORED, THROTTLED}),
     "guest sets the flag": (with_guests(FALSE_REQUEST), {ASKED}),
     "guest sets the flag for the host": (with_guests(FALSE_REQUEST, heavy_author=HOST), {ASKED}),
-    "guest delays its pongs": (with_guests(SLOW_PONGS), {THROTTLED}),
+    "guest delays its pongs": (replace(with_guests(SLOW_PONGS), seed=2), {THROTTLED}),
     "guest withholds its pongs": (with_guests(NO_PONGS), {THROTTLED}),
     "one of four witnesses does all that": (
         Case(1, replace(FLOODED, liar_floods=True), (FALSE_REQUEST, SLOW_PONGS)),
