@@ -1,6 +1,7 @@
 """The consensus engine: witnesses resume voting after lost messages, restarts and lost stores."""
 
 from collections import Counter
+from unittest.mock import patch
 
 import pytest
 from support.lies import ORDER, Club
@@ -118,6 +119,21 @@ def test_returning_witness_receives_backlog_of_votes_larger_than_one_frame() -> 
     cluster.restart(3)
     cluster.run_for(10)
     assert [peer.replica.oldest_unsealed_ms() for peer in cluster.correct_peers] == [None] * 3
+
+
+@pytest.mark.long
+def test_step_of_a_long_stall_does_not_scan_the_votes_for_each_old_proposal() -> None:
+    cluster = cluster_of(4, witnesses=4)
+    cluster.run_for(1)
+    cluster.crash(3)
+    voting, _, abstainer = (peer.running.consensus.voting for peer in cluster.correct_peers)
+    abstainer._proposal = lambda: None
+    trade(cluster, 5, at=[0, 1])
+    cluster.run_for(60)
+    assert len(voting.seals) > 5
+    with patch.object(voting, "_proposed", wraps=voting._proposed) as scan:
+        voting._is_outdated()
+    assert scan.call_count <= 1
 
 
 def club_by_turn(witnesses: int) -> tuple[Club, list[gb.sim.SimulatedPeer]]:
