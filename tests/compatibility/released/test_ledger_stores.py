@@ -41,6 +41,7 @@ async def test_peer_reads_the_terms_and_ledgers_that_the_release_stored(
 
 
 @pytest.mark.parametrize("packed", WITH_LEDGER_FILE, ids=named)
+@pytest.mark.long
 def test_exports_equal_those_of_the_release(packed: Path, tmp_path: Path) -> None:
     released = load_store(packed, tmp_path)
     for name, options in (("export", []), ("net export", ["--net"])):

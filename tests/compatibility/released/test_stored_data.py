@@ -116,6 +116,7 @@ def test_peer_resumes_trading_and_persists_the_result(released: Released) -> Non
 
 
 @pytest.mark.parametrize("released", FIRST_NETWORK_STORES, ids=named, indirect=True)
+@pytest.mark.long
 def test_offline_commands_read_a_released_store(released: Released, tmp_path: Path) -> None:
     recorded, before = released.recorded, released.store.read_bytes()
     assert (

@@ -190,6 +190,7 @@ def test_witnesses_are_told_if_their_outdated_approval_undoes_a_halt(symbol, cha
 
 @pytest.mark.parametrize("witnesses", [1, 4])
 @pytest.mark.parametrize("position", range(3))
+@pytest.mark.long
 def test_later_change_of_a_term_by_the_same_witness_ends_up_in_force(witnesses, position):
     cluster, changes = cluster_of(witnesses), [HALT, listing(closes=LATER)]
     changes.insert(position, funding(0))

@@ -156,7 +156,9 @@ def test_rewind_and_replay_restore_identical_state(self_trade, farthest):
     assert (engine.applied_count, engine.undone_count) == (len(commands) + undone, undone)
 
 
-@pytest.mark.parametrize("count", repeated([90, 2_600]))  # 40 times: the latter are 104,000
+@pytest.mark.parametrize(
+    "count", repeated([90, 2_600], in_ci=1)
+)  # 40 times: the latter are 104,000
 @settings(max_examples=40)
 @given(
     seed=st.integers(0, 2**32),
@@ -188,7 +190,7 @@ def test_late_commands_give_same_book_as_in_order_delivery(count, seed, self_tra
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(4)))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=2))
 def test_long_queue_digest_matches_reference_across_rollbacks(seed):
     random = SeededRandom(1000 + seed)
     commands = random_commands(random, 900, authors=5, prices=(1, 2), resting=True)

@@ -158,6 +158,7 @@ def test_receiver_of_a_stream_speaks_up_since_the_senders_pings_may_be_queued():
 
 
 @given(st.lists(st.sampled_from([0, 30_000, SECOND, 86_400 * SECOND]), min_size=1, max_size=20))
+@pytest.mark.long
 def test_dead_link_gets_all_its_pings_and_then_closes_however_late_the_timers_are(lateness_us):
     watched = Watched(config=GossipConfig(ping_us=SECOND)).run(5)
     watched.fall_silent(2)
