@@ -13,7 +13,7 @@ from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import decode_run
 from gossipbook.protocol.messages import decode_message
 from gossipbook.sim.arrivals import Arrival
-from gossipbook.sim.sent_message import SentMessage
+from gossipbook.sim.sent_message import SentMessage, fate_of
 
 
 class Observer:
@@ -24,6 +24,7 @@ class Observer:
         self.deliveries_seen: list[
             tuple[bytes, int, int, float]
         ] = []  # entry, sender, receiver, time
+        self.carriers: list[tuple[bytes, SentMessage]] = []
         cluster.on_step(self._scan_logs)
         cluster.on_message(self._record_message)
 
@@ -40,6 +41,7 @@ class Observer:
             assert isinstance(news, News)
             for run in news.runs:
                 for entry in decode_run(run, GENESIS.network_id):
+                    self.carriers.append((entry.id, message))
                     self.deliveries_seen += [
                         (entry.id, message.sender, message.receiver, at_s)
                         for at_s in message.arrives_s
@@ -60,7 +62,11 @@ def test_only_the_delivery_that_is_appended_counts_as_first_arrival(
     trade(cluster, 30, at=[0, 1, 2])
     cluster.run_until_converged(60)
     cluster.run_for(2)
-    deliveries = Counter((entry, receiver) for entry, _, receiver, _ in observer.deliveries_seen)
+    deliveries = Counter(  # a frame that arrives on a closed link is not delivered
+        (entry, message.receiver)
+        for entry, message in observer.carriers
+        for _ in fate_of(message).received_s
+    )
     longest = 0
     for receipt in cluster.receipts:
         arrivals = cluster.arrivals(receipt)
