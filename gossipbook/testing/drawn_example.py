@@ -116,6 +116,6 @@ class _Recorder:
         self._replay = replay
 
     def draw(self, strategy: st.SearchStrategy[Any], label: object = None) -> Any:
-        value = self._data.draw(strategy, label)
+        value = self._data.draw(strategy, label=label)
         self._replay.draws.append((repr(strategy), _copied(value)))
         return value
