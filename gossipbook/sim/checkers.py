@@ -478,14 +478,21 @@ def _survives(cluster: Cluster, number: int, seal_id: bytes) -> bool:
     """
     for peer in cluster.peers:
         store = peer.store
-        ids = {vote.value for vote in store.votes} | {seal.id for seal in store.seals}
         latest = store.checkpoint.number if store.checkpoint is not None else 0
         if peer.alive:
-            ids.update(seal.id for seal, _ in peer.final_seals)
             latest = max(latest, peer.replica.checkpoints[0].number)
-        if seal_id in ids or latest >= number:
+        if seal_id in _held_by(peer) or latest >= number:
             return True
     return False
+
+
+def _held_by(peer: SimulatedPeer) -> set[bytes]:
+    """Return the ids of the seals that a peer has, or has a vote for."""
+    ids: set[bytes] = {vote.value for vote in peer.store.votes}
+    ids.update(seal.id for seal in peer.store.seals)
+    if peer.alive:
+        ids.update(seal.id for seal, _ in peer.final_seals)
+    return ids
 
 
 def check_bounds(cluster: Cluster) -> None:

@@ -5,7 +5,8 @@ seal that only absent members hold (``docs/reference/recovery.md``, "What can st
 from types import SimpleNamespace
 
 from gossipbook.log.seal import Seal
-from gossipbook.sim import Cluster, SimulatedPeer, checkers
+from gossipbook.sim import Cluster, SimulatedPeer
+from gossipbook.sim.checkers import SealsAgree, _held_by
 
 SIGNING_S = 30.0
 """Outlasts the recovery of a witness that has only just restarted, which may yet cause a loss."""
@@ -19,7 +20,7 @@ class LostSeals:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         (self._witness,) = (it for it in cluster.peers if it.peer_id in cluster.genesis.witnesses)
-        self._seals_agree = checkers.SealsAgree()
+        self._seals_agree = SealsAgree()
         self._signed: set[bytes] = set()
         self._committed: dict[bytes, int] = {}  # the seals' numbers
         self._abandoned: set[bytes] = set()
@@ -70,13 +71,5 @@ class LostSeals:
         """Return whether a correct peer has reported to the witness, and can still reach it."""
         links = self._witness.running._peering.links.values()
         has_reported = any(link.peer_id == holder.peer_id and link.has_pinged for link in links)
-        is_cut_off = self._cluster._network.partition.separates(holder.index, self._witness.index)
-        return has_reported and holder.correct and holder._is_awake and not is_cut_off
-
-
-def _held_by(peer: SimulatedPeer) -> set[bytes]:
-    """Return the ids of the seals that a peer has, or has a vote for."""
-    ids = {vote.value for vote in peer.store.votes} | {seal.id for seal in peer.store.seals}
-    if peer.alive:
-        ids.update(final.seal.id for final in peer.final_seals)
-    return ids
+        is_cut_off = self._cluster._network.is_cut_either_way(holder, self._witness)
+        return has_reported and holder.correct and holder.alive and not is_cut_off
