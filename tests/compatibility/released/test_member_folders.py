@@ -13,17 +13,13 @@ from compatibility.released.members import Members, can_isolate
 from compatibility.released.stores import HERE, named, read_json, unpack_tar
 from compatibility.released.write import LONG, clock_from
 from compatibility.released.write_folders import TERMS, witnesses_at
-from support.repetition import soak_except
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 
 
-def each_release(archive: str, *, in_ci: tuple[str, ...] = ()) -> pytest.MarkDecorator:
-    """With ``in_ci``, the other commits' archives are left to the soaks."""
-    archives = sorted(HERE.glob(f"*/{archive}"))
-    kept = [HERE / commit / archive for commit in in_ci] or archives
-    return pytest.mark.parametrize("packed", soak_except(archives, *kept), ids=named)
+def each_release(archive: str) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("packed", sorted(HERE.glob(f"*/{archive}")), ids=named)
 
 
 @pytest.fixture
@@ -52,7 +48,7 @@ async def test_peer_opens_the_files_in_a_member_folder(
 
 @pytest.mark.long
 @pytest.mark.usefixtures("isolation")
-@each_release("folders.tar.gz", in_ci=("fc74fae8", "92bd257d"))
+@each_release("folders.tar.gz")
 def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
     unpack_tar(packed, tmp_path)
     invitation = read_json(packed.with_name("folders.json"))["invitation"]
@@ -75,7 +71,7 @@ def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("isolation")
-@each_release("handed_over.tar.gz", in_ci=("92bd257d",))
+@each_release("handed_over.tar.gz")
 def test_market_resumes_under_its_successor(packed: Path, tmp_path: Path) -> None:
     unpack_tar(packed, tmp_path)
     invitations = read_json(packed.with_name("handed_over.json"))

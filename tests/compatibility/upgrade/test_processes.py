@@ -116,7 +116,6 @@ def test_guest_of_an_inviter_on_0_5_gets_the_remedy(refused: Path, tmp_path: Pat
 
 
 @real_time
-@pytest.mark.soak
 async def test_network_of_0_5_refuses_its_last_old_peer_and_raises_the_level_with_0_9(
     previous: Path, refused: Path, tmp_path: Path
 ) -> None:

@@ -156,10 +156,8 @@ def test_rewind_and_replay_restore_identical_state(self_trade, farthest):
     assert (engine.applied_count, engine.undone_count) == (len(commands) + undone, undone)
 
 
-@pytest.mark.parametrize(
-    "count", repeated([90, 2_600], in_ci=1)
-)  # 40 times: the latter are 104,000
-@settings(max_examples=40)
+@pytest.mark.parametrize("count", repeated([90, 2_600], in_ci=1))
+@settings(max_examples=40)  # up to 104,000 commands
 @given(
     seed=st.integers(0, 2**32),
     self_trade=st.sampled_from(SELF_TRADES),
