@@ -81,7 +81,10 @@ class InvalidGenesis(UsageError):
 
 
 class PeerClosed(UsageError):
-    """The peer is closed: its ``async with`` block has ended. Its state can still be read."""
+    """The peer is closed: its ``async with`` block has ended. Its state can still be read.
+
+    If the peer closes while a call waits for finality, the signed order remains valid.
+    """
 
 
 CLOSED = "this peer is closed; its `async with` block has ended"
@@ -98,8 +101,9 @@ class IdentityForked(GossipbookError):
 class ClockError(GossipbookError):
     """Nothing was signed, because of a clock problem.
 
-    There are three causes: a clock is or was ahead; the local clock is more than 60 s behind most
-    peers; or the network's start time has not been reached.
+    There are four causes: the local clock has just jumped, as after a sleep; a clock is or was
+    ahead; the local clock is more than 60 s behind most peers; or the network's start time has not
+    been reached.
     """
 
 
@@ -108,8 +112,8 @@ class NoFinality(UsageError):
 
 
 class ClientIdTooOld(GossipbookError):
-    """The client id (idempotency key) is too old to deduplicate. No peer still records whether the
-    id was used, or for which commands. This call placed nothing.
+    """The client id (idempotency key) is too old to deduplicate. This peer has pruned the record of
+    whether the id was used, or of its orders. This call placed nothing.
     """
 
 
@@ -121,7 +125,11 @@ class OrderVoided(GossipbookError):
 
 
 class OwnHeadUnconfirmed(GossipbookError):
-    """Nothing was signed, because no other peer has yet confirmed the length of this peer's log."""
+    """Nothing was signed, because no other peer has yet confirmed the length of this peer's log.
+
+    It is also raised if another process uses the key, or if the key has orders in a market whose
+    listing this peer has not received yet. The message says whether to wait, or to stop a process.
+    """
 
 
 class SubscriberLagged(GossipbookError):
@@ -153,7 +161,8 @@ class WriteRolledBack(StoreError):
 class WriteUndecided(StoreError):
     """A write failed, and the store cannot be read to determine whether it was committed.
 
-    The peer retries the read until it succeeds, and signs nothing in the meantime.
+    The peer retries the read until it succeeds, and signs nothing in the meantime. A call also
+    raises this if the peer closes before the outcome of its write is known.
     """
 
 
@@ -170,7 +179,9 @@ class NotConverged(GossipbookError):
 
 
 class RemoteError(GossipbookError):
-    """A remote peer violated the protocol. Its link is closed, and nothing else is affected."""
+    """A remote peer violated the protocol. Its link is closed, and a peer that was linked is banned
+    for ``GossipConfig.ban_us``. Other peers are not affected.
+    """
 
 
 class EncodingError(RemoteError):
