@@ -222,3 +222,14 @@ def test_link_whose_round_trip_has_risen_above_a_second_becomes_idle_again():
         return len(sent)
 
     assert frames_per_minute(0.55) < 1.5 * frames_per_minute(0.45)
+
+
+def test_spike_between_idle_witnesses_does_not_lengthen_their_later_timeouts():
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=LINK)
+    cluster.run_for(25)
+    cluster.set_link(gb.Link((0.6, 0.6)))
+    cluster.run_for(12)
+    cluster.set_link(LINK)
+    cluster.run_for(10)
+    links = [link for peer in cluster.peers for link in peer.running.links]
+    assert max(link.round_trip_us for link in links) < 100_000
