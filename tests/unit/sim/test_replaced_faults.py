@@ -9,7 +9,7 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.sim import faults
 from gossipbook.sim.replaced_faults import warn_of_replaced_faults
-from gossipbook.sim.strategies import Begin, End, Schedule, run_schedule
+from gossipbook.sim.strategies import Begin, End, Schedule, Submit, run_schedule
 
 
 def check(*steps):
@@ -51,3 +51,10 @@ def test_both_runners_warn(run):
 def test_steps_that_can_be_read_only_once_are_played():
     steps = iter([Begin(faults.Join())])
     assert len(run_schedule(Schedule(1, steps=steps), GENESIS).peers) == 2
+
+
+def test_orders_that_can_be_read_only_once_are_submitted():
+    symbol = GENESIS.markets[0].symbol
+    orders = iter([gb.LimitOrder(symbol, "buy", price=9, quantity=1)])
+    (peer,) = run_schedule(Schedule(1, steps=(Submit(0, orders),)), GENESIS).peers
+    assert len(peer.book(symbol).bids) == 1
