@@ -16,7 +16,7 @@ BROWSERS = ("chromium", "chromium-browser", "google-chrome")
 BROWSER = next(filter(None, map(which, BROWSERS)), None)
 QUIET = (
     *("--disable-background-networking", "--disable-component-update"),
-    *("--disable-sync", "--no-first-run"),
+    *("--disable-gpu", "--disable-sync", "--no-first-run"),
 )
 TIMEOUT_MS = 60_000
 FAILED_REQUEST = "Failed to load resource"
