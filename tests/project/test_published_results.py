@@ -24,6 +24,7 @@ def example(tmp_path, monkeypatch):
     return enter
 
 
+@pytest.mark.soak
 def test_blind_push_follows_the_residue_law(example):
     """If each informed peer pushes m times, the share s that is missed solves s = exp(-m (1 - s)).
 

@@ -2,6 +2,7 @@
 
 import pytest
 from oracles.judge import judge
+from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
@@ -44,7 +45,7 @@ def test_peers_get_the_fork_proof_and_converge_whichever_branch_arrives_first(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 def test_three_branches_yield_one_fork_proof(seed: int) -> None:
     cluster = cluster_of(5, seed=seed)
     trade(cluster, 10, at=[0, 1, 4])

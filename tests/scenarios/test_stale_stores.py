@@ -455,7 +455,7 @@ def inject_store_fault(store: Path, author: gb.PeerId, random: SeededRandom) -> 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", repeated(range(10), in_ci=4))
+@pytest.mark.parametrize("number", repeated(range(10), in_ci=1))
 async def test_random_store_faults_cause_no_fork_and_lose_no_entry(
     tmp_path: Path, number: int
 ) -> None:

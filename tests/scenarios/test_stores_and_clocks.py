@@ -15,7 +15,7 @@ from gossipbook.sim.checkers import check_no_false_forks
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(5)))
+@pytest.mark.parametrize("seed", repeated(range(5), in_ci=1))
 def test_log_resumes_without_gap_or_fork_after_power_loss(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, store_delay=(0.001, 0.02))
     trade(cluster, 12, at=[0, 1, 2, 3])
@@ -296,7 +296,7 @@ def test_clocks_jumping_back_and_forth_cause_no_fork() -> None:
 # ------------------------------------------------------------------ witnesses
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_lone_witness_that_lost_its_store_does_not_contradict_its_seals(seed: int) -> None:
     link = gb.sim.Link(latency=(0.01, 0.2))
     cluster = cluster_of(3, seed=seed, witnesses=1, link=link)

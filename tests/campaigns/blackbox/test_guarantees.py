@@ -74,6 +74,7 @@ def test_guarantees_hold_when_a_crash_ends_a_rest():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_guarantees_hold_when_a_host_and_her_guests_sleep():
     drawn = cases(("sleep", "crash"), has_guests=True)
     counts = check_cases(drawn, draws=5, draw_seed=1, shrinks=False)

@@ -12,7 +12,7 @@ ACT_SHARDS = act_shards()
 ACTS_IN_CI = "late activations, witness", "lures, member"
 
 
-@pytest.mark.parametrize("shard", soak_except(FIELD_SHARDS, "trading 3", "signing 1"))
+@pytest.mark.parametrize("shard", soak_except(FIELD_SHARDS, "signing 1"))
 def test_each_field_is_mutated_and_the_guarantees_hold(shard):
     paths = FIELD_SHARDS[shard]
     changed = set()

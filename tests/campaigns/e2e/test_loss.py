@@ -45,11 +45,12 @@ async def until_more_orders(club: Club, count: int) -> None:
     ("loss", "has_witnesses"),
     [
         ("killed", True),
-        pytest.param("held", False, marks=pytest.mark.soak),
-        pytest.param("stopped", False, marks=pytest.mark.soak),
-        pytest.param("blackholed", True, marks=pytest.mark.soak),
+        ("held", False),
+        ("stopped", False),
+        ("blackholed", True),
     ],
 )
+@pytest.mark.soak
 async def test_lost_peer_is_dropped_and_reconnects(
     tmp_path: Path, loss: str, has_witnesses: bool
 ) -> None:

@@ -7,7 +7,6 @@ import time
 import pytest
 from campaigns.e2e.namespaces import Internet, why_unavailable
 from support.programs import run_python
-from support.repetition import soak_except
 
 import gossipbook as gb
 from bench.worlds._members import Member
@@ -152,7 +151,8 @@ def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows
     assert not (club.directory / "dan").exists()
 
 
-@pytest.mark.parametrize("accident", soak_except(["old copy", "lost store"], "old copy"))
+@pytest.mark.parametrize("accident", ["old copy", "lost store"])
+@pytest.mark.soak
 def test_founder_signs_nothing_on_the_word_of_a_member_who_is_out_of_date(club, accident):
     folder, copy = club.directory / "ann", club.directory / "copy"
     invitation = club.run("ann", "start", "--listen", "127.0.0.1:0").read_invitation()
@@ -241,6 +241,7 @@ def votes_seen_by(member):
     return sum(other.get("votes", False) for other in member.ask("members")["members"])
 
 
+@pytest.mark.soak
 def test_lan_of_four_trades_without_its_founder_also_after_a_restart(club):
     if reason := why_unavailable():
         pytest.skip(reason)
@@ -257,6 +258,7 @@ def test_lan_of_four_trades_without_its_founder_also_after_a_restart(club):
         club.trade("cat", "dan", final_count=2)
 
 
+@pytest.mark.soak
 def test_homes_become_witnesses_and_are_told_that_they_depend_on_the_founder(club):
     if reason := why_unavailable():
         pytest.skip(reason)

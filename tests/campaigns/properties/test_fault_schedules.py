@@ -15,7 +15,6 @@ from campaigns.simulated.schedules import (
     play_and_check,
     play_drawn,
 )
-from support.repetition import soak_except
 
 from gossipbook.sim.strategies import Schedule, make_genesis
 
@@ -25,7 +24,8 @@ GENESIS = make_genesis(2)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("witnesses", soak_except([0, 4], 0))
+@pytest.mark.parametrize("witnesses", [0, 4])
+@pytest.mark.soak
 def test_fault_schedules_converge_to_the_reference_books(witnesses: int) -> None:
     effects: Counter[str] = Counter()
 

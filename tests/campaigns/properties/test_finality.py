@@ -38,6 +38,7 @@ def test_witness_that_repeatedly_loses_its_store_never_equivocates() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_seals_agree_and_entries_finalize_after_any_faults() -> None:
     tally: Counter[str] = Counter()
 

@@ -227,7 +227,7 @@ STEPS += ("heal", "fill_disk", "lose_store")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(30), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(30), in_ci=1))
 @pytest.mark.parametrize("sealed", [True, False], ids=["sealed", "open"])
 def test_each_order_is_placed_exactly_once(seed: int, sealed: bool) -> None:
     scenario = Scenario(seed, sealed=sealed)

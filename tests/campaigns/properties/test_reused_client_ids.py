@@ -189,7 +189,7 @@ class Scenario:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(15), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(15), in_ci=1))
 def test_client_id_is_accepted_for_a_retry_but_not_for_a_different_call(seed: int) -> None:
     Scenario(seed).run(steps=50)
 

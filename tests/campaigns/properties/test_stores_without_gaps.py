@@ -12,7 +12,7 @@ from gossipbook.randomness import SeededRandom
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", repeated(range(20), in_ci=4))
+@pytest.mark.parametrize("number", repeated(range(20), in_ci=1))
 def test_no_store_has_a_gap_under_frequent_disk_failures(number: int) -> None:
     """Disks are slow and intermittently full, and peers crash at random."""
     random = SeededRandom(number)

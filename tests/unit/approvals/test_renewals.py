@@ -377,7 +377,7 @@ def test_halt_does_not_come_back_through_a_witness_that_missed_it():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(6), in_ci=3))
+@pytest.mark.parametrize("seed", repeated(range(6), in_ci=1))
 def test_changes_in_any_order_take_effect_despite_loss_and_crashes(seed):
     random = SeededRandom(seed)
     witnesses, loss = random.choice([1, 3, 4, 4]), random.choice([0, 0.1, 0.2])

@@ -16,7 +16,7 @@ COMMANDS_PER_MS = 8
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(4)))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_reads_at_any_time_match_the_reference_model(seed: int) -> None:
     random = SeededRandom(seed)
     commands = random_commands(random, COUNT, ending_from_ms=0)

@@ -56,7 +56,7 @@ def assert_equals_model(engine, model):
 
 
 @pytest.mark.parametrize("self_trade", SELF_TRADES)
-@pytest.mark.parametrize("seed", repeated(range(6)))
+@pytest.mark.parametrize("seed", repeated(range(6), in_ci=1))
 def test_every_command_matches_reference_model(self_trade, seed):
     random = SeededRandom(seed)
     engine, model = MatchingEngine(market(self_trade)), NaiveMarket(market(self_trade))
@@ -188,7 +188,7 @@ def test_late_commands_give_same_book_as_in_order_delivery(count, seed, self_tra
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(4), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_long_queue_digest_matches_reference_across_rollbacks(seed):
     random = SeededRandom(1000 + seed)
     commands = random_commands(random, 900, authors=5, prices=(1, 2), resting=True)

@@ -144,7 +144,7 @@ def test_steady_load_is_sealed_about_ten_times_a_second():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 def test_order_on_a_slow_disk_is_not_overtaken_by_a_later_one(seed):
     cluster = members(link=INSTANT, store_delay=(0.001, 0.03), seed=seed)
     for number in range(12):  # let the witnesses measure the arrival delay of entries

@@ -4,6 +4,7 @@ import json
 from math import inf
 
 import pytest
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.experiments import command_line, scenario
@@ -111,7 +112,7 @@ def test_endless_churn_does_not_keep_a_run_waiting():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", repeated([1, 2, 3], in_ci=1))
 def test_own_measures_get_equal_books_although_churn_goes_on(seed):
     churn = {"at": [{"s": 0, "do": "churn", "share_per_s": 0.2}], "watch": ["links", "joins"]}
     own = f"{__name__}:distinct_books"

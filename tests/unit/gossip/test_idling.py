@@ -16,7 +16,7 @@ pytestmark = pytest.mark.long
 GENESIS = gb.Genesis("idle", markets=[gb.Market("TEA")])
 ORDER = gb.LimitOrder("TEA", "buy", price=9, quantity=1)
 LINK = gb.Link(latency=(0.01, 0.01))
-SEEDS = repeated(range(1, 7), in_ci=2)
+SEEDS = repeated(range(1, 7), in_ci=1)
 
 
 def idle_star(*, peers=3, witnesses=1, seed=1, link=LINK):

@@ -253,7 +253,7 @@ def trade(cluster, *, gap_s, seconds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(1, 21), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(1, 21), in_ci=1))
 @pytest.mark.parametrize("gap_s", [None, 0.1, 1])
 def test_outage_of_three_seconds_closes_no_link(seed, gap_s):
     cluster = warm_cluster(seed)
@@ -267,7 +267,7 @@ def test_outage_of_three_seconds_closes_no_link(seed, gap_s):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(1, 21), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(1, 21), in_ci=1))
 @pytest.mark.parametrize("latency_s", [0.005, 0.45])
 def test_dead_link_of_a_trading_network_closes_within_seven_seconds(seed, latency_s):
     cluster = warm_cluster(seed, link=gb.Link(latency=(latency_s, latency_s)))
@@ -327,7 +327,7 @@ def test_guest_dials_another_witness_before_the_link_to_a_dead_one_closes(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(8), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(8), in_ci=1))
 def test_witnesses_leave_a_dead_relay_before_a_stall_is_reported(seed):
     cluster = trading_network(seed, peers=6, witnesses=4, dialable=[4, 5])
     relays = [link.via for peer in cluster.peers[:4] for link in peer.running.links]

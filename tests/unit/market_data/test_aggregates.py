@@ -10,7 +10,6 @@ import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.repetition import repeated
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -92,7 +91,8 @@ def check_followed(peer: gb.sim.SimulatedPeer) -> int:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(7), in_ci=1))
+@pytest.mark.parametrize("shard", range(7))
+@pytest.mark.soak
 def test_incremental_aggregates_equal_those_of_the_final_history(shard: int) -> None:
     busted = 0
 

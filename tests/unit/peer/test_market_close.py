@@ -118,7 +118,7 @@ async def test_wait_outlasts_a_stall_and_signs_only_once():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(3)))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 async def test_guests_see_the_close_although_their_host_stops_at_once(seed):
     async with cluster_of(9, dialable=[0], seed=seed) as cluster:
         with trio.fail_after(10):

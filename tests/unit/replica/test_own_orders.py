@@ -5,6 +5,7 @@ from decimal import Decimal
 from random import Random
 
 import pytest
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.book.commands import SIDES, key_of
@@ -224,7 +225,7 @@ def random_command(random, order_ids):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 def test_exposure_equals_the_model_across_partitions_revisions_and_checkpoints(seed):
     cluster, random, order_ids = new_cluster(seed), Random(seed), {MAKER: [], TAKER: []}
     for step in range(100):

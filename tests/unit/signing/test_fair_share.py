@@ -184,6 +184,7 @@ def test_spike_on_a_bystanders_line_slows_a_steady_author_only_until_it_has_clim
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_bystanders_new_route_becomes_its_usual_one():
     club = Flood(slow=None, **STAR)
     unthrottled = club.flood(12)

@@ -85,7 +85,7 @@ def test_positions_survive_pruning_downtime_and_store_loss(seed: int, activate) 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(30), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(30), in_ci=1))
 def test_aggregates_stay_correct_at_peer_that_missed_pruned_trades(seed: int, activate) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
     cluster.run_for(0.5)

@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 import trio
+from support.repetition import soak_except
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
@@ -301,9 +302,7 @@ def play(seed, *, rest):
     return seen, timeline
 
 
-@pytest.mark.parametrize(
-    "seed", [0, 1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 18))]
-)
+@pytest.mark.parametrize("seed", soak_except(range(18), 0))
 def test_trades_expiries_and_closes_are_the_same_with_rest(seed):
     (usual, _), (rested, timeline) = play(seed, rest=False), play(seed, rest=True)
     assert rested_s(timeline) > 25

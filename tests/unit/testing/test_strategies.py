@@ -9,7 +9,6 @@ import pytest
 import trio
 from hypothesis import HealthCheck, Phase, find, given, settings
 from support.planted_bugs import find_bug, rate
-from support.repetition import repeated
 from support.scenario import GENESIS
 
 import gossipbook as gb
@@ -245,7 +244,8 @@ def test_schedules_strategy_rejects_invalid_arguments(options, message):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("examples", repeated([12, 40], in_ci=1))
+@pytest.mark.parametrize("examples", [12, 40])
+@pytest.mark.soak
 def test_simulator_can_play_schedules_drawn_for_real_peers(examples):
     genesis, kinds = GENESIS.changed(checkpoint_every=64), Counter()
     for faults in (testing.DEFAULT_FAULTS, ["absence", "membership", "crash"]):
@@ -311,7 +311,8 @@ def test_planted_bug_is_found_with_nine_of_ten_seeds_and_shrinks_to_three_faults
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("examples", repeated([8, 100], in_ci=1))
+@pytest.mark.parametrize("examples", [8, 100])
+@pytest.mark.soak
 def test_correct_bot_never_exceeds_its_budget(examples):
     play = partial(never_overbuys, None)
     assert find_bug(play, WITHOUT_COUNTERPARTIES, OverflowError, examples=examples) is None

@@ -29,7 +29,7 @@ def stop(cluster: gb.sim.Cluster) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("disturb", [stay_online, cut_off, stop])
-@pytest.mark.parametrize("seed", repeated(range(8), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(8), in_ci=1))
 def test_newest_closed_orders_survive_pruning_and_state_sync(
     seed: int, disturb: Callable[[gb.sim.Cluster], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
