@@ -135,7 +135,7 @@ def test_flood_has_maelstroms_published_figures(example, name):
     assert found == (messages, pytest.approx(worst_s, rel=0.08))
 
 
-@pytest.mark.parametrize("name", CHALLENGES)
+@pytest.mark.parametrize("name", repeated([*CHALLENGES], in_ci=1))
 def test_batches_meet_the_challenge_and_survive_a_partition(example, name):
     maelstrom = example("maelstrom")
     period_s = maelstrom.CHALLENGES[name]

@@ -38,6 +38,7 @@ def play_generated(example, count):
     holds()
 
 
+@pytest.mark.soak
 def test_property_holds(example):
     play_generated(example, 3)
 

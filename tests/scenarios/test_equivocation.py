@@ -20,7 +20,7 @@ def assert_correct_peers_have_proofs(cluster: gb.sim.Cluster, *equivocators: int
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", [0, 1])
+@pytest.mark.parametrize("first", repeated([0, 1], in_ci=1))
 @pytest.mark.parametrize("lengths", [(1, 1), (1, 3), (3, 1), (2, 2)])
 def test_peers_get_the_fork_proof_and_converge_whichever_branch_arrives_first(
     first: int, lengths: tuple[int, int]

@@ -5,6 +5,7 @@ import logging
 import pytest
 import trio
 import trio.testing
+from support.repetition import repeated
 from support.scenario import events_of, limit
 
 import gossipbook as gb
@@ -92,7 +93,7 @@ def longest_delay(cluster, sender, kinds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("line", "queue_s"), [(SLOW, 1.6), (FAR_AND_SLOW, 3)])
+@pytest.mark.parametrize(("line", "queue_s"), repeated([(SLOW, 1.6), (FAR_AND_SLOW, 3)], in_ci=1))
 def test_state_sync_at_256_kbit_has_little_overhead(line, queue_s):
     cluster = with_book(16_384, every=8_192)
     size_bytes, pong_delay = checkpoint_bytes(cluster), longest_delay(cluster, 0, {"Pong"})
@@ -168,7 +169,7 @@ def test_slow_servers_do_not_limit_download_speed():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("peers", [1, 3])
+@pytest.mark.parametrize("peers", repeated([1, 3], in_ci=1))
 def test_state_sync_completes_while_other_peers_trade_and_create_checkpoints(peers):
     cluster = with_book(1_024, peers=peers, witnesses=1, every=128)
     server, goals, ticks = cluster.peers[0], set(), iter(range(10_000))
@@ -224,7 +225,7 @@ def with_history(batches, batch, *, witnesses=1):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("line", [SLOW, FAR_AND_SLOW])
+@pytest.mark.parametrize("line", repeated([SLOW, FAR_AND_SLOW], in_ci=1))
 def test_entries_arrive_at_line_speed_without_duplicates(line):
     cluster = with_history(60, CHURN * 8)
     pong_delay = longest_delay(cluster, 0, {"Pong"})

@@ -61,6 +61,7 @@ def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_guarantees_hold_when_faults_strike_an_idle_network():
     counts = check_cases(idle_cases(), draws=4, draw_seed=5, shrinks=False)
     assert counts["idle links"] and counts["trades"], counts
@@ -105,6 +106,7 @@ def test_peer_converges_after_missing_listings_in_a_partition():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_member_recovers_its_trades_after_being_offline_during_listings():
     absence = Begin(Absence(0)), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(3000), End(0)
     counts = check_case(case_of(RunFor(3000), *absence, RunFor(700), Begin(Crash(0)), End(4)))

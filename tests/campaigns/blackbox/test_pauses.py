@@ -13,13 +13,14 @@ from campaigns.blackbox.pauses import (
     check_case,
     play_pauses,
 )
+from support.repetition import repeated
 
 import gossipbook as gb
 
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("role", NETWORKS)
+@pytest.mark.parametrize("role", repeated([*NETWORKS], in_ci=1))
 def test_pausing_bot_gets_current_answers(role):
     counts = check_case(Case(NETWORKS[role][0]))
     assert counts["bills of a pausing bot with trades"], counts

@@ -8,6 +8,7 @@ from campaigns.byzantine.oracles import Violation, check_memory
 from campaigns.byzantine.reduction import reduce
 from campaigns.byzantine.scenario import TRADES, Scenario, play
 from campaigns.fuzz.sabotage import replaced, wrapped
+from support.repetition import repeated
 
 from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.errors import ProtocolViolation
@@ -54,7 +55,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("oracle", FAULTS)
+@pytest.mark.parametrize("oracle", repeated([*FAULTS], in_ci=2))
 def test_oracle_reports_its_fault(oracle, monkeypatch):
     sabotage, case = FAULTS[oracle]
     sabotage(monkeypatch)
@@ -110,6 +111,7 @@ def test_stall_beyond_the_fault_model_is_no_violation():
     assert outcome.violation is None and not outcome.is_complete
 
 
+@pytest.mark.soak
 def test_reduction_keeps_only_the_cause(monkeypatch):
     def fail_on_high_view(on_compare, anti_entropy, link, compare):
         assert compare.view < 1_000

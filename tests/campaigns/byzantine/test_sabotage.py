@@ -3,6 +3,7 @@
 import pytest
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import act_shards, play_fields
+from support.repetition import repeated
 
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.consensus.activation import Activation
@@ -59,6 +60,7 @@ def test_sweep_finds_certificate_that_needs_checkpoint_votes_of_one_view(monkeyp
     assert first_violated_oracle(play_fields(["StateVotes.votes.*.view"])) == "certificate"
 
 
+@pytest.mark.soak
 def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
     monkeypatch.setattr(DeliveryQueue, "held_bytes", lambda *_: 0)
     assert first_violated_oracle(play_shard("held back, member")) == "memory"
@@ -83,7 +85,7 @@ LEVEL_SABOTAGES = {
 """By the oracle that must notice it."""
 
 
-@pytest.mark.parametrize("oracle", LEVEL_SABOTAGES)
+@pytest.mark.parametrize("oracle", repeated([*LEVEL_SABOTAGES], in_ci=1))
 def test_sweep_finds_broken_rule_of_level_2(monkeypatch, oracle):
     monkeypatch.setattr(*LEVEL_SABOTAGES[oracle])
     assert first_violated_oracle(play_shard("levels, witness")) == oracle

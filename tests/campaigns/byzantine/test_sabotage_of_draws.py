@@ -6,6 +6,7 @@ import pytest
 from campaigns.byzantine.drawing import draw_case_without_tcp
 from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import replaced, wrapped
+from support.repetition import repeated
 
 from gossipbook.consensus.eligibility import Eligibility
 from gossipbook.consensus.engine import ConsensusEngine
@@ -103,7 +104,7 @@ SABOTAGES = {
 """Each with a seed that finds it, and the violation."""
 
 
-@pytest.mark.parametrize("name", SABOTAGES)
+@pytest.mark.parametrize("name", repeated([*SABOTAGES], in_ci=2))
 def test_drawn_case_finds_removed_rule(monkeypatch, name):
     sabotage, seed, violation = SABOTAGES[name]
     sabotage(monkeypatch)

@@ -51,7 +51,7 @@ SAMPLE = {
 }
 
 
-@pytest.mark.parametrize("name", repeated([*SAMPLE]))
+@pytest.mark.parametrize("name", repeated([*SAMPLE], in_ci=6))
 def test_guarantees_hold(name):
     outcome = play(SAMPLE[name])
     outcome.check()

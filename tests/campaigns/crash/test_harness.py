@@ -30,7 +30,7 @@ TRIES = 60
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "sabotage", repeated([*SABOTAGES], in_ci=2), ids=lambda sabotage: sabotage.name
+    "sabotage", repeated([*SABOTAGES], in_ci=1), ids=lambda sabotage: sabotage.name
 )
 def test_harness_detects_deliberately_injected_durability_bug(
     library: Path, folder: Path, tmp_path: Path, sabotage: Sabotage

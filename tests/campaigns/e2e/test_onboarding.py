@@ -63,6 +63,7 @@ def club(tmp_path):
         member.kill()
 
 
+@pytest.mark.soak
 def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
     start = "start", "--market", "HONEY", "--funds", "10", "6000", "--listen"
     club.run("ann", *start, "127.0.0.1:0").read_invitation()
@@ -125,6 +126,7 @@ def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
         assert not any(secret in file.read_bytes() for secret in secrets), file
 
 
+@pytest.mark.soak
 def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows_all_names(club):
     ann = club.running["ann"] = Member("ann", club.directory)
     ann.key.parent.mkdir()
@@ -186,6 +188,7 @@ def remove_store(folder):
         file.unlink()
 
 
+@pytest.mark.soak
 def test_guests_behind_routers_join_a_founder_who_gave_no_option(club):
     if reason := why_unavailable():
         pytest.skip(reason)

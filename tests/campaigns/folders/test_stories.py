@@ -143,7 +143,7 @@ def test_story_that_once_failed(text):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", SABOTAGES)
+@pytest.mark.parametrize("name", repeated([*SABOTAGES], in_ci=2))
 def test_story_passes_and_finds_a_removed_rule(name, monkeypatch):
     text, violation = GUARDS[name]
     play(Story.parse(text))

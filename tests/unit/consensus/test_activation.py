@@ -360,7 +360,9 @@ def test_witnesses_without_totals_do_not_believe_one_witness() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("lacking", [[*pair] for pair in combinations(range(4), 2)])
+@pytest.mark.parametrize(
+    "lacking", repeated([[*pair] for pair in combinations(range(4), 2)], in_ci=2)
+)
 def test_two_of_four_witnesses_suffice_to_keep_the_positions(lacking: list[int]) -> None:
     cluster = LateCluster()
     cluster.lose_totals([*lacking, MEMBER])
@@ -583,7 +585,7 @@ def test_repeated_chunk_cannot_stall_the_download_of_positions(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("steps", range(0, 130, 20))
+@pytest.mark.parametrize("steps", repeated(range(0, 130, 20), in_ci=2))
 def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
     """All witnesses crash ``steps`` simulator events after the upgrade seal is first proposed.
     Witness 3 has wrong trade totals.

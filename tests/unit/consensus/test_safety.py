@@ -538,7 +538,7 @@ MUTANTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], Network, str]] = 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", repeated([*MUTANTS], in_ci=9))
+@pytest.mark.parametrize("name", repeated([*MUTANTS], in_ci=3))
 def test_model_checker_detects_each_broken_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     break_rule, network, expected = MUTANTS[name]
     break_rule(monkeypatch)

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from support.repetition import repeated
 
 from gossipbook.experiments.intervals import estimate_share, interval_rank
 from gossipbook.experiments.summary import Summary, describe_intervals, statistic_of, summarize
@@ -121,12 +122,15 @@ def failing(random, chance):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("draw", "true_share", "percents"),
-    [
-        (lambda random: clustered(random, 0.5), 0.5, (100, 100, 99)),
-        (lambda random: clustered(random, 0.05), 0.05, (99, 100, 98)),
-        (lambda random: failing(random, 0.1), 0.891, (100, 99, 100)),
-        (lambda random: failing(random, 0.5), 0.495, (100, 98, 96)),
-    ],
+    repeated(
+        [
+            (lambda random: clustered(random, 0.5), 0.5, (100, 100, 99)),
+            (lambda random: clustered(random, 0.05), 0.05, (99, 100, 98)),
+            (lambda random: failing(random, 0.1), 0.891, (100, 99, 100)),
+            (lambda random: failing(random, 0.5), 0.495, (100, 98, 96)),
+        ],
+        in_ci=1,
+    ),
     ids=["even", "rare", "some runs fail", "half of the runs fail"],
 )
 def test_interval_covers_the_true_share_as_often_as_the_reference_says(draw, true_share, percents):

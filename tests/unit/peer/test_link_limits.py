@@ -19,7 +19,9 @@ def homes(count):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [20, pytest.param(200, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "count", [20, pytest.param(200, marks=[pytest.mark.long, pytest.mark.soak])]
+)
 async def test_one_server_accepts_all_members_by_default(count):
     async with group_of(["server", *homes(count)], ["server"]) as group:
         await group.start("server", alone=True)

@@ -2,6 +2,7 @@
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import GENESIS, cluster_of, limit
 
 import gossipbook as gb
@@ -124,6 +125,7 @@ def flood(cluster, seconds, batch):
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
     link, config = gb.Link(bandwidth=10_000), gb.GossipConfig(backlog_bytes=8_000)
     cluster = cluster_of(4, witnesses=4, link=link, config=config, settled_s=4, seed=1)
@@ -138,7 +140,7 @@ def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("delay_s", [0.025, 0.4])
+@pytest.mark.parametrize("delay_s", repeated([0.025, 0.4], in_ci=1))
 def test_backpressure_window_grows_until_steady_load_is_not_throttled(delay_s):
     config = gb.GossipConfig(backlog_bytes=500)
     cluster = cluster_of(4, witnesses=4, link=gb.Link((delay_s,) * 2), config=config, settled_s=12)

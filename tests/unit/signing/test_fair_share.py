@@ -63,7 +63,7 @@ STAR = {"dialable": [HOST], "advertise": False, "checkpoint_every": 1 << 20}
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bot", [BOT, HOST])
+@pytest.mark.parametrize("bot", repeated([BOT, HOST], in_ci=1))
 def test_flood_is_throttled_until_the_slow_guest_keeps_up(bot):
     club = Flood(bot=bot, **STAR)
     assert club.flood(1) > 2 * GUEST_BYTES_PER_S
@@ -116,7 +116,7 @@ def test_member_that_falls_behind_the_seals_is_delayed_despite_prompt_pongs(has_
 @pytest.mark.parametrize(
     ("index", "pause_s", "period_s"),
     repeated(
-        [(GUEST, 2.8, 3), (HOST, 0.9, 1), (GUEST, 1, 2), (GUEST, 20, 21), (HOST, 0.6, 2)], in_ci=2
+        [(GUEST, 2.8, 3), (HOST, 0.9, 1), (GUEST, 1, 2), (GUEST, 20, 21), (HOST, 0.6, 2)], in_ci=1
     ),
 )
 def test_pause_of_a_bystander_throttles_nobody(index, pause_s, period_s):

@@ -75,7 +75,9 @@ def commands_of(drawn: object) -> list[object]:
 @pytest.mark.long
 @pytest.mark.parametrize(
     "strategy",
-    [orders, lambda *given, **named: flows(*given, peers=2, **named), fault_schedules],
+    repeated(
+        [orders, lambda *given, **named: flows(*given, peers=2, **named), fault_schedules], in_ci=1
+    ),
     ids=["orders", "flows", "fault_schedules"],
 )
 def test_every_strategy_takes_a_genesis_and_the_range_of_prices_and_sizes(strategy) -> None:  # type: ignore[no-untyped-def]
@@ -247,7 +249,8 @@ def test_invariant_failure_is_not_masked_by_teardown_errors() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("examples", repeated([30, 80], in_ci=1))
+@pytest.mark.parametrize("examples", [30, 80])
+@pytest.mark.soak
 def test_bot_peer_never_crashes_and_gets_only_the_bots_orders(examples: int) -> None:
     class WithBot(RecordingMachine):
         bot_peers = (1,)
