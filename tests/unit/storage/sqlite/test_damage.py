@@ -392,8 +392,7 @@ def test_previously_undetected_corruption_is_handled(number: int, tmp_path: Path
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", range(SHARDS))
-@pytest.mark.soak
+@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=1))
 def test_random_corruption_is_refused_reported_or_harmless(shard: int, tmp_path: Path) -> None:
     outcomes: Counter[str] = Counter()
     for number in range(shard * TRIALS_PER_SHARD, (shard + 1) * TRIALS_PER_SHARD):
