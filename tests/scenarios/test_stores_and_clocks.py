@@ -216,7 +216,6 @@ def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
     judge(cluster)
 
 
-@pytest.mark.long
 def test_peer_holds_back_entries_while_its_clock_is_minutes_behind() -> None:
     cluster = cluster_of(4)
     cluster.set_clock_offset(1, -300)

@@ -249,9 +249,8 @@ def test_invariant_failure_is_not_masked_by_teardown_errors() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("examples", [30, 80])
 @pytest.mark.soak
-def test_bot_peer_never_crashes_and_gets_only_the_bots_orders(examples: int) -> None:
+def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
     class WithBot(RecordingMachine):
         bot_peers = (1,)
 
@@ -259,7 +258,7 @@ def test_bot_peer_never_crashes_and_gets_only_the_bots_orders(examples: int) -> 
             self.turns = getattr(self, "turns", 0) + 1
             self.cluster.submit(1, gb.LimitOrder("MARKET-0", "buy", price=100, quantity=1))
 
-    run_state_machine_as_test(WithBot, settings=settings(short, max_examples=examples))
+    run_state_machine_as_test(WithBot, settings=settings(short, max_examples=80))
     assert sum(run.cluster.counters.crashes for run in WithBot.runs) > 20
     for run in WithBot.runs:
         if not run.counted:

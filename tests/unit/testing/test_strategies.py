@@ -245,12 +245,11 @@ def test_schedules_strategy_rejects_invalid_arguments(options, message):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("examples", [12, 40])
 @pytest.mark.soak
-def test_simulator_can_play_schedules_drawn_for_real_peers(examples):
+def test_simulator_can_play_schedules_drawn_for_real_peers():
     genesis, kinds = GENESIS.changed(checkpoint_every=64), Counter()
     for faults in (testing.DEFAULT_FAULTS, ["absence", "membership", "crash"]):
-        for schedule in drawn(examples, genesis, peers=5, witnesses=4, faults=faults):
+        for schedule in drawn(40, genesis, peers=5, witnesses=4, faults=faults):
             cluster = run_schedule(schedule, genesis)
             assert len(cluster.correct_peers) == 5
             kinds.update(type(fault) for fault in schedule.faults)
@@ -312,11 +311,10 @@ def test_planted_bug_is_found_with_nine_of_ten_seeds_and_shrinks_to_three_faults
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("examples", [8, 100])
 @pytest.mark.soak
-def test_correct_bot_never_exceeds_its_budget(examples):
+def test_correct_bot_never_exceeds_its_budget():
     play = partial(never_overbuys, None)
-    assert find_bug(play, WITHOUT_COUNTERPARTIES, OverflowError, examples=examples) is None
+    assert find_bug(play, WITHOUT_COUNTERPARTIES, OverflowError, examples=100) is None
 
 
 def loses_no_order(schedule, *, retry):
