@@ -53,7 +53,7 @@ __all__ = [
 
 
 class GossipbookError(Exception):
-    """The base class of all exceptions that this library raises intentionally."""
+    """The base class of this library's own exceptions."""
 
 
 class UsageError(GossipbookError, ValueError):

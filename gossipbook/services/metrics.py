@@ -321,7 +321,7 @@ _METRIC_NAMES = {
 
 _GAUGES = {
     "entries": "Valid log entries since the network started.",
-    "held_back_entries": "Entries held back because their timestamp is in the future.",
+    "held_back_entries": "Entries held back until they are due and their dependencies arrive.",
     "authors": "Authors with at least one entry at this peer.",
     "fork_proofs": "Authors proven to have signed two conflicting logs.",
     "trades": "Trades in all markets, tentative or final.",
@@ -343,12 +343,12 @@ _GAUGES = {
 
 _READING_GAUGES = {
     "quorum_lacking": "1 if this peer is a witness and has lacked a quorum for 10 s, else 0.",
-    "pending_listings": "Markets that witnesses have approved and that are not listed yet.",
+    "pending_listings": "Listings that have approvals but have not taken effect.",
     "upgrade_active": "1 if the network keeps a ledger and changes markets in-band, else 0.",
     "outdated_peers": "Linked peers whose release lacks protocol level 2: always 0.",
     "ledger_missing_trades": "Trades that neither this peer's ledger nor a linked peer has.",
     "ledger_unwritten_blocks": "Ledger blocks that wait for a signed checkpoint or for the disk.",
-    "damage_reports": "Corruption found in the store and the ledger since the peer started.",
+    "damage_reports": "Corruption found in the store at startup, and in the ledger since.",
 }
 
 _COUNTERS = {
@@ -358,11 +358,12 @@ _COUNTERS = {
     "gossip.novel_entries": "New entries received.",
     "gossip.novel_bytes": "Bytes of new entries received.",
     "gossip.duplicate_entries": "Duplicate entries received.",
-    "gossip.duplicate_bytes": "Bytes of duplicate entries received.",
+    "gossip.duplicate_bytes": "Bytes of received runs of entries in which no entry was new.",
     "queue_drops": "Pushes dropped because a send queue was full; anti-entropy delivers their "
     "entries later.",
     "gossip.refused_messages": "Messages that violated the protocol; each one closed its link.",
-    "gossip.throttled_requests": "Requests ignored because a link exceeded its rate limit.",
+    "gossip.throttled_requests": "Requests, votes and pushes ignored because a link exceeded a "
+    "limit on its rate or its pending work.",
     "gossip.fetch_timeouts": "Requests for entries that timed out.",
     "gossip.links_lost": "Links that closed without a goodbye message.",
     "relayed_bytes": "Bytes that this peer has relayed between other witnesses.",

@@ -81,8 +81,8 @@ async def health(session: SessionState) -> Answer:
     """Fail, with the reason, if this peer is unhealthy.
 
     A peer is healthy if it can sign, has caught up, and trades become final. An unhealthy peer is
-    usually waiting for other peers, so a restart does not help. Peers that must upgrade, and gaps
-    in the ledger, are printed as warnings.
+    usually waiting for other peers, so a restart does not help. Problems of the ledger, and a
+    dependence on one peer's links, are printed as warnings.
     """
     warned = warnings(session.peer)
     if found := problems(session.peer):
