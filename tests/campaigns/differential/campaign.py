@@ -14,11 +14,11 @@ from types import ModuleType
 from campaigns.differential.corrections import CORRECTIONS, Difference
 from campaigns.differential.player import Results, play
 from campaigns.differential.programs import Program, draw_program
-from compatibility.upgrade.mixed_network import RELEASE_0_8, RELEASE_0_9, import_release
+from compatibility.upgrade.mixed_network import RELEASE_0_9, RELEASE_0_10, import_release
 
 import gossipbook
 
-RELEASES = {"0.8": RELEASE_0_8, "0.9": RELEASE_0_9}
+RELEASES = {"0.9": RELEASE_0_9, "0.10": RELEASE_0_10}
 ABSENT = "no such result"
 
 

@@ -180,6 +180,7 @@ def simulation() -> dict[str, Any]:
         "config with a fanout": gb.GossipConfig(fanout=5, fair_share_delay_us=0),
         "TCP link": gb.Link(latency=(0.01, 0.02), loss=0.1, tcp=True),
         "trade with a rival": testing.TradeWithProgram(1, 2, 50, rival_percent=30),
+        "schedule with a seed": testing.Schedule(3, seed=7),
         "program counts": ProgramCounts(fills=4, final_fills=3, rollbacks=2, lost_fills=1),
     }
 

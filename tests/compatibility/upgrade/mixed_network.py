@@ -34,7 +34,17 @@ RELEASE_0_6 = "17bd2131"
 RELEASE_0_7 = "9311680d"
 RELEASE_0_8 = "b5d61b52"
 RELEASE_0_9 = "92bd257d"
-RELEASES = RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9
+RELEASE_0_10 = "cf7310be"
+RELEASES = (
+    RELEASE_0_3,
+    RELEASE_0_4,
+    RELEASE_0_5,
+    RELEASE_0_6,
+    RELEASE_0_7,
+    RELEASE_0_8,
+    RELEASE_0_9,
+    RELEASE_0_10,
+)
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}
 CHECKPOINT_EVERY = 32

@@ -1,11 +1,12 @@
 """Programs have the results of the two previous releases (`campaigns/differential`)."""
 
 import pytest
-from campaigns.differential.campaign import RELEASES, ChangedResult, check_program, compare
+from campaigns.differential.campaign import ChangedResult, check_program, compare
 from campaigns.differential.corrections import CORRECTIONS
 from campaigns.differential.player import play
 from campaigns.differential.programs import draw_program
 from campaigns.e2e.machines import TODAY
+from compatibility.upgrade.mixed_network import RELEASE_0_8, RELEASE_0_10
 
 EXTENSION_SEED = 0
 """An order follows an extension of the hours."""
@@ -28,15 +29,15 @@ def test_programs_differ_from_both_releases_by_exactly_the_corrections(package_o
 
 
 @pytest.mark.long
-def test_comparison_with_0_9_finds_the_shifted_bills_of_0_8(package_of):
+def test_comparison_with_0_10_finds_the_shifted_bills_of_0_8(package_of):
     program = draw_program(BILLS_SEED)
-    correct, shifted = (play(program, package_of(RELEASES[name])) for name in ("0.9", "0.8"))
+    correct, shifted = (play(program, package_of(commit)) for commit in (RELEASE_0_10, RELEASE_0_8))
     with pytest.raises(ChangedResult, match="name='bill'"):
-        compare(program, "0.9", old=correct, new=shifted)
+        compare(program, "0.10", old=correct, new=shifted)
 
 
-@pytest.mark.parametrize("correction", CORRECTIONS, ids=lambda row: row.explains.__name__)
-def test_changelog_announces_the_correction_after_its_releases(correction):
+def test_changelog_announces_each_correction_after_its_releases():
     changelog = " ".join((TODAY / "CHANGELOG.md").read_text().split())
-    since_then, _ = changelog.split(f"## {correction.releases[-1]}.0 ")
-    assert correction.announcement in since_then
+    for correction in CORRECTIONS:
+        since_then, _ = changelog.split(f"## {correction.releases[-1]}.0 ")
+        assert correction.announcement in since_then

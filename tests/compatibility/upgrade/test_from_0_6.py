@@ -1,7 +1,13 @@
-"""Releases 0.6 to 0.8 have this version's wire format, so their peers are not refused."""
+"""Releases 0.6 to 0.9 have this version's wire format, so their peers are not refused."""
 
 import pytest
-from compatibility.upgrade.mixed_network import RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, mixed_network
+from compatibility.upgrade.mixed_network import (
+    RELEASE_0_6,
+    RELEASE_0_7,
+    RELEASE_0_8,
+    RELEASE_0_9,
+    mixed_network,
+)
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -11,7 +17,9 @@ pytestmark = [pytest.mark.long, virtual_time]
 RELEASE = RELEASE_0_6
 
 
-@pytest.mark.parametrize("between", [RELEASE_0_7, RELEASE_0_8], ids=["0.7", "0.8"])
+@pytest.mark.parametrize(
+    "between", [RELEASE_0_7, RELEASE_0_8, RELEASE_0_9], ids=["0.7", "0.8", "0.9"]
+)
 async def test_quorum_of_three_releases_finalizes_and_then_upgrades(
     old, between, package_of, tmp_path
 ):
