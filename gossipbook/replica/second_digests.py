@@ -33,6 +33,7 @@ class SecondDigests:
         if second >= record_from:
             self._digests[second] = engine.digest()
         else:
+            self._digests.clear()  # or evicting one of them would lower ``_last_unrecorded``
             self._last_unrecorded = second
         while len(self._digests) > self._kept:
             self._last_unrecorded = next(iter(self._digests))
