@@ -59,9 +59,8 @@ class ApplyScheduler(Component):
         outbox.add_timer("expiry", self.expire_orders)
 
     def apply_pending(self, *, at_once: bool = False, with_tail: bool = True) -> None:
-        """Apply pending entries to the order books. Markets whose rollback and replay is being
-        rate-limited are skipped, unless ``at_once`` is set. Without ``with_tail``, entries keep
-        waiting for their seals.
+        """Apply pending entries to the order books. A deep replay may be deferred, unless
+        ``at_once`` is set. Without ``with_tail``, entries keep waiting for their seals.
         """
         replica = self._replica
         has_work = replica.has_pending_work if with_tail else replica.has_work_before_tail
@@ -154,7 +153,11 @@ class ApplyScheduler(Component):
         if replica.unsettled_commands > max(config.settle_commands, 4 * replica.latest_undo):
             soon_us = now_us
         due_us = self._outbox.due_us("apply")
-        if due_us is None or due_us > soon_us:
+        if due_us is not None and due_us <= soon_us:
+            return
+        if replica.watched and replica.unsettled_commands:  # some may bypass a deferred replay
+            self._outbox.at("apply", soon_us)
+        else:
             self._outbox.at("apply", max(replica.next_apply_us() or 0, soon_us))
 
     def _tail_due_us(self) -> int | None:

@@ -6,6 +6,7 @@ Modules, in reading order::
 
     push                  push.py, mesh.py
     pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py, departure.py
+    healing a partition   downloads.py
     detecting faults      forks.py, divergence.py, duplicate_key.py, exclusion.py
     the overlay           peering.py, access.py, dialling.py, search.py
     the state of a link   link.py, remote_log.py

@@ -11,13 +11,16 @@ returns the entries to replay, with the new ones merged in::
     applied   A B | a b c d | g h i          added: f e        mark = e
               sealed          ^ undo to here, then apply e f g h i
 
-One rollback suffices for any number of added entries, in any arrival order.
+One rollback suffices for any number of added entries, in any arrival order. While a deep one is
+deferred, ``merge_authors`` merges only some authors' entries, and leaves the mark where it is.
 """
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 
+from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_second
 from gossipbook.log.entry import Entry, EntryId, MergeKey
 
@@ -38,10 +41,12 @@ class MergeOrder:
         self._entries: list[Entry] = []
         self._starts: list[int] = []  # position of each entry's first command
         self._added: list[Entry] = []
-        self._removed: dict[EntryId, None] = {}
+        self._grouped: dict[PeerId, list[Entry]] = {}  # further added entries, by author
+        self._removed: dict[EntryId, PeerId] = {}
         self._final_count = 0  # the number of sealed entries that are in their final positions
         self._to_place: dict[EntryId, int] = {}  # sealed entries yet to be moved, with their rank
-        self._not_before_ms = array("Q")  # of all sealed entries, in order
+        self._not_before_ms = array("Q")  # of the sealed entries, in order
+        self._pending_ms: list[int] = []  # its continuation, which applies from the next merge on
         self._redated: int | None = None  # the first entry whose effective time a seal has raised
         self.mark: MergeKey | None = None
         """The lowest merge key of an entry added or removed since the last merge, or None."""
@@ -55,7 +60,7 @@ class MergeOrder:
 
     def remove(self, entry: Entry) -> None:
         """Remove an entry that a fork has voided, whether or not it has been applied."""
-        self._removed[entry.id] = None
+        self._removed[entry.id] = entry.author
         self._lower_mark(merge_key(entry))
 
     def _lower_mark(self, key: MergeKey) -> None:
@@ -72,19 +77,23 @@ class MergeOrder:
         ``not_before_ms`` are replayed.
         """
         if is_timed and self._redated is None and entries[0].time_ms < not_before_ms:
-            self._redated = len(self._not_before_ms)
-        self._not_before_ms.extend([not_before_ms] * len(entries))
+            self._redated = len(self._not_before_ms) + len(self._pending_ms)
         end = self._final_count + len(entries)
         if not self._to_place and self._entries[self._final_count : end] == entries:
             self._final_count = end  # they are already in position
         else:
             for entry in entries:
                 self._to_place[entry.id] = len(self._to_place)
+        if self._to_place or self._redated is not None:
+            self._pending_ms += [not_before_ms] * len(entries)
+        else:
+            self._not_before_ms.extend([not_before_ms] * len(entries))
 
     def not_before_ms(self, index: int) -> int:
         """Return the earliest time at which the entry at ``index`` may take effect.
 
-        The entry's seal sets that time. Returns 0 for an unsealed entry.
+        The entry's seal sets that time. Returns 0 for an unsealed entry, and until a seal that
+        needs a replay is merged, so that no other replay changes an outcome.
         """
         return self._not_before_ms[index] if index < len(self._not_before_ms) else 0
 
@@ -95,7 +104,7 @@ class MergeOrder:
 
     @property
     def waiting_count(self) -> int:
-        return len(self._added) + len(self._removed)
+        return sum(map(len, self._grouped.values())) + len(self._added) + len(self._removed)
 
     @property
     def last_key(self) -> MergeKey | None:
@@ -120,6 +129,10 @@ class MergeOrder:
             index = min(index, self._redated)
         return self._position(index, end)
 
+    def position_of(self, key: MergeKey, *, end: int) -> int:
+        """Return the command position at which an unsealed entry with this key belongs."""
+        return self._position(bisect_left(self._keys, key, lo=self._final_count), end)
+
     def final_position(self, *, end: int) -> int:
         """Return the position of the first unsealed command. Valid if no changes are pending."""
         return self._position(self._final_count, end)
@@ -134,6 +147,34 @@ class MergeOrder:
         """
         return self._merge(bisect_left(self._starts, position))
 
+    def group_by_author(self) -> dict[PeerId, Entry]:
+        """Group the added entries for ``merge_authors``, and return the first of each author.
+        Authors with a pending removal are omitted, since two branches must never be applied.
+        """
+        for entry in self._added:
+            self._grouped.setdefault(entry.author, []).append(entry)
+        self._added = []
+        forked = set(self._removed.values())
+        return {author: run[0] for author, run in self._grouped.items() if author not in forked}
+
+    def lowest_key_of(self, authors: Iterable[PeerId]) -> MergeKey:
+        """Return the lowest merge key among the grouped entries of these authors."""
+        return min(merge_key(entry) for author in authors for entry in self._grouped[author])
+
+    def merge_authors(self, authors: Sequence[PeerId]) -> list[Entry]:
+        """Merge only the grouped entries of these authors, and return the entries to replay from
+        their ``lowest_key_of`` on. All other changes stay pending.
+        """
+        index = bisect_left(self._keys, self.lowest_key_of(authors), lo=self._final_count)
+        entries = self._entries[index:]
+        del self._keys[index:], self._entries[index:], self._starts[index:]
+        for author in authors:
+            entries += self._grouped.pop(author)
+        return sorted(entries, key=merge_key)
+
+    def _all_added(self) -> list[Entry]:
+        return [*chain.from_iterable(self._grouped.values()), *self._added]
+
     def merge_all(self, count: int, interrupted: Sequence[Entry]) -> list[Entry]:
         """Recover from a failed replay: merge the pending changes, and return all entries so that
         they can be replayed from scratch.
@@ -145,6 +186,8 @@ class MergeOrder:
         return self._merge(0)
 
     def _merge(self, index: int) -> list[Entry]:
+        if self._grouped:
+            self._added, self._grouped = self._all_added(), {}
         in_place = self._entries[index : self._final_count]
         entries = self._entries[max(index, self._final_count) :] + self._added
         del self._keys[index:], self._entries[index:], self._starts[index:]
@@ -158,6 +201,8 @@ class MergeOrder:
             self._final_count += len(places)
             self._to_place = {}
         self._added = []
+        self._not_before_ms.extend(self._pending_ms)
+        self._pending_ms = []
         self._redated = None
         self.mark = None
         return in_place + entries
@@ -193,7 +238,7 @@ class MergeOrder:
 
     def entries_from(self, position: int) -> list[Entry]:
         """Return the applied entries from a position on, and those that are waiting."""
-        return self._entries[bisect_left(self._starts, position) :] + self._added
+        return self._entries[bisect_left(self._starts, position) :] + self._all_added()
 
     @property
     def sealed_count(self) -> int:

@@ -15,7 +15,7 @@ What this peer intends to sign or approve is not here, but in ``signing`` and ``
 
 Modules, in reading order::
 
-    merge and replay      replica.py, delivery.py, waiting_tail.py, market.py
+    merge and replay      replica.py, delivery.py, waiting_tail.py, market.py, deferrals.py
     detecting corruption  divergence/, second_digests.py, engine_guard.py, recomputation.py
     reading               queries.py, retained.py, own_orders.py, final_position.py, closes.py
     seals                 sealed.py, seal_builder.py

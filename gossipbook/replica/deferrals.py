@@ -1,0 +1,98 @@
+"""Deferred replays: which markets wait with a deep replay, and what they apply meanwhile.
+
+A replay is *deep* if it rolls back more than ``free_undo`` steps. It waits for two reasons::
+
+    reason                      until                               applied meanwhile
+    the pause after the last    ``earliest_apply_us``               our own entries
+    a download, whose next      the download ends or stalls, the    our own entries, and those of
+    chunk would undo it again   market gets a seal, or time is up   authors that need no deep replay
+
+Either way, the books hold a prefix of each log, as if the rest had not arrived yet.
+``gossip/downloads.py`` decides what a download is.
+"""
+
+from dataclasses import dataclass
+
+from gossipbook.identity import PeerId
+from gossipbook.replica.market import MarketReplica
+
+WAIT_PER_STEP_US = 1_000
+MAX_WAIT_US = 60_000_000
+"""The longest wait for a download: for each step to roll back, and in all. The first is some twenty
+times what a step costs with a subscriber, so that a replay before the download's end adds little.
+"""
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class _Deferral:
+    since_us: int
+    limit_us: int
+    """The time at which the market stops waiting for the download."""
+
+
+class Deferrals:
+    """The markets of one replica whose replay is deferred. All times are monotonic."""
+
+    def __init__(self) -> None:
+        self.writer: PeerId | None = None
+        """The author whose entries never wait: this peer, once it has its own log and may sign."""
+        self._download_until_us = 0
+        self._deferred: dict[MarketReplica, _Deferral] = {}
+
+    def await_download(self, until_us: int) -> None:
+        """Make deep replays wait until this time, at which the download would have stalled."""
+        self._download_until_us = until_us
+
+    def end_download(self) -> None:
+        """End the present waits for a download. Another download does not resume them."""
+        self._download_until_us = 0
+        for deferral in self._deferred.values():
+            deferral.limit_us = 0
+
+    def due_us(self, market: MarketReplica) -> int:
+        """Return the earliest time at which a market may apply all its pending entries."""
+        if market in self._deferred:
+            return max(market.earliest_apply_us(), self._download_ends_us(market))
+        return market.earliest_apply_us()
+
+    def defer(self, market: MarketReplica, now_us: int) -> bool:
+        """Defer a market's pending replay if it must wait, and return whether it must."""
+        if now_us < market.earliest_apply_us() or now_us < self._download_ends_us(market):
+            if market not in self._deferred:
+                wait_us = min(market.rollback_cost * WAIT_PER_STEP_US, MAX_WAIT_US)
+                self._deferred[market] = _Deferral(now_us, now_us + wait_us)
+            return True
+        return False
+
+    def prompt_authors(self, market: MarketReplica, now_us: int) -> list[PeerId]:
+        """Return the authors whose pending entries do not wait for a market's deferred replay."""
+        awaits_download = now_us < self._download_ends_us(market)
+        return [
+            author
+            for author, first in market.order.group_by_author().items()
+            if author == self.writer or (awaits_download and market.is_shallow(first))
+        ]
+
+    def on_applied(self, market: MarketReplica) -> None:
+        """Record that a market has no pending entries any more."""
+        self._deferred.pop(market, None)
+
+    def clear(self) -> None:
+        """Forget all markets, which a checkpoint has replaced."""
+        self._deferred.clear()
+
+    def has_any(self, as_of_us: int) -> bool:
+        """Return whether a replay that was deferred at this time is still waiting."""
+        return any(deferral.since_us <= as_of_us for deferral in self._deferred.values())
+
+    @property
+    def step_count(self) -> int:
+        """The size of the deferred replays: the steps to roll back, and the entries to merge."""
+        return sum(market.rollback_cost + market.order.waiting_count for market in self._deferred)
+
+    def _download_ends_us(self, market: MarketReplica) -> int:
+        if not self._download_until_us or market.has_pending_seal or not market.needs_deep_replay:
+            return 0
+        if market in self._deferred:
+            return min(self._download_until_us, self._deferred[market].limit_us)
+        return self._download_until_us

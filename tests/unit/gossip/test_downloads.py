@@ -1,0 +1,146 @@
+"""A deep replay waits for a download that makes progress, and for nothing else."""
+
+import pytest
+import trio
+from reference.authors import TestAuthor, at, buy
+from support.protocol_driver import Peer, outputs_of, ping
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.framework.interface import DropLink, LinkDown, Verified, Verify
+from gossipbook.gossip.fetching import News
+from gossipbook.log.entry import encode_run
+from gossipbook.log.frontier import Head
+
+SOURCE, OTHER = 1, 2
+
+
+class Healing(Peer):
+    """A watched peer with 1,500 orders, and two links. Each ``old`` entry sorts before them all."""
+
+    def __init__(self):
+        super().__init__()
+        self.now_us = 100_000_000
+        self.protocol.replica.watched = True
+        self.old, self.neighbour = TestAuthor(8), TestAuthor(9)
+        history = [self.neighbour.write(*[buy(5)] * 250, hlc=at(90_000 + n)) for n in range(6)]
+        self.protocol.replica.add(history, local_ms=self.now().wall_us // 1_000)
+        self.protocol.apply_now(self.now())
+        for link in SOURCE, OTHER:
+            self.link(link, link + 1, b"%d" % link, dialled=True)
+            self.receive(link, ping())
+
+    def claim(self, link, length):
+        self.receive(link, News((), (Head(self.old.author, length, b"?" * 32, None),)))
+
+    def send(self, author, count, *, time_ms=0):
+        """Deliver new entries, each of which earns the link about 12 ms. Then let 10 ms pass."""
+        entries = [author.write(hlc=at(time_ms, len(author.entries))) for _ in range(count)]
+        for verify in outputs_of(self.receive(SOURCE, News((encode_run(entries),))), Verify):
+            self.handle(Verified(verify.token, list(verify.entries)))
+        self.fire_timers(10_000)
+
+    @property
+    def matched(self):
+        return self.protocol.replica.market("AAA").engine.position - 1_500
+
+
+@pytest.fixture
+def peer():
+    """A peer that has received 40 of the 80 entries which its link claims."""
+    peer = Healing()
+    peer.claim(SOURCE, 80)
+    peer.send(peer.old, 40)
+    peer.fire_timers(100_000)
+    assert peer.matched == 0 and peer.protocol.replica.has_pending_work
+    return peer
+
+
+def test_replay_begins_with_the_last_chunk_whatever_another_link_claims(peer):
+    peer.claim(OTHER, 10**6)
+    peer.send(peer.old, 40)
+    assert peer.matched == 80 and peer.protocol.replica.undone_count == 1_500
+
+
+def test_claim_alone_defers_nothing():
+    peer = Healing()
+    peer.claim(OTHER, 10**6)
+    peer.send(peer.old, 40)
+    assert peer.matched == 40
+
+
+def test_replay_begins_when_the_download_stalls(peer):
+    peer.fire_timers(800_000)
+    assert peer.matched == 40
+
+
+def test_replay_begins_when_the_source_is_lost(peer):
+    peer.handle(LinkDown(SOURCE, "closed"))
+    assert peer.matched == 40
+
+
+def test_steady_traffic_earns_no_time(peer):
+    for _ in range(80):
+        peer.send(peer.neighbour, 2, time_ms=peer.now_us // 1_000)
+    assert peer.matched == 160 + 40
+
+
+def test_download_ends_with_the_entries_from_before_it_began(peer):
+    peer.send(peer.old, 1, time_ms=peer.now_us // 1_000)
+    assert peer.matched == 41
+
+
+def test_endless_download_defers_a_replay_for_a_millisecond_per_step(peer):
+    for _ in range(14):
+        assert peer.matched == 0
+        peer.claim(SOURCE, 10**6)
+        peer.send(peer.old, 12)
+        peer.fire_timers(90_000)
+    assert peer.matched > 0
+
+
+def test_own_and_recent_orders_do_not_wait(peer):
+    peer.submit(7)
+    peer.send(peer.neighbour, 1, time_ms=99_000)
+    assert peer.matched == 2 and peer.protocol.replica.undone_count == 1
+
+
+def test_chunks_that_a_link_passes_on_share_a_replay_from_the_second_on():
+    peer = Healing()
+    for _ in range(5):
+        peer.send(peer.old, 20)
+        peer.fire_timers(100_000)
+    peer.fire_timers(1_000_000)
+    assert peer.matched == 100 and peer.protocol.replica.undone_count == 2 * 1_500
+
+
+def test_silent_links_get_a_limited_time_for_their_own_replay(peer, monkeypatch):
+    monkeypatch.setattr("gossipbook.gossip.downloads.REPLAY_STEP_US", 10**6)
+    peer.send(peer.old, 40)
+    peer.receive(OTHER, ping())
+    assert not outputs_of(peer.fire_timers(25_000_000), DropLink)
+    assert OTHER in [drop.link for drop in outputs_of(peer.fire_timers(15_000_000), DropLink)]
+
+
+@virtual_time
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["wait_until_caught_up", "wait_until_equal", "closing"])
+async def test_books_are_applied_after(ending):
+    network = gb.MemoryNetwork(link=gb.Link((0.02, 0.02), bandwidth=50_000))
+    genesis = gb.Genesis("heal", [gb.Market("TEA")])
+    async with gb.open_peers(genesis, 2, network=network) as (ann, bob):
+        network.partition([ann], [bob])
+        for author in [ann, bob] * 60:
+            await author.submit([gb.LimitOrder("TEA", "buy", price=5, quantity=1)] * 40)
+            await trio.sleep(0.015)
+        assert len(ann.commands("TEA")) == 2_400
+        network.heal()
+        while ann.entry_count == 60:
+            await trio.sleep(0.001)
+        assert len(ann.commands("TEA")) == 2_400
+        if ending == "wait_until_caught_up":
+            await ann.wait_until_caught_up()
+        elif ending == "wait_until_equal":
+            await gb.wait_until_equal([ann, bob])
+        assert ending == "closing" or len(ann.commands("TEA")) == 4_800
+    assert len(ann.commands("TEA")) == 40 * ann.entry_count

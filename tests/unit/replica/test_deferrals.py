@@ -1,0 +1,102 @@
+"""While a replay is deferred, the books are those of a prefix of each log, and of all our own."""
+
+from collections import Counter
+
+from hypothesis import given
+from hypothesis import strategies as st
+from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
+
+from gossipbook.log.seal import Seal, SealedLog
+from gossipbook.replica.divergence.book_recheck import BookRecheck
+from gossipbook.replica.market import NEVER, ReplicaSettings
+from gossipbook.replica.replica import Replica
+
+LATER_MS = START_MS + 60_000
+ORDERS = st.sampled_from([buy(5), buy(6, 2), sell(5, 3), sell(6)])
+
+
+def downloading(genesis=GENESIS):
+    replica = Replica(genesis, ReplicaSettings(free_undo=2))
+    replica.watched = True
+    replica.deferrals.writer = TestAuthor(0).author
+    replica.deferrals.await_download(NEVER)
+    return replica
+
+
+def add(replica, *entries, at_once=False):
+    replica.add(entries, local_ms=LATER_MS)
+    return replica.apply_pending(now_us=0, local_ms=LATER_MS, at_once=at_once)
+
+
+def replayed(entries):
+    replica = Replica(GENESIS)
+    add(replica, *map(fresh, entries))
+    return replica
+
+
+def with_deferred_entry(genesis=GENESIS):
+    replica, author = downloading(genesis), TestAuthor(1, genesis)
+    add(replica, author.write(*[buy(5)] * 5, hlc=at(100)))
+    late = TestAuthor(2, genesis).write(sell(4), hlc=at(50))
+    assert add(replica, late) == []
+    return replica, late
+
+
+@given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3_000), ORDERS), min_size=8))
+def test_books_and_updates_equal_a_replay_of_prefixes(writes):
+    replica, authors, events = downloading(), [TestAuthor(n) for n in range(4)], set()
+    for number, time_ms, order in writes:
+        for update in add(replica, authors[number].write(order, hlc=at(time_ms))):
+            events = events - set(update.undone) | set(update.events)
+        lengths = Counter(entry.author for entry in replica.market("AAA").order)
+        assert lengths[authors[0].author] == len(authors[0].entries)
+        prefixes = [author.entries[: lengths[author.author]] for author in authors]
+        model = replayed(entry for prefix in prefixes for entry in prefix)
+        assert replica.book_root() == model.book_root()
+        assert events == set(model.market("AAA").history().events)
+    add(replica, at_once=True)
+    assert replica.book_root() == replayed(replica.merged_entries()).book_root()
+
+
+def test_seal_ends_the_wait_for_a_download():
+    genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
+    replica, late = with_deferred_entry(genesis)
+    heads = [SealedLog(late.author, 1, late.id)]
+    replica.seal(Seal.make(genesis.network_id, 1, replica.sealed.id, START_MS + 200, heads, []))
+    add(replica)
+    assert replica.market("AAA").final_count == 1
+
+
+def test_next_download_does_not_resume_a_wait():
+    replica, _ = with_deferred_entry()
+    replica.deferrals.end_download()
+    replica.deferrals.await_download(NEVER)
+    assert add(replica) and not replica.has_pending_work
+
+
+def test_orders_expire_during_the_wait():
+    replica, _ = with_deferred_entry()
+    add(replica, TestAuthor(0).write(buy(3)._replace(expires_ms=START_MS + 900), hlc=at(200)))
+    (update,) = replica.expire_orders(local_ms=START_MS + 900)
+    assert [event.reason for event in update.events] == ["expired"]
+
+
+def test_repair_puts_deferred_entries_in_their_places():
+    replica, _ = with_deferred_entry()
+    market = replica.market("AAA")
+    recheck = BookRecheck(market, list(market.order), market.engine.digest())
+    assert recheck.step(100)
+    replica.heal(recheck)
+    assert replica.book_root() == replayed(replica.merged_entries()).book_root()
+
+
+def test_final_read_changes_no_outcome_while_a_seal_awaits_its_replay():
+    genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
+    replica = Replica(genesis)
+    entry = TestAuthor(1, genesis).write(buy(5)._replace(expires_ms=START_MS + 900))
+    add(replica, entry)
+    root, heads = replica.book_root(), [SealedLog(entry.author, 1, entry.id)]
+    replica.seal(Seal.make(genesis.network_id, 1, replica.sealed.id, LATER_MS, heads, []))
+    replica.market("AAA").final_book()
+    assert replica.book_root() == root
+    assert add(replica) == [] and replica.book_root() != root
