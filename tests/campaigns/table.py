@@ -32,6 +32,7 @@ SIMULATOR = {
 }
 IN_PROCESS = SIMULATOR | {
     "black-box": Campaign("blackbox.run:play_cases", "100 schedules on real peers per seed"),
+    "black-box-long": Campaign("blackbox.run:play_long_cases", "50 with long histories per seed"),
     "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
     "black-box-rounds": Campaign("blackbox.run:play_rounds", "50 with rounds per seed"),
     "black-box-markets": Campaign("blackbox.round_markets:play_cases", "50 with a market a round"),

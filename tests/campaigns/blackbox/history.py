@@ -216,6 +216,8 @@ class History:
     grants: dict[gb.PeerId, set[gb.PeerId]] = field(default_factory=dict)
     """By key, the witnesses that have approved funds for it."""
     checked_grants: int = 0
+    reads_before_replays: int = 0
+    """How many new orders were read while a replay was deferred."""
     outcomes: set[gb.OrderStatus] = field(default_factory=set)
     """Every final status that a peer has reported for one of its own closed orders."""
     prunings: list[str] = field(default_factory=list)

@@ -175,6 +175,8 @@ class Recorder:
                     self._aggregates[market, final] = positions, changes
 
     def _on_event(self, event: gb.PeerEvent) -> None:
+        is_alarm = isinstance(event, gb.Divergence)
+        require(not is_alarm, "a healthy peer reports no divergence", f"{event}")
         if isinstance(event, gb.PeerUp):
             other = self._history.running.get(event.peer_id)
             if other is not None and other.finality is not None:
@@ -226,6 +228,8 @@ class Recorder:
         if peer.finality is None:
             return
         orders = [*peer.orders(), *peer.orders(closed=True)]
+        if any(peer.replica.market(symbol).has_pending_seal for symbol in self._markets):
+            return  # in the pause after a deep replay, final reads are those of an earlier seal
         sample = Sample(
             peer.peer_id,
             trio.current_time(),

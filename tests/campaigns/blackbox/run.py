@@ -101,6 +101,13 @@ TRADING_AFTER_STEPS_S = 3.0
 IDLE_S = 20
 """Long enough for the links of a new network to rest."""
 
+SMALL_LIMITS = gb.ReplicaSettings(free_undo=2, cuts_kept=4)
+SMALL_CHUNK_ENTRIES = 4
+SLOW_REPLAY_US = 500
+"""The estimated cost of a step, with which a short replay causes the pause of a long one."""
+
+LONG_NETWORKS = ((3, 0, None), (4, 0, None), (3, 0, [0]), (4, 4, None), (3, 1, None))
+
 SETTINGS = settings(
     deadline=None,
     database=None,
@@ -132,6 +139,8 @@ class Case(NamedTuple):
     """Whether the genesis lists only the first peer, who admits the others."""
     rounds: Rounds | None = None
     rests: bool = False
+    has_long_history: bool = False
+    """Whether the peers have ``SMALL_LIMITS``, to which seconds of trading are a long history."""
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -220,6 +229,23 @@ def idle_cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
     return case._replace(rests=Random(repr(case)).random() < 0.5)
 
 
+@st.composite
+def long_cases(draw, faults=testing.DEFAULT_FAULTS, *, networks=LONG_NETWORKS) -> Case:
+    """Draw a case that ends with a long partition and a lasting wrong clock, in either order."""
+    case = draw(cases(faults, networks=networks))
+    random, schedule = Random(repr(case)), case.schedule
+    traders = range(schedule.peers - 1)
+    lasting = [
+        testing.Partition(tuple(random.sample(traders, random.randint(1, 2)))),
+        testing.ClockOffset(random.choice(traders), random.choice((-300, 300, 3_600))),
+    ]
+    steps = [*schedule.steps, testing.RunFor(6_000)]
+    for number, fault in enumerate(random.sample(lasting, 2), len(schedule.faults)):
+        steps += testing.Begin(fault), testing.RunFor(random.randint(6_000, 12_000))
+        steps += testing.End(number), testing.RunFor(5_000)
+    return case._replace(schedule=replace(schedule, steps=tuple(steps)), has_long_history=True)
+
+
 def _draw_case(draw, schedule: testing.Schedule) -> Case:
     return Case(
         schedule,
@@ -284,19 +310,27 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 
 
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
-    """Check ``size`` cases, of which half play rounds, an eighth have a bot that keeps pausing, and
-    a few have a runaway bot. A third of the others have one witness and her guests.
-    ``check_case(Case(...))`` reproduces one that fails.
+    """Check ``size`` cases, of which two fifths play rounds, a sixth have long histories, an eighth
+    have a bot that keeps pausing, and a few have a runaway bot. A third of the others have one
+    witness and her guests. ``check_case(Case(...))`` reproduces one that fails.
     """
     faults = testing.FAULT_KINDS
-    round_count, pause_count, flood_count = size // 2, size // 8, size // 25
+    round_count, pause_count, flood_count = 2 * size // 5, size // 8, size // 25
+    long_count = size // 6
     usual = st.one_of(cases(faults), cases(faults), idle_cases(faults))
     guests = cases(faults, has_guests=True)
-    other_count = size - round_count - pause_count - flood_count
+    other_count = size - round_count - pause_count - flood_count - long_count
     counts = _check_shares(usual, guests, other_count, seed, shrink)
     counts += play_rounds(seed, size=round_count, shrink=shrink)
+    if long_count:
+        counts += play_long_cases(seed, size=long_count, shrink=shrink)
     counts += play_pauses(seed, size=pause_count)
     return counts + play_floods(seed, size=flood_count)
+
+
+def play_long_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    drawn = long_cases(testing.FAULT_KINDS).map(_sometimes_over_tcp)
+    return check_cases(drawn, draws=size, draw_seed=seed, shrinks=bool(shrink))
 
 
 def play_rounds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
@@ -391,8 +425,8 @@ def check_case(case: Case) -> Counter[str]:
         history.keys, history.running = tap.owners, tap.running
         program = partial(_program, case, history, tap, counts)
         programs = {index: partial(program, index) for index in indices}
-        config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
         with (
+            _peer_options(case) as options,
             _governed(case, history, tap, counts),
             checking_wakings(schedule, tap, counts),
         ):
@@ -404,11 +438,22 @@ def check_case(case: Case) -> Counter[str]:
                 seed=case.seed,
                 store=tap.new_store,
                 rest=case.rests,
-                config=config,
+                **options,
             )
     if case.rests:
         counts["seconds at rest"] = int(re.findall(r"rested for (\d+) s", timeline)[-1])
     return counts
+
+
+@contextmanager
+def _peer_options(case: Case):
+    config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
+    if not case.has_long_history:
+        yield {"config": config}
+        return
+    config = replace(config, chunk_entries=SMALL_CHUNK_ENTRIES, push_entries=SMALL_CHUNK_ENTRIES)
+    with patch("gossipbook.replica.market.REPLAY_COST_US", SLOW_REPLAY_US):
+        yield {"config": config, "settings": SMALL_LIMITS}
 
 
 @contextmanager
@@ -454,12 +499,15 @@ async def _program(
         if case.rounds:
             nursery.start_soon(biller, peer, history, tap)
             nursery.start_soon(Trader(peer, history).trade_while_open, SYMBOL)
+        if case.has_long_history:
+            quoter = Trader(peer, history)
+            nursery.start_soon(partial(quoter.quote_at_new_links, subscribes=subscribes))
         nursery.start_soon(lower_funds, peer, history, case.lowerings_s)
         nursery.start_soon(grant_funds, peer, history, case.grants_s)
         if (wait_s := case.trading_begins_s - history.elapsed_s()) > 0:
             await trio.sleep(wait_s)
             counts["idle links"] += sum(link.has(Capability.IDLE) for link in peer.running.links)
-        await Trader(peer, history).run()
+        await Trader(peer, history, reads_writes=subscribes).run()
 
 
 def _counts(history: History, reference: Reference) -> dict[str, int]:
@@ -472,6 +520,7 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         "refusals": sum(attempt.outcome == "not placed" for attempt in attempts),
         "unknown outcomes": sum(attempt.outcome == "unknown" for attempt in attempts),
         "cancel_orders": len(history.cancels),
+        "reads before replays": history.reads_before_replays,
         "gaps": sum(delivery.gap is not None for delivery in deliveries),
         "trades in gaps": sum(len(delivery.recovered) for delivery in deliveries),
         "ledger pages": len(history.pages),

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
 import trio
 from campaigns.blackbox.history import Attempt, CancelAll, History, Intent, require
+from campaigns.blackbox.own_writes import (
+    check_cancels_are_read,
+    check_order_is_read,
+    check_quote_is_cancelled,
+)
 
 import gossipbook as gb
 
@@ -25,7 +30,9 @@ class Trader:
     """The trading program of one peer, until the next restart. It uses the history as its
     journal."""
 
-    def __init__(self, peer: gb.Peer, history: History) -> None:
+    def __init__(self, peer: gb.Peer, history: History, *, reads_writes: bool = True) -> None:
+        """A read applies pending entries, so a peer without ``reads_writes`` takes other paths."""
+        self._reads_writes = reads_writes
         self._peer = peer
         self._history = history
 
@@ -45,6 +52,29 @@ class Trader:
                 order = gb.LimitOrder(symbol, side, price=100, quantity=quantity)
                 await self._submit(self._new_intent(order))
             await trio.sleep(0.4)
+
+    async def quote_at_new_links(self, *, subscribes: bool) -> None:
+        """Quote and cancel in quick succession, while the history of each new link arrives."""
+        async with self._peer.events(buffer=10_000) as events:
+            async for event in events:
+                if (
+                    isinstance(event, gb.PeerUp)
+                    and 1 < self._history.elapsed_s() < self._history.trading_ends_s
+                ):
+                    for _ in range(6):
+                        await self._quote(subscribes=subscribes)
+                        await trio.sleep(random.uniform(0, 0.04))
+
+    async def _quote(self, *, subscribes: bool) -> None:
+        symbol = self._market().symbol
+        subscribing = self._peer.subscribe(symbol, history=False, buffer=100_000)
+        async with subscribing if subscribes else nullcontext() as updates:
+            intent = self._new_intent(gb.LimitOrder(symbol, "buy", price=1, quantity=1))
+            await self._submit(intent, updates)
+        if quote := intent.attempts[0].receipt:
+            with suppress(*NOT_PLACED):
+                await self._peer.cancel_orders(symbol)
+                check_quote_is_cancelled(self._peer, quote)
 
     async def _trade(self) -> None:
         await self._recover()
@@ -156,7 +186,7 @@ class Trader:
         market = random.choice((None, self._market().symbol, self._market().symbol))
         last_id = len(self._history.intents)
         with suppress(*NOT_PLACED):
-            await self._peer.cancel_orders(market)
+            check_cancels_are_read(self._peer, await self._peer.cancel_orders(market))
             seal = self._peer.finality.seal if self._peer.finality else 0
             call = CancelAll(self._peer.peer_id, market, trio.current_time(), seal, last_id)
             self._history.cancels.append(call)
@@ -169,13 +199,16 @@ class Trader:
 
     # ---------------------------------------------------------------- calls
 
-    async def _submit(self, intent: Intent) -> None:
+    async def _submit(self, intent: Intent, updates: gb.Subscription | None = None) -> None:
         with self._attempt(intent) as attempt:
             with trio.move_on_after(random.choice((0.001, 1, 10))):
                 attempt.receipt = await self._peer.submit(
                     intent.command, client_id=intent.client_id, retry=attempt.retries
                 )
             attempt.outcome = "stored" if attempt.receipt else "not placed"
+        is_order = isinstance(intent.command, gb.LimitOrder | gb.MarketOrder)
+        if self._reads_writes and attempt.receipt and is_order and len(intent.attempts) == 1:
+            check_order_is_read(self._peer, attempt.receipt, updates, self._history)
 
     async def _place(self, intent: Intent) -> None:
         with self._attempt(intent) as attempt, trio.move_on_after(2):
