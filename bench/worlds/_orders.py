@@ -13,6 +13,13 @@ ORDER = gb.LimitOrder("TEA", "buy", price=1, quantity=1)
 DEADLINE_S = 300
 
 
+def crossing_order(random: Random) -> gb.LimitOrder:
+    """Return a random order from a range of prices in which most orders trade."""
+    price, quantity = random.randint(97, 103), random.randint(1, 9)
+    side: gb.Side = "buy" if random.random() < 0.5 else "sell"
+    return gb.LimitOrder("TEA", side, price=price, quantity=quantity)
+
+
 def delivery_s(cluster: gb.sim.Cluster, *, author: int) -> float:
     """Submit an order, and return the time until all live peers have it."""
     began_s, live = cluster.now, sum(peer.alive for peer in cluster.peers)
