@@ -12,7 +12,8 @@ from support.programs import ROOT
 
 from gossipbook.storage.offline_peer import open_ledger
 
-GUIDE = (ROOT / "docs/guides/trading_program.md").read_text("utf-8").partition("## Equal peers")[2]
+PAGE = (ROOT / "docs/guides/trading_program.md").read_text("utf-8")
+GUIDE = PAGE.partition("### Four witnesses")[2]
 
 
 @pytest.mark.long

@@ -34,8 +34,8 @@ ROOT = Path(__file__).parents[2]
 EXAMPLES = sorted(path.name for path in (ROOT / "examples").glob("*.py"))
 APP = "fastapi_app.py"
 """The only example that runs under a web server instead of as a script. It prints nothing."""
-EQUAL_PEERS = "equal_peers.py"
-"""It needs several commands, which ``test_equal_peers.py`` runs."""
+EQUAL_PEERS = "equal_peers.py", "plain_market.py"
+"""They need several commands, which the test files of their names run."""
 NOTEBOOK = ROOT / "examples/notebook.ipynb"
 
 
@@ -162,7 +162,7 @@ def check_output(name: str, printed: str) -> None:
 
 
 def test_every_example_is_tested_and_listed_in_the_readme() -> None:
-    assert sorted([*OUTPUTS, APP, EQUAL_PEERS]) == EXAMPLES
+    assert sorted([*OUTPUTS, APP, *EQUAL_PEERS]) == EXAMPLES
     listed = re.findall(r"\(([a-z_]+\.(?:py|ipynb))\)", (ROOT / "examples/README.md").read_text())
     assert sorted(listed) == sorted([*EXAMPLES, NOTEBOOK.name])
 

@@ -1,0 +1,33 @@
+"""The simplest market: no witnesses, no set-up, and this program at every peer.
+
+    python examples/plain_market.py NAME ADDRESS [ADDRESS_OF_ANY_PEER]
+
+See "Equal peers" in docs/guides/trading_program.md.
+"""
+
+import random
+import sys
+
+import trio
+
+import gossipbook as gb
+
+
+async def main(name: str, address: str, *others: str) -> None:
+    async with gb.open_peer(
+        gb.Genesis("exchange", [gb.Market("TEA")]),
+        gb.Keypair.load_or_create(f"{name}.key"),
+        store=f"{name}.db",
+        transport=gb.TlsTransport(address),
+        bootstrap=others,
+    ) as peer:
+        await peer.wait_until_caught_up()
+        for _ in range(10):
+            side: gb.Side = random.choice(["buy", "sell"])
+            await peer.submit(gb.LimitOrder("TEA", side, price=random.randint(48, 52), quantity=1))
+        while True:
+            print(f"{peer.entry_count} orders, root {peer.root.hex()[:8]}", flush=True)
+            await trio.sleep(1)
+
+
+trio.run(main, *sys.argv[1:])
