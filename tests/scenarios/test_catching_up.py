@@ -91,7 +91,7 @@ def test_peer_reports_falling_behind_while_it_fetches_a_backlog() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("adversary", repeated([Claimer, Withholder, FarFuture], in_ci=1))
+@pytest.mark.parametrize("adversary", [Claimer, Withholder, FarFuture])
 def test_byzantine_peer_cannot_prevent_catching_up(adversary: type) -> None:
     cluster = cluster_of(4, seed=2)
     trade(cluster, 60, at=[0, 1, 2])

@@ -25,6 +25,7 @@ import pytest
 import trio
 from reference.replay import naive_replay
 from support.bots import MARKETS, WINDOW, Journal, arbitrage, make_markets, record
+from support.repetition import repeated
 from support.stored_peers import delete
 from support.trio_peers import keypair
 from support.virtual_time import virtual_hours
@@ -312,10 +313,9 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "minutes", "pause_s"),
-    [(1, 10, 12), (2, 120, 40), (5, 120, 80)],
+    repeated([(1, 10, 12), (2, 120, 40), (5, 120, 80)], in_ci=1),
 )
 @virtual_hours
-@pytest.mark.soak
 async def test_killed_programs_recover_correct_positions_and_tables(
     seed: int, minutes: int, pause_s: float, folder: Path
 ) -> None:
