@@ -13,6 +13,7 @@ from campaigns.blackbox.run import (
     idle_cases,
 )
 from support.endings import ENDINGS
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.testing import Absence, Begin, Crash, End, Leave, MarketListing, Partition, RunFor
@@ -43,16 +44,18 @@ def test_guarantees_hold_under_all_default_faults():
 
 
 @pytest.mark.long
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("kind", "effect"),
-    [
-        ("lost_store", "wipes"),
-        ("disk_full", "refusals"),
-        ("clock", "ClockOffset"),
-        ("absence", "gaps"),
-        ("membership", "ended keys"),
-    ],
+    repeated(
+        [
+            ("lost_store", "wipes"),
+            ("disk_full", "refusals"),
+            ("clock", "ClockOffset"),
+            ("absence", "gaps"),
+            ("membership", "ended keys"),
+        ],
+        in_ci=1,
+    ),
 )
 def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
     # Not every draw has the rare effect, so further ones follow until one does.
@@ -61,7 +64,6 @@ def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_guarantees_hold_when_faults_strike_an_idle_network():
     counts = check_cases(idle_cases(), draws=4, draw_seed=5, shrinks=False)
     assert counts["idle links"] and counts["trades"], counts
@@ -75,7 +77,6 @@ def test_guarantees_hold_when_a_crash_ends_a_rest():
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_guarantees_hold_when_a_host_and_her_guests_sleep():
     drawn = cases(("sleep", "crash"), has_guests=True)
     counts = check_cases(drawn, draws=5, draw_seed=1, shrinks=False)
@@ -106,7 +107,6 @@ def test_peer_converges_after_missing_listings_in_a_partition():
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_member_recovers_its_trades_after_being_offline_during_listings():
     absence = Begin(Absence(0)), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(3000), End(0)
     counts = check_case(case_of(RunFor(3000), *absence, RunFor(700), Begin(Crash(0)), End(4)))

@@ -60,7 +60,6 @@ def test_sweep_finds_certificate_that_needs_checkpoint_votes_of_one_view(monkeyp
     assert first_violated_oracle(play_fields(["StateVotes.votes.*.view"])) == "certificate"
 
 
-@pytest.mark.soak
 def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
     monkeypatch.setattr(DeliveryQueue, "held_bytes", lambda *_: 0)
     assert first_violated_oracle(play_shard("held back, member")) == "memory"

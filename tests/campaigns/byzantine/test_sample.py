@@ -60,7 +60,6 @@ def test_guarantees_hold(name):
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_command_plays_random_cases(capsys):
     assert [main(["byzantine", f"--seed={seed}"]) for seed in range(3)] == [0] * 3
     assert capsys.readouterr().out.count("byzantine: no failure") == 3

@@ -14,6 +14,7 @@ from campaigns.e2e.conditions import Condition
 from campaigns.e2e.history import History, Violation
 from campaigns.e2e.incidents import BLACKHOLED, HELD
 from campaigns.e2e.machines import Machine
+from support.repetition import repeated
 from support.virtual_time import real_time
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="proxies find diallers by /proc")
@@ -43,14 +44,16 @@ async def until_more_orders(club: Club, count: int) -> None:
 @real_time
 @pytest.mark.parametrize(
     ("loss", "has_witnesses"),
-    [
-        ("killed", True),
-        ("held", False),
-        ("stopped", False),
-        ("blackholed", True),
-    ],
+    repeated(
+        [
+            ("killed", True),
+            ("held", False),
+            ("stopped", False),
+            ("blackholed", True),
+        ],
+        in_ci=2,
+    ),
 )
-@pytest.mark.soak
 async def test_lost_peer_is_dropped_and_reconnects(
     tmp_path: Path, loss: str, has_witnesses: bool
 ) -> None:

@@ -63,7 +63,6 @@ def club(tmp_path):
         member.kill()
 
 
-@pytest.mark.soak
 def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
     start = "start", "--market", "HONEY", "--funds", "10", "6000", "--listen"
     club.run("ann", *start, "127.0.0.1:0").read_invitation()
@@ -126,7 +125,6 @@ def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
         assert not any(secret in file.read_bytes() for secret in secrets), file
 
 
-@pytest.mark.soak
 def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows_all_names(club):
     ann = club.running["ann"] = Member("ann", club.directory)
     ann.key.parent.mkdir()
@@ -154,7 +152,6 @@ def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows
 
 
 @pytest.mark.parametrize("accident", ["old copy", "lost store"])
-@pytest.mark.soak
 def test_founder_signs_nothing_on_the_word_of_a_member_who_is_out_of_date(club, accident):
     folder, copy = club.directory / "ann", club.directory / "copy"
     invitation = club.run("ann", "start", "--listen", "127.0.0.1:0").read_invitation()
@@ -188,7 +185,6 @@ def remove_store(folder):
         file.unlink()
 
 
-@pytest.mark.soak
 def test_guests_behind_routers_join_a_founder_who_gave_no_option(club):
     if reason := why_unavailable():
         pytest.skip(reason)
@@ -244,7 +240,6 @@ def votes_seen_by(member):
     return sum(other.get("votes", False) for other in member.ask("members")["members"])
 
 
-@pytest.mark.soak
 def test_lan_of_four_trades_without_its_founder_also_after_a_restart(club):
     if reason := why_unavailable():
         pytest.skip(reason)
@@ -261,7 +256,6 @@ def test_lan_of_four_trades_without_its_founder_also_after_a_restart(club):
         club.trade("cat", "dan", final_count=2)
 
 
-@pytest.mark.soak
 def test_homes_become_witnesses_and_are_told_that_they_depend_on_the_founder(club):
     if reason := why_unavailable():
         pytest.skip(reason)

@@ -86,14 +86,12 @@ def test_orders_become_final_after_faults_behind_nat(faults):
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_byzantine_witness_behind_nat_or_as_relay_preserves_safety_and_liveness():
     counts = play_behind_nat(play_with_byzantine_witness, schedules_of(KEEPING_VOTES), count=6)
     assert counts["relayed"] >= 3, counts
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_adversaries_and_corruption_behind_nat_preserve_invariants():
     counts = play_behind_nat(play_rough, rough_schedules, count=16)
     assert counts["relayed"] >= 5 and counts["Adversary"] + counts["Equivocate"], counts

@@ -173,7 +173,6 @@ def test_members_keep_her_time(network: Network, events: list, seed: int) -> Non
 
 @settings(max_examples=20)
 @given(networks(), st.integers(0, 5), st.sampled_from((-3_600, -55, -3, 3, 55, 3_600)))
-@pytest.mark.soak
 def test_liar_moves_only_the_peers_that_have_no_other_link(
     drawn: Network, choice: int, by_s: int
 ) -> None:

@@ -79,7 +79,6 @@ async def test_interrupted_start_is_resumed_without_a_recovery(tmp_path, interru
 
 @pytest.mark.trio
 @every_way(stride=6)
-@pytest.mark.soak
 async def test_interrupted_join_is_resumed_with_one_key_and_one_use(tmp_path, interrupt):
     async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0") as ann:
         invitation = ann.invite(uses=1_000)

@@ -10,6 +10,7 @@ import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.repetition import repeated
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -91,8 +92,7 @@ def check_followed(peer: gb.sim.SimulatedPeer) -> int:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", range(7))
-@pytest.mark.soak
+@pytest.mark.parametrize("shard", repeated(range(7), in_ci=1))
 def test_incremental_aggregates_equal_those_of_the_final_history(shard: int) -> None:
     busted = 0
 

@@ -43,7 +43,6 @@ async def test_text_of_a_listing_names_only_the_markets_that_changed() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
 async def test_listing_does_not_interrupt_trading_or_subscriptions() -> None:
     trade_ids, waits = list[gb.CommandId](), list[float]()
 

@@ -249,7 +249,6 @@ def test_invariant_failure_is_not_masked_by_teardown_errors() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
     class WithBot(RecordingMachine):
         bot_peers = (1,)

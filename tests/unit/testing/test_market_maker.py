@@ -102,7 +102,6 @@ def test_planted_bug_is_found(bug):
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_correct_maker_trades_and_passes():
     assert count_with_fills(0, 10) >= 9
 

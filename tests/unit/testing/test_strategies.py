@@ -196,7 +196,6 @@ def test_drawn_cancels_and_replaces_follow_an_order_of_their_counterparty():
 
 
 @pytest.mark.long
-@pytest.mark.soak
 def test_failure_shrinks_to_the_needed_steps_in_few_runs():
     """Each run of a real test takes a large part of a second."""
     sizes = []

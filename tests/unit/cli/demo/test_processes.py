@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 from support.programs import run_python
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -168,13 +169,15 @@ def frozen(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "status"),
-    [
-        (signal.SIGINT, 130),
-        (signal.SIGTERM, -signal.SIGTERM),
-        (signal.SIGKILL, -signal.SIGKILL),
-    ],
+    repeated(
+        [
+            (signal.SIGINT, 130),
+            (signal.SIGTERM, -signal.SIGTERM),
+            (signal.SIGKILL, -signal.SIGKILL),
+        ],
+        in_ci=1,
+    ),
 )
-@pytest.mark.soak
 def test_no_child_process_survives_a_signal(frozen, tmp_path, number, status):
     children = children_of(frozen.pid)
     assert len(children) == 3
