@@ -18,6 +18,7 @@ FLOOR, GUEST_BYTES_PER_S = 1_000, 4_000
 async def test_slow_guest_trades_in_time_beside_a_flood(old, is_host_old, tmp_path, monkeypatch):
     for module in (
         f"{old.__name__}.signing.fair_share",
+        f"{old.__name__}.signing.throttle",
         "gossipbook.signing.fair_share",
         "gossipbook.signing.throttle",
     ):
