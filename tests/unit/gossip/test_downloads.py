@@ -62,6 +62,14 @@ def test_replay_begins_with_the_last_chunk_whatever_another_link_claims(peer):
     assert peer.matched == 80 and peer.protocol.replica.undone_count == 1_500
 
 
+def test_peer_is_not_caught_up_while_its_books_wait():
+    peer = Healing()
+    peer.claim(SOURCE, 80)
+    assert peer.protocol.caught_up
+    peer.send(peer.old, 40)
+    assert not peer.protocol.caught_up
+
+
 def test_claim_alone_defers_nothing():
     peer = Healing()
     peer.claim(OTHER, 10**6)
@@ -140,6 +148,7 @@ async def test_books_are_applied_after(ending):
         assert len(ann.commands("TEA")) == 2_400
         if ending == "wait_until_caught_up":
             await ann.wait_until_caught_up()
+            assert ann.caught_up
         elif ending == "wait_until_equal":
             await gb.wait_until_equal([ann, bob])
         assert ending == "closing" or len(ann.commands("TEA")) == 4_800
