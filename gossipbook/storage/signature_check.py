@@ -6,6 +6,7 @@ from typing import NamedTuple, TypeAlias
 from gossipbook.errors import BadSignature
 from gossipbook.identity import short
 from gossipbook.log.entry import Entry, signature_is_valid
+from gossipbook.replica.chain_gaps import is_placeholder
 from gossipbook.replica.checkpoint import CheckpointCertificate, proven, unsigned_certificate
 from gossipbook.storage.offline_peer import StoredPeer
 
@@ -66,7 +67,8 @@ def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
     A checkpoint given to ``open_peer(checkpoint=...)`` is accepted on trust, because nothing in the
     store proves who its witnesses are.
     """
-    genesis, known = peer.genesis, sorted(peer.loaded.vouched)
+    genesis = peer.genesis
+    known = sorted(row for row in peer.loaded.vouched if not is_placeholder(row))
     chain = proven([CheckpointCertificate.first(genesis), *known], genesis)
     problems = [
         f"checkpoint {signed.number}: a witness's signature is invalid"

@@ -182,6 +182,7 @@ def test_newcomer_accepts_a_checkpoint_certificate_whose_votes_differ_in_their_v
 @pytest.mark.long
 def test_peer_that_joined_by_a_trusted_checkpoint_serves_no_chain_with_a_gap(monkeypatch):
     joined = LIAR  # honest here
+    monkeypatch.setattr("gossipbook.sync.earlier_handovers.MAX_CHAIN_BYTES", 0)  # the gap stays
     club = club_without_newcomer(checkpoint_every=16)
     club.crash(joined)
     for witness in range(3):
