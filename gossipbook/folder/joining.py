@@ -6,6 +6,7 @@ the network file. So a folder with a network file is a member's, which needs no 
 
 import random
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 
 import trio
@@ -62,8 +63,9 @@ async def join(
 
 
 async def _come_back(member: Member, invitation: Invitation) -> Member:
-    """Check that the invitation is to the folder's market, and get a checkpoint if the store is
-    lost. A member proceeds if the inviter does not answer: other peers may.
+    """Check that the invitation is to the folder's market, and get the inviter's checkpoint: to
+    trust if the store is lost, and otherwise to fall back on. A member proceeds if the inviter does
+    not answer: other peers may.
     """
     folder = member.folder
     try:
@@ -77,6 +79,9 @@ async def _come_back(member: Member, invitation: Invitation) -> Member:
         raise _refused(reply)
     if isinstance(reply, Welcome) and not folder.store.exists():
         await in_thread(_save_checkpoint, folder, reply)
+    elif isinstance(reply, Welcome):
+        with suppress(UsageError):  # the inviter has none yet
+            return replace(member, fallback=parse_checkpoint(reply.checkpoint))
     return member
 
 

@@ -115,6 +115,7 @@ async def test_refused_connections_are_logged_at_a_limited_rate(
     assert refused.startswith(f"no link to {offender_id}: it broke a rule a short while")
     left_out = [int(line.split()[0]) for line in others if "left out" in line]
     assert sum(left_out) > 500
+    assert lines.text.count(f"has no link left: {offender_id} broke a rule") == 1
 
 
 @pytest.mark.long

@@ -54,3 +54,12 @@ def test_health_warns_about_a_ledger_that_cannot_be_written(monkeypatch) -> None
     monkeypatch.undo()
     cluster.run_for(30)
     assert warnings(witness) == {}
+
+
+@pytest.mark.parametrize(("stays", "is_healthy"), [(0, True), (1, False)])
+def test_only_a_sole_witness_is_healthy_without_links(stays: int, is_healthy: bool) -> None:
+    cluster = cluster_of(2, witnesses=1)
+    cluster.run_for(2)
+    cluster.leave(1 - stays)
+    cluster.run_for(10)
+    assert ("books" not in problems(cluster.peers[stays])) == is_healthy

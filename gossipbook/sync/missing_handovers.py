@@ -1,0 +1,112 @@
+"""Missing handovers: what a state sync does if no link can prove its checkpoint to this peer.
+
+A link that lacks the handovers since our latest certificate stays silent. A member that has come
+with an invitation then falls back on its inviter's checkpoint, as a guest would. Any other peer
+keeps asking, and reports the remedy.
+
+The fallback is no trusted checkpoint until a link has supplied it. So it holds up no seal and no
+vote, and a member that can catch up from its own store never relies on it.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import Warn
+from gossipbook.gossip.flow_control import timeout_us
+from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.peering import Peering
+from gossipbook.replica.checkpoint import CheckpointCertificate, unsigned_certificate
+from gossipbook.sync.checkpoints import CheckpointId, Checkpoints
+
+STUCK = (
+    "no linked peer has the handovers of the witnesses since this peer was last online. Stop it, "
+    "and join with a new invitation from a present witness; keep your folder. Without a folder, "
+    "restart with --checkpoint (checkpoint=), from `status` at a peer that you trust"
+)
+
+STUCK_US = 10_000_000
+"""The silence after which a peer is stuck: longer than a full answer takes on a slow line."""
+
+
+class _Wait(NamedTuple):
+    """For how long a link has been asked while our latest seal and certificate have stood still."""
+
+    position: tuple[int, int]
+    first_us: int
+    latest_us: int
+
+
+class MissingHandovers(Component):
+    """Tracks the unanswered requests of a state sync, and holds the inviter's checkpoint."""
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        peering: Peering,
+        checkpoints: Checkpoints,
+        is_awaited: Callable[[Link], bool],
+    ) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._checkpoints = checkpoints
+        self._is_awaited = is_awaited
+        self._waits = PerLink[_Wait | None](lambda _: None)
+        self._fallback: CheckpointId | None = None
+        self._warned_at: tuple[int, int] | None = None
+
+    def on_request(self, link: Link) -> None:
+        position, now_us, wait = self._position, self._outbox.now_us, self._waits[link]
+        first_us = wait.first_us if wait and wait.position == position else now_us
+        self._waits[link] = _Wait(position, first_us, now_us)
+        if self._warned_at != position and self.is_stuck:
+            self._warned_at = position
+            self._outbox.put(Warn(STUCK, is_grave=True))
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether we need a checkpoint of every link, and have long asked one in vain. A liar
+        beside an honest link thus cannot talk an operator into trusting a checkpoint.
+        """
+        links = self._peering.links.values()
+        is_overdue = any(self._silence_us(link) >= timeout_us(link, STUCK_US) for link in links)
+        return is_overdue and all(map(self._is_awaited, links))
+
+    def _silence_us(self, link: Link) -> int:
+        wait = self._waits[link]
+        return wait.latest_us - wait.first_us if wait and wait.position == self._position else 0
+
+    @property
+    def _position(self) -> tuple[int, int]:
+        return self._replica.sealed.number, max(self._checkpoints.certificates)
+
+    # ---------------------------------------------------------------- the inviter's checkpoint
+
+    def set_fallback(self, number: int, root: bytes) -> None:
+        self._fallback = CheckpointId(number, root)
+
+    @property
+    def has_fallback(self) -> bool:
+        """Whether there is an inviter's checkpoint beyond all that our store has."""
+        return self._fallback is not None and self._fallback.number > max(self._position)
+
+    def fallback_for(self, link: Link) -> CheckpointId | None:
+        """Return the inviter's checkpoint, if a request to this link has had to be repeated."""
+        return self._fallback if self.has_fallback and self._silence_us(link) > 0 else None
+
+    def on_chain(self, chain: Iterable[CheckpointCertificate]) -> None:
+        """Give up the fallback if the market has provably left our history. Installing it would
+        silently replace final trades.
+        """
+        if self.has_fallback and any(map(self._contradicts_store, chain)):
+            self._fallback = None
+
+    def _contradicts_store(self, step: CheckpointCertificate) -> bool:
+        retained = self._replica.checkpoints
+        if not retained[0].number < step.number <= self._replica.sealed.number:
+            return False
+        if step._replace(votes=()) in map(unsigned_certificate, retained):
+            return False
+        signers = [kept for kept in retained if kept.number < step.number][-1].witnesses
+        return step.is_certified(self._replica.genesis, signers)
