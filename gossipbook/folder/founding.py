@@ -15,14 +15,16 @@ MAX_OPEN_ORDERS = 10_000  # ample for a market maker, yet it stops a runaway bot
 DEFAULT_MARKET = Market("DEMO", TICK_SIZE, LOT_SIZE, max_open_orders=MAX_OPEN_ORDERS)
 
 
-async def found(folder: MemberFolder, market: Market, name: str | None) -> Genesis:
+async def found(
+    folder: MemberFolder, market: Market, name: str | None, *, autopilot: bool = False
+) -> Genesis:
     """Create a founder's folder, or whatever an interrupted call has left to do. Leave a member's
     folder as it is. Return the genesis that the folder holds. Raises UsageError and StoreError.
 
     The store is initialized here, the only place that knows the key to be unused. From then on, a
-    missing or empty store is a lost one.
+    missing or empty store is a lost one. With ``autopilot``, a new market gets a majority quorum.
     """
-    genesis, keypair = await in_thread(_create_files, folder, market, name)
+    genesis, keypair = await in_thread(_create_files, folder, market, name, autopilot)
     if folder.founding.exists():
         async with open_peer(genesis, keypair, store=folder.store, alone=True):
             pass
@@ -31,9 +33,11 @@ async def found(folder: MemberFolder, market: Market, name: str | None) -> Genes
 
 
 def _create_files(
-    folder: MemberFolder, market: Market, name: str | None
+    folder: MemberFolder, market: Market, name: str | None, autopilot: bool
 ) -> tuple[Genesis, Keypair]:
     new_genesis = partial(Genesis, market.symbol, [market])
+    if autopilot:
+        new_genesis = partial(new_genesis, quorum="majority")
     with folder.preparing(name):
         if not folder.key.exists():
             new_genesis({folder.member_name(name): Keypair.generate().peer_id})  # only validates

@@ -33,7 +33,9 @@ async def test_app_buys_once_although_it_runs_twice(tmp_path: Path) -> None:
         assert (done.stdout, done.stderr) == (APP.rpartition("# ")[2], "")
 
     market = gb.Market("KWH", tick_size="0.01")  # as `gossipbook start` makes it
-    async with gb.start_market(tmp_path / "ann", market, listen="127.0.0.1:0") as ann:
+    async with gb.start_market(
+        tmp_path / "ann", market, listen="127.0.0.1:0", autopilot=True
+    ) as ann:
         await ann.place(gb.LimitOrder("KWH", "sell", price=40, quantity=10))
         invitation = ann.invite()
         await run_bot()

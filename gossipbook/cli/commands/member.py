@@ -29,6 +29,11 @@ SOLE_WITNESS = (
     "witness  you alone: everybody trusts you, and trades become final only while this peer runs",
     "         `admit NAME witness` adds a member as a witness; of four, one may be offline",
 )
+SOLE_VOLUNTEER = (
+    "witness  you alone, until three members run --autopilot; they then replace each other",
+    "         each of them can do all that you can, so invite only people whom you trust",
+)
+VOLUNTEER = "member   of {}; the autopilot makes you a witness when one is needed"
 PLAIN_MEMBER = "member   of {}, whose witnesses are {}; start a new market under another name"
 
 
@@ -59,12 +64,15 @@ async def greet(peer: gb.Peer, *, member: Member, joins: bool, is_service: bool)
         return Answer([Line(f"this peer is not up to date, and keeps trying: {reason}")], {})
     if inspection.is_sole_witness(peer):
         invited = invite(peer, member, is_service=is_service)
-        return Answer([*map(Line, SOLE_WITNESS), *invited.lines], invited.fields)
+        role = SOLE_VOLUNTEER if inspection.runs_autopilot(peer) else SOLE_WITNESS
+        return Answer([*map(Line, role), *invited.lines], invited.fields)
     if joins:
         return Answer([], {})
     witnesses = peer.membership.witnesses
     if peer.peer_id in witnesses:
         return invite(peer, member, is_service=is_service)
+    if inspection.runs_autopilot(peer):
+        return Answer([Line(VOLUNTEER.format(peer.genesis.name))], {})
     names = sorted(peer.all_names.get(key, key.hex()[:8]) for key in witnesses)
     return Answer([Line(PLAIN_MEMBER.format(peer.genesis.name, ", ".join(names) or "none"))], {})
 
@@ -75,7 +83,7 @@ def invite(peer: gb.Peer, member: Member, *, is_service: bool) -> Answer:
     if is_stdout_journal() or (is_service and has_guests):  # nobody awaits it, and stdout is kept
         return Answer([Line(f"invite   gossipbook ask {member.folder.store} invite")], {})
     try:
-        invited = describe_invitation(*inspection.invite(peer, LIFETIME, uses=GUESTS))
+        invited = describe_invitation(peer, *inspection.invite(peer, LIFETIME, uses=GUESTS))
     except gb.UsageError as error:  # such as with --no-listen
         return Answer([Line(f"invite   {error}")], {})
     return Answer(invited.lines, {"command": "invite", **invited.fields})

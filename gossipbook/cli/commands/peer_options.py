@@ -29,6 +29,11 @@ _OPTIONS = (
     click.argument("more_to_join", nargs=-1, metavar=""),
     click.option("--lan", is_flag=True, help="Discover and announce peers on the local network."),
     click.option(
+        "--autopilot",
+        is_flag=True,
+        help="Serve as a witness when one is needed, and second what other witnesses propose.",
+    ),
+    click.option(
         "--max-links",
         type=click.IntRange(1, 1_000_000),
         default=gb.GossipConfig().crowd_limit,
@@ -126,6 +131,7 @@ class PeerOptions:
     join: tuple[str, ...]
     more_to_join: tuple[str, ...]
     lan: bool
+    autopilot: bool
     max_links: int
     no_relay: bool
     no_fair_share: bool

@@ -39,6 +39,7 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         f"final trades   {counts.final_trades:,} up to seal {counts.seals:,}"
         if peer.finality
         else "final trades   none: this network has no witnesses",
+        *(f"witnesses      {text}" for text in describe_witnesses(peer)),
         *(f"not voting     {line.text}" for line in not_voting(peer)),
         *(f"stalled        {line.text}" for line in describe_stall(peer)),
         f"checkpoint     {peer.checkpoint or 'none yet'}",
@@ -56,6 +57,7 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         **pick(counts, "caught_up", "links", "entries", "held_back_entries", "authors", "trades"),
         **pick(counts, "busted_trades", "undone_commands", "queue_drops", "fork_proofs"),
         **pick(counts, "seals", "unsealed_entries", "final_trades", "finality_stalled"),
+        "may_fail": inspection.tolerated_failures(peer) if peer.finality else None,
         "not_voting": [witness_fields(witness) for witness in peer.witnesses if witness.problem],
         "stall": stall_fields(peer),
         "reachability": reachability_fields(peer),
@@ -75,6 +77,15 @@ def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         "frontier_root": frontier_root,
     }
     return Answer([Line(line) for line in lines], fields)
+
+
+def describe_witnesses(peer: gb.Peer) -> list[str]:
+    """Say how many witnesses may fail now; nothing without witnesses."""
+    if not peer.finality:
+        return []
+    tolerated = inspection.tolerated_failures(peer) or "none"
+    text = f"{peer.finality.witnesses}, of which {tolerated} may fail now"
+    return [f"{text}; this peer runs the autopilot" if inspection.runs_autopilot(peer) else text]
 
 
 def describe_relay(counts: gb.PeerStatistics) -> list[str]:

@@ -43,9 +43,11 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
     if who.lower() == "lost-key":
         raise gb.UsageError("write a person's name, as in `invite fay` or `invite eve lost-key`")
     if lost_key or not who.isdecimal():
-        return describe_invitation(*inspection.invite(peer, lifetime, name=who, lost_key=lost_key))
+        return describe_invitation(
+            peer, *inspection.invite(peer, lifetime, name=who, lost_key=lost_key)
+        )
     uses = int(who[:100])  # `int` has a limit
-    return describe_invitation(*inspection.invite(peer, lifetime, uses=uses))
+    return describe_invitation(peer, *inspection.invite(peer, lifetime, uses=uses))
 
 
 @click.command(cls=Command)
@@ -71,13 +73,14 @@ async def revoke(session: SessionState, which: str | None) -> Answer:
     return Answer([Line(text)], {"revoked": chosen})
 
 
-def describe_invitation(issued: Issued, invitation: Invitation) -> Answer:
+def describe_invitation(peer: gb.Peer, issued: Issued, invitation: Invitation) -> Answer:
     """Return the command for the guests, and what its holder can do. The answer has the secret."""
     advice = f"keep it secret; `revoke {issued.number}` ends it"
     if issued.name is None:
         advice = f"each replaces {ANY_NAME}; {advice}"
+    option = " --autopilot" if inspection.runs_autopilot(peer) else ""
     lines = [
-        Line(f"invite   {invitation.command(issued.name)}"),
+        Line(f"invite   {invitation.command(issued.name)}{option}"),
         Line(f"         {summarize(issued)}", "dim"),
         Line(f"         {advice}", "dim"),
     ]

@@ -1,0 +1,11 @@
+"""The autopilot: witnesses that replace themselves, and second each other's proposals.
+
+It signs the approvals that an operator could type, and changes no replicated rule. So a mistake
+here can stall finality, but cannot change a final trade.
+
+Modules, in reading order::
+
+    what to sign              policy.py
+    who is there, since when  presence.py
+    the component             pilot.py
+"""

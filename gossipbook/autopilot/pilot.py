@@ -1,0 +1,283 @@
+"""The autopilot's component: volunteers, signs what the policy decides, and steps down at a stop.
+
+It reviews the membership after a seal, after a change of the volunteers, and when a wait of
+``presence.py`` ends. An idle market has none of these.
+
+A peer that stops first withdraws its flag. The driver then keeps it running while ``is_needed``::
+
+    it is                       until
+    one of several witnesses    it is demoted, or too few are linked for that
+    the sole witness            it has a successor, or no volunteer has linked for a moment
+    a spare                     no promotion of it is pending, or can still be on its way
+"""
+
+from gossipbook.approvals.approval_requests import ApprovalRequests
+from gossipbook.approvals.own_approvals import OwnApprovals
+from gossipbook.autopilot.policy import MAX_SEATS, Seat, decide, relied_on
+from gossipbook.autopilot.presence import TURN_US, Presence
+from gossipbook.consensus.eligibility import Eligibility, Standing
+from gossipbook.consensus.level_consent import LevelConsent
+from gossipbook.errors import UsageError
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import Inform, Submit, Warn
+from gossipbook.genesis import Genesis
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.flow_control import slowest_round_trip_us
+from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId, short
+from gossipbook.replica.approval_payload import Withdrawal, encode_change, encode_listing, level_of
+from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.member_changes import Admit, Demote, MemberChange
+from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
+from gossipbook.signing.head_check import HeadCheck
+from gossipbook.signing.own_log import OwnLog
+from gossipbook.sync.freshness import Freshness
+
+RETRY_US = 1_000_000
+"""The pause before approvals that the store or the clock has refused are decided again."""
+
+PROMOTION_US = 500_000
+"""The time for a witness to store and send a promotion that it has just decided."""
+
+SUCCESSOR_US = 2_000_000
+"""How long a stopping sole witness waits for a volunteer that is still dialling or catching up."""
+
+SEEK_AFTER_US = 2 * TURN_US
+"""How long a seat stays vacant before spares dial the witnesses, which mostly know enough."""
+
+
+def require_majority(genesis: Genesis) -> None:
+    """Raise UsageError unless the network's members may run the autopilot."""
+    if genesis.witnesses and genesis.quorum == "majority":
+        return
+    if genesis.witnesses:
+        reason = (
+            f"{genesis.name!r} has a Byzantine quorum, which a volunteer could defeat by becoming "
+            "the sole witness"
+        )
+    else:
+        reason = f"{genesis.name!r} has no witnesses"
+    raise UsageError(
+        f'the autopilot needs witnesses with quorum="majority", but {reason}. Omit autopilot '
+        "(--autopilot), or found a new market with it: `gossipbook start --autopilot`, or "
+        'Genesis(..., quorum="majority")'
+    )
+
+
+class Autopilot(Component):
+    """One peer's part in keeping five, three or one of the volunteers as witnesses."""
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        peering: Peering,
+        own: OwnLog,
+        head_check: HeadCheck,
+        approvals: OwnApprovals,
+        requests: ApprovalRequests,
+        freshness: Freshness,
+        eligibility: Eligibility,
+        consent: LevelConsent,
+    ) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._own = own
+        self._head_check = head_check
+        self._approvals = approvals
+        self._requests = requests
+        self._freshness = freshness
+        self._eligibility = eligibility
+        self._consent = consent
+        self._presence = Presence(context, peering=peering)
+        self._is_volunteer = False
+        self._started_us = 0
+        self._stopped_us: int | None = None
+        self._reviewed: object = None  # the position at which no review is due
+        self._witnesses: tuple[PeerId, ...] = ()
+        self._witnesses_us = 0  # since when these have been the witnesses
+        self._reasons: dict[MemberChange, str] = {}  # of our pending proposals
+        self._has_warned_of_level = False
+        self._outbox.add_timer("autopilot", self._request_review)
+        peering.link_lost_callbacks.append(lambda _: self._request_review())
+        peering.pings.liveness.stale_callbacks.append(self._request_review)
+        peering.pings.ping_round_callbacks.append(self.follow_volunteers)
+
+    def start(self) -> None:
+        """Record that this process has begun to run."""
+        self._started_us = self._outbox.now_us
+
+    def follow_volunteers(self) -> None:
+        """Request a review if this peer or a linked one has begun or ceased to volunteer."""
+        if self._presence.follow_links() or self._may_volunteer != self._is_volunteer:
+            self._request_review()
+
+    def after_step(self) -> None:
+        """Review the membership if that is due: during a stop or a roll call, at every step."""
+        sealed = self._replica.sealed
+        position = sealed.number, sealed.checkpoint_is_due, self._freshness.is_caught_up
+        is_waiting = self._stopped_us is not None or self._presence.is_calling_roll
+        if (is_waiting or position != self._reviewed) and not self._peering.has_left:
+            self._reviewed = position
+            self._review()
+
+    def _request_review(self) -> None:
+        self._reviewed = None
+
+    def _review_at(self, at_us: int | None) -> None:
+        if at_us is not None and at_us > self._outbox.now_us:
+            self._outbox.at("autopilot", at_us)
+
+    def _review(self) -> None:
+        self._follow_witnesses()
+        self._presence.follow_links()
+        if self._may_volunteer != self._is_volunteer:
+            self._is_volunteer = not self._is_volunteer
+            self._peering.pings.announce(Capability.VOLUNTEER, self._is_volunteer, at_once=True)
+        self._seek_witnesses()
+        if self._stopped_us is not None:
+            self._review_at(self._lingers_until_us(self._stopped_us))
+        if not (self._approvals.is_witness and self._is_able and self._has_linked_quorum):
+            self._presence.suspend()
+        elif not self._replica.sealed.checkpoint_is_due:  # which may revise a market
+            self._second_listings()  # first, since a demotion ends its witness's proposals
+            self._follow_policy()
+
+    # ---------------------------------------------------------------- volunteering
+
+    @property
+    def _may_volunteer(self) -> bool:
+        return self._stopped_us is None and self._is_able
+
+    @property
+    def _is_able(self) -> bool:
+        """Whether this peer has caught up, can sign, and votes or would vote once promoted."""
+        if not (self._freshness.is_caught_up or self._freshness.has_all_seals):
+            return False
+        can_sign = self._own.is_recovered and self._head_check.may_sign_unasked()
+        if not can_sign or self._head_check.obstacle() is not None:
+            return False
+        if self._approvals.is_witness:
+            return self._eligibility.standing is Standing.VOTES
+        # Without a record of its votes, it votes only if the promotion is provably new.
+        uptime_ms = (self._outbox.now_us - self._started_us) // 1_000
+        return not self._eligibility.record.has_lost_votes or uptime_ms > 2 * MAX_CLOCK_ERROR_MS
+
+    @property
+    def _has_linked_quorum(self) -> bool:
+        working = [link for link in self._peering.witness_links() if not link.is_stale]
+        return 1 + len(working) >= self._replica.sealed.membership.quorum
+
+    def _seek_witnesses(self) -> None:
+        """Keep a spare linked to the witnesses while a seat stays vacant, so that they see it."""
+        is_spare = self._stopped_us is None and not self._approvals.is_witness
+        has_vacancy = is_spare and len(self._witnesses) < MAX_SEATS
+        from_us = self._witnesses_us
+        if has_vacancy and self._sole_witness.key is None:  # a sole witness may be stopping
+            from_us += SEEK_AFTER_US
+            self._review_at(from_us)
+        is_due = has_vacancy and self._outbox.now_us >= from_us
+        self._peering.seek(self._witnesses if is_due else ())
+
+    # ---------------------------------------------------------------- signing
+
+    def _second_listings(self) -> None:
+        genesis = self._replica.genesis
+        for request in self._requests.unanswered():
+            if isinstance(request.change, ListMarket):
+                self._submit(encode_listing(request.change.applied_to(genesis), genesis))
+
+    def _follow_policy(self) -> None:
+        view = self._presence.observe(Seat.STAYS if self._stopped_us is None else Seat.STOPS)
+        self._review_at(self._presence.next_change_us(view))
+        if self._has_unsealed_change:
+            self._review_at(self._outbox.now_us + RETRY_US)
+            return
+        decisions = decide(view)
+        if not self._presence.call_roll(relied_on(view, decisions)):
+            return
+        for payload, reason in decisions:
+            is_second = isinstance(payload, MemberChange) and not reason
+            if not (is_second or self._can_demote):
+                self._warn_of_level()
+            elif isinstance(payload, Withdrawal):
+                self._submit(payload.encode())
+            else:
+                self._submit(encode_change(payload, self._replica.genesis))
+                if reason:
+                    self._reasons[payload] = reason
+
+    @property
+    def _has_unsealed_change(self) -> bool:
+        unsealed = self._approvals.unsealed()
+        return any(isinstance(payload, MemberChange | Withdrawal) for payload in unsealed)
+
+    @property
+    def _can_demote(self) -> bool:
+        return self._consent.expected_level >= level_of(Demote(self._own_id))
+
+    def _warn_of_level(self) -> None:
+        if not (self._has_warned_of_level or self._consent.is_given):
+            self._has_warned_of_level = True
+            text = (
+                "the autopilot changes no witnesses before protocol level 2; have the witnesses "
+                "approve `upgrade 2` (Upgrade(level=2))"
+            )
+            self._outbox.put(Warn(text, is_grave=True))
+
+    def _submit(self, approval: bytes) -> None:
+        token = -self._outbox.next_token()  # no caller waits for the answer
+        self._own.submit(Submit(token, (), approval), self._outbox.now_us)
+        self._review_at(self._outbox.now_us + RETRY_US)
+
+    def _follow_witnesses(self) -> None:
+        """Note a change of the witnesses, and log the reason if it was our proposal."""
+        membership = self._replica.sealed.membership
+        if membership.witnesses != self._witnesses:
+            self._witnesses, self._witnesses_us = membership.witnesses, self._outbox.now_us
+        for change, reason in list(self._reasons.items()):
+            assert isinstance(change, Admit | Demote), "the policy proposes nothing else"
+            is_promotion = isinstance(change, Admit)
+            if (change.key in self._witnesses) == is_promotion:
+                verb = "promoted" if is_promotion else "demoted"
+                self._outbox.put(Inform(f"the autopilot has {verb} {short(change.key)}: {reason}"))
+                del self._reasons[change]
+            elif change not in self._approvals.member_changes():
+                del self._reasons[change]
+
+    # ---------------------------------------------------------------- stopping
+
+    def step_down(self) -> None:
+        """Stop volunteering, and give up the seat if this peer has one or is about to get one."""
+        self._stopped_us = self._outbox.now_us
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether this stopping peer should keep running, by the table above."""
+        assert self._stopped_us is not None, "call step_down first"
+        if not self._peering.member_links() or self._own.guard.refusal() is not None:
+            return False
+        is_lingering = self._outbox.now_us < self._lingers_until_us(self._stopped_us)
+        if not self._approvals.is_witness:
+            return is_lingering or self._may_be_promoted(self._stopped_us)
+        if self._sole_witness.is_this_peer:
+            return is_lingering or self._has_unsealed_change
+        return is_lingering or self._has_linked_quorum
+
+    def _lingers_until_us(self, stopped_us: int) -> int:
+        trips_us = 2 * slowest_round_trip_us(self._peering.links.values())
+        if self._approvals.is_witness:
+            return max(stopped_us, self._witnesses_us) + SUCCESSOR_US + trips_us
+        return stopped_us + PROMOTION_US + trips_us
+
+    def _may_be_promoted(self, stopped_us: int) -> bool:
+        """Return whether a witness may still take this peer for a volunteer, or has proposed it."""
+        links = [link for link in self._peering.witness_links() if not link.is_stale]
+        if any(link.trips.answered_sent_us < stopped_us for link in links):
+            return True
+        promotion = encode_change(Admit(self._own_id, witness=True), self._replica.genesis)
+        approvals = [data for _, data in self._replica.sealed.membership.approvals]
+        for witness in self._witnesses:
+            if (log := self._replica.logs.get(witness)) is not None:
+                approvals += [entry.payload for entry in log.between(log.sealed_length, log.length)]
+        return promotion in approvals

@@ -1,0 +1,210 @@
+"""The autopilot's policy: which changes of the membership a witness approves, as one pure function.
+
+A *volunteer* runs the autopilot, has caught up, could vote, and is not stopping. A *spare* is a
+linked volunteer that is no witness. A witness is *present* if it stays or stops (``Seat``), and the
+*steward* is the first that stays, or else the first that stops.
+
+The *margin* is how many present witnesses may go, or others come, before the present ones are no
+majority. A witness *seconds* the sealed proposals in their order, as far as the margin lasts. Any
+subset of them may take effect first, so a change that would widen the margin adds nothing to it. It
+seconds no promotion of a member beyond five seats, and withdraws from one that it does not second.
+
+A witness that stops proposes its own demotion. Beyond that, the first row that applies decides::
+
+    situation                                    who proposes      what
+    the present witnesses are no majority        nobody
+    a witness is absent                          the steward       its demotion
+    the margin does not let a witness stop       the steward       demotion of the silent ones
+    the sole witness stops                       that witness      promotion of any spare
+    a change is pending, or not all stay         nobody
+    proven spares fill up to three or five       each in its turn  their promotion
+    there are two, four or over five witnesses   the steward,      demotion of the last
+                                                 after all turns
+
+So demotions come first, and only a sole witness ever depends on the vote of a new one. Promotions
+are not left to the steward alone, which may have no link to the spares.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import NamedTuple, TypeGuard
+
+from gossipbook.identity import PeerId
+from gossipbook.replica.approval_payload import Withdrawal
+from gossipbook.replica.member_changes import Admit, Demote, MemberChange
+from gossipbook.replica.membership import Membership
+
+MAX_SEATS = 5
+"""Five witnesses survive two failures at once. More would make each seal cost more."""
+
+
+class Seat(Enum):
+    """What one witness knows of another, or of itself."""
+
+    STAYS = auto()
+    """It is a linked volunteer."""
+    STOPS = auto()
+    """It is linked but no volunteer, and has approved its own demotion. It votes until then."""
+    SILENT = auto()
+    """It is neither, but may soon be back."""
+    ABSENT = auto()
+    """It has been silent for too long."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class View:
+    """All that the policy knows, at the witness ``own_id``."""
+
+    own_id: PeerId
+    membership: Membership
+    seats: Mapping[PeerId, Seat]
+    """All witnesses: those of the genesis first, and otherwise by key."""
+    spares: tuple[PeerId, ...] = ()
+    """The best first."""
+    proven: tuple[PeerId, ...] = ()
+    """Those of the spares that have passed their probation."""
+    turn: int = 0
+    """How many turns have passed without a change of the seats, or of the supply of spares."""
+
+    def seated(self, *seats: Seat) -> list[PeerId]:
+        """Return the witnesses that are in these states, state by state."""
+        return [key for wanted in seats for key, seat in self.seats.items() if seat is wanted]
+
+    @property
+    def present(self) -> list[PeerId]:
+        """The present witnesses, with the steward first."""
+        return self.seated(Seat.STAYS, Seat.STOPS)
+
+    @property
+    def margin(self) -> int:
+        return len(self.present) - len(self.seated(Seat.SILENT, Seat.ABSENT)) - 1
+
+
+class Decision(NamedTuple):
+    """Something to sign. Only a new proposal has a reason."""
+
+    payload: MemberChange | Withdrawal
+    reason: str = ""
+
+
+def decide(view: View) -> list[Decision]:
+    """Return what a witness should sign, in order. Its earlier approvals must be sealed."""
+    proposals = view.membership.proposals
+    pending = [change for change, _, _ in proposals]
+    approved = [change for change, approved_by, _ in proposals if view.own_id in approved_by]
+    seconded = list(_seconded(view, pending))
+    decisions = [
+        Decision(Withdrawal(change.key))
+        for change in approved
+        if _is_promotion(change, view.membership) and change not in seconded
+    ]
+    decisions += map(Decision, seconded)
+    new = [*_own_demotion(view), *_proposed(view, seconded)]
+    decisions += [decision for decision in new if decision.payload not in seconded]
+    unsigned = [decision for decision in decisions if decision.payload not in approved]
+    return unsigned or _repetition(view)
+
+
+def relied_on(view: View, decisions: list[Decision]) -> list[PeerId]:
+    """Return the peers that must be alive for these decisions to be right."""
+    keys: list[PeerId] = []
+    for payload, _ in decisions:
+        if isinstance(payload, MemberChange) and _changes_witnesses(payload, view.membership):
+            keys += view.membership.changed(payload).witnesses
+    return [*dict.fromkeys(keys)]
+
+
+def _changes_witnesses(change: MemberChange, membership: Membership) -> bool:
+    return membership.changed(change).witnesses != membership.witnesses
+
+
+def _seconded(view: View, pending: list[MemberChange]) -> Iterator[MemberChange]:
+    margin, free_seats = view.margin, MAX_SEATS - len(view.seats)
+    for change in pending:
+        if _is_promotion(change, view.membership):
+            free_seats -= 1
+            if free_seats < 0:
+                continue
+        cost = _cost(change, view)
+        if cost <= 0:
+            yield change
+        elif cost <= margin:
+            margin -= cost
+            yield change
+
+
+def _cost(change: MemberChange, view: View) -> int:
+    """Return by how much a change would narrow the margin."""
+    reliable = {*view.present, *view.spares}
+
+    def lead(membership: Membership) -> int:
+        return sum(1 if key in reliable else -1 for key in membership.witnesses)
+
+    return lead(view.membership) - lead(view.membership.changed(change))
+
+
+def _is_promotion(change: MemberChange, membership: Membership) -> TypeGuard[Admit]:
+    """Return whether a change does nothing but make a member a witness."""
+    if not (isinstance(change, Admit) and change.witness):
+        return False
+    return membership.members is None or change.key in membership.members
+
+
+def _repetition(view: View) -> list[Decision]:
+    """Cause a seal if a demotion has lowered the quorum to the approvals that a proposal has. They
+    are counted again only at the next seal.
+    """
+    decided = [change for change, _, missing in view.membership.proposals if missing <= 0]
+    return [Decision(decided[0])] if decided and view.own_id == view.present[0] else []
+
+
+def _own_demotion(view: View) -> list[Decision]:
+    if view.seats[view.own_id] is Seat.STOPS and len(view.seats) > 1:
+        return [Decision(Demote(view.own_id), "it is stopping")]
+    return []
+
+
+def _proposed(view: View, seconded: list[MemberChange]) -> list[Decision]:
+    """Return the proposals of the first row of the table that applies."""
+    if view.margin < 0:
+        return []
+    if demotions := _demotions_of_missing(view, seconded):
+        return demotions if view.own_id == view.present[0] else []
+    if view.seats == {view.own_id: Seat.STOPS}:
+        successors = view.proven or view.spares
+        return _promotions(successors[:1], "the sole witness is stopping")
+    is_changing = any(_changes_witnesses(change, view.membership) for change in seconded)
+    if is_changing or len(view.seated(Seat.STAYS)) < len(view.seats):
+        return []
+    return _resizing(view)
+
+
+def _demotions_of_missing(view: View, seconded: list[MemberChange]) -> list[Decision]:
+    if absent := view.seated(Seat.ABSENT):
+        reason = "it is offline, cannot vote, or runs no autopilot"
+        return [Decision(Demote(key), reason) for key in absent]
+    waiting = [change for change, _, _ in view.membership.proposals if change not in seconded]
+    if any(Demote(key) in waiting for key in view.seated(Seat.STOPS)):
+        reason = "it does not answer, and another witness is stopping"
+        return [Decision(Demote(key), reason) for key in view.seated(Seat.SILENT)]
+    return []
+
+
+def _resizing(view: View) -> list[Decision]:
+    size, rank = len(view.seats), view.present.index(view.own_id)
+    is_even = size % 2 == 0
+    vacancies = 1 if is_even else 2
+    if size < MAX_SEATS and len(view.proven) >= vacancies:
+        reason = f"there are volunteers for {size + vacancies} witnesses"
+        return _promotions(view.proven[:vacancies], reason) if view.turn >= rank else []
+    if rank == 0 and size > MAX_SEATS:
+        return [Decision(Demote(view.present[-1]), f"{MAX_SEATS} witnesses are enough")]
+    if rank == 0 and is_even and view.turn >= size:
+        reason = f"{size} witnesses survive no more failures than {size - 1}"
+        return [Decision(Demote(view.present[-1]), reason)]
+    return []
+
+
+def _promotions(keys: tuple[PeerId, ...], reason: str) -> list[Decision]:
+    return [Decision(Admit(key, witness=True), reason) for key in keys]

@@ -1,0 +1,176 @@
+"""Presence: turns a peer's links, and the time for which they have lasted, into the policy's view.
+
+Nothing here is stored. After a restart every wait begins anew, which only delays a change.
+
+A spare is *proven* once it has been a linked volunteer for its probation. That grows each time it
+loses its seat unwillingly, as in BGP's route flap damping, so a flapping line soon stays out.
+
+A dead link can look alive for seconds. So a *roll call* precedes each change of the witnesses.
+"""
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import NamedTuple
+
+from gossipbook.autopilot.policy import MAX_SEATS, Seat, View
+from gossipbook.framework.component import Component, Context
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId
+from gossipbook.replica.member_changes import Demote
+from gossipbook.util.limits import drop_oldest
+
+GRACE_US = 10_000_000
+"""How long a witness may be silent. That outlasts a restart, and a move to another relay."""
+
+PROBATIONS_US = (5_000_000, 5_000_000, 30_000_000, 180_000_000, 600_000_000)
+"""A spare's probation, by the number of seats that it has lost."""
+
+FORGIVEN_US = 3_600_000_000
+"""The time after a key's latest lost seat at which all of them are forgotten."""
+
+MAX_REMEMBERED_KEYS = 1_024
+
+TURN_US = 1_000_000
+"""The time that each witness leaves to the one before it. A proposal is usually sealed by then."""
+
+
+class _LostSeats(NamedTuple):
+    total: int
+    latest_us: int
+
+
+class Presence(Component):
+    """Tracks since when each linked peer has volunteered, and each witness has been silent."""
+
+    def __init__(self, context: Context, *, peering: Peering) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._volunteers_us: dict[PeerId, int] = {}
+        self._silent_us: dict[PeerId, int] = {}
+        self._lost_seats: dict[PeerId, _LostSeats] = {}
+        self._seats: dict[PeerId, Seat] = {}  # of the latest view
+        self._situation: object = None
+        self._situation_us = 0
+        self._roll_call_us: int | None = None
+
+    def follow_links(self) -> bool:
+        """Record which links lead to volunteers, and return whether that has changed."""
+        before, now_us = self._volunteers_us, self._outbox.now_us
+        self._volunteers_us = {
+            key: before.get(key, now_us)
+            for key, link in self._peering.by_peer.items()
+            if link.has(Capability.VOLUNTEER) and not link.is_stale
+        }
+        return self._volunteers_us != before
+
+    def suspend(self) -> None:
+        """Count nobody's absence, because this peer is in no position to judge it."""
+        self._silent_us, self._seats, self._situation = {}, {}, None
+        self._roll_call_us = None
+
+    def observe(self, own_seat: Seat) -> View:
+        """Advance the waits, and return this witness's view."""
+        membership, now_us = self._replica.sealed.membership, self._outbox.now_us
+        self._count_lost_seats()
+        founders = self._replica.genesis.witnesses
+        ordered = sorted(membership.witnesses, key=lambda key: (key not in founders, key))
+        self._seats = {key: self._seat_of(key) for key in ordered} | {self._own_id: own_seat}
+        spares = self._spares()
+        proven = tuple(key for key in spares if now_us >= self._proven_us(key))
+        view = View(
+            own_id=self._own_id,
+            membership=membership,
+            seats=self._seats,
+            spares=spares,
+            proven=proven,
+        )
+        # Without a majority, it may be this peer that is cut off.
+        missing = view.seated(Seat.SILENT, Seat.ABSENT) if view.margin >= 0 else []
+        self._silent_us = {key: self._silent_us.get(key, now_us) for key in missing}
+        situation = self._seats, min(len(proven), 2)  # no step needs more spares
+        if situation != self._situation:
+            self._situation, self._situation_us = situation, now_us
+        return replace(view, turn=(now_us - self._situation_us) // TURN_US)
+
+    def next_change_us(self, view: View) -> int | None:
+        """Return when time alone next changes the latest view in a way that matters, if ever."""
+        times_us = [since_us + GRACE_US for since_us in self._silent_us.values()]
+        if len(view.seats) < MAX_SEATS:
+            times_us += map(self._proven_us, view.spares)
+            if view.turn < len(view.seats):
+                times_us.append(self._situation_us + (view.turn + 1) * TURN_US)
+        return min((at_us for at_us in times_us if at_us > self._outbox.now_us), default=None)
+
+    def _seat_of(self, witness: PeerId) -> Seat:
+        if witness in self._volunteers_us:
+            return Seat.STAYS
+        link = self._peering.by_peer.get(witness)
+        if link is not None and not link.is_stale and self._has_resigned(witness):
+            return Seat.STOPS
+        return Seat.ABSENT if self._silence_us(witness) >= GRACE_US else Seat.SILENT
+
+    def _has_resigned(self, witness: PeerId) -> bool:
+        proposals = self._replica.sealed.membership.proposals
+        return any(change == Demote(witness) and witness in keys for change, keys, _ in proposals)
+
+    def _silence_us(self, witness: PeerId) -> int:
+        return self._outbox.now_us - self._silent_us.get(witness, self._outbox.now_us)
+
+    def _spares(self) -> tuple[PeerId, ...]:
+        """Return the spares: first those that we could dial, and then by the age of their links."""
+        replica, address_book = self._replica, self._peering.address_book
+        keys = [
+            key
+            for key in self._volunteers_us
+            if key not in self._seats and replica.may_write(key) and not replica.is_closed(key)
+        ]
+        keys.sort(key=lambda key: (not address_book.has_worked(key), self._volunteers_us[key], key))
+        return tuple(keys)
+
+    # ---------------------------------------------------------------- the roll call
+
+    @property
+    def is_calling_roll(self) -> bool:
+        return self._roll_call_us is not None
+
+    def call_roll(self, keys: Iterable[PeerId]) -> bool:
+        """Begin or continue a roll call of the linked ones among these peers. End it and return
+        True once each has been heard, or its link has become stale.
+        """
+        if self._roll_call_us is None:
+            self._roll_call_us = self._outbox.now_us
+        began_us, by_peer = self._roll_call_us, self._peering.by_peer
+        links = [by_peer[key] for key in keys if key in by_peer]
+        awaited = [link for link in links if link.heard_us < began_us and not link.is_stale]
+        for link in awaited:
+            if link.trips.sent_us < began_us:
+                self._peering.pings.send(link)
+        if not awaited:
+            self._roll_call_us = None
+        return not awaited
+
+    # ---------------------------------------------------------------- flap damping
+
+    def _count_lost_seats(self) -> None:
+        """Count each demotion since the latest view, unless its witness stopped or was surplus.
+        The steward may have missed that witness sooner than we did, or may alone have missed it.
+        """
+        witnesses, now_us = self._replica.sealed.membership.witnesses, self._outbox.now_us
+        had_surplus = len(self._seats) % 2 == 0
+        for key, seat in self._seats.items():
+            was_missed = self._silence_us(key) >= GRACE_US // 2
+            if key not in witnesses and (was_missed or (seat is Seat.STAYS and not had_surplus)):
+                self._lost_seats[key] = _LostSeats(self._lost_by(key).total + 1, now_us)
+        drop_oldest(self._lost_seats, MAX_REMEMBERED_KEYS)
+
+    def _lost_by(self, key: PeerId) -> _LostSeats:
+        lost = self._lost_seats.get(key)
+        if lost is None or self._outbox.now_us >= lost.latest_us + FORGIVEN_US:
+            return _LostSeats(total=0, latest_us=0)
+        return lost
+
+    def _proven_us(self, spare: PeerId) -> int:
+        total, latest_us = self._lost_by(spare)
+        probation_us = PROBATIONS_US[min(total, len(PROBATIONS_US) - 1)]
+        return max(self._volunteers_us[spare], latest_us) + probation_us
