@@ -33,6 +33,7 @@ SIMULATOR = {
 IN_PROCESS = SIMULATOR | {
     "black-box": Campaign("blackbox.run:play_cases", "100 schedules on real peers per seed"),
     "black-box-long": Campaign("blackbox.run:play_long_cases", "50 with long histories per seed"),
+    "black-box-pilot": Campaign("blackbox.run:play_autopilot_cases", "50 with the autopilot"),
     "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
     "black-box-rounds": Campaign("blackbox.run:play_rounds", "50 with rounds per seed"),
     "black-box-markets": Campaign("blackbox.round_markets:play_cases", "50 with a market a round"),
@@ -41,6 +42,7 @@ IN_PROCESS = SIMULATOR | {
     "folders-short": Campaign(
         "folders.campaign:play_short_story", "6,005 seeds: up to three steps"
     ),
+    "autopilot": Campaign("autopilot.campaign:play_story", "witnesses come and go"),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
 }
 CAMPAIGNS = IN_PROCESS | {

@@ -108,6 +108,12 @@ SLOW_REPLAY_US = 500
 
 LONG_NETWORKS = ((3, 0, None), (4, 0, None), (3, 0, [0]), (4, 4, None), (3, 1, None))
 
+AUTOPILOT_NETWORKS = ((2, 1, None), (3, 1, None), (4, 3, None), (5, 4, None), (4, 1, [0, 1]))
+AUTOPILOT_FAULTS = tuple(
+    kind for kind in testing.FAULT_KINDS if kind not in ("lost_store", "membership")
+)
+"""A schedule draws the other two by the first witnesses. ``campaigns/autopilot`` has them."""
+
 SETTINGS = settings(
     deadline=None,
     database=None,
@@ -141,10 +147,14 @@ class Case(NamedTuple):
     rests: bool = False
     has_long_history: bool = False
     """Whether the peers have ``SMALL_LIMITS``, to which seconds of trading are a long history."""
+    has_autopilot: bool = False
 
     @property
     def genesis(self) -> gb.Genesis:
-        return _genesis(self.checkpoint_every, self.markets, is_open=self.is_open)
+        genesis = _genesis(self.checkpoint_every, self.markets, is_open=self.is_open)
+        if self.has_autopilot:
+            return genesis.changed(witnesses=[PLACEHOLDER_MEMBER], quorum="majority")
+        return genesis
 
 
 def _genesis(checkpoint_every: int, markets: tuple[gb.Market, ...], *, is_open: bool) -> gb.Genesis:
@@ -246,6 +256,11 @@ def long_cases(draw, faults=testing.DEFAULT_FAULTS, *, networks=LONG_NETWORKS) -
     return case._replace(schedule=replace(schedule, steps=tuple(steps)), has_long_history=True)
 
 
+def autopilot_cases() -> st.SearchStrategy[Case]:
+    drawn = cases(AUTOPILOT_FAULTS, networks=AUTOPILOT_NETWORKS)
+    return drawn.map(lambda case: case._replace(has_autopilot=True))
+
+
 def _draw_case(draw, schedule: testing.Schedule) -> Case:
     return Case(
         schedule,
@@ -317,7 +332,7 @@ def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
     faults = testing.FAULT_KINDS
     round_count, pause_count, flood_count = 2 * size // 5, size // 8, size // 25
     long_count = size // 6
-    usual = st.one_of(cases(faults), cases(faults), idle_cases(faults))
+    usual = st.one_of(cases(faults), cases(faults), idle_cases(faults), autopilot_cases())
     guests = cases(faults, has_guests=True)
     other_count = size - round_count - pause_count - flood_count - long_count
     counts = _check_shares(usual, guests, other_count, seed, shrink)
@@ -331,6 +346,10 @@ def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
 def play_long_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
     drawn = long_cases(testing.FAULT_KINDS).map(_sometimes_over_tcp)
     return check_cases(drawn, draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
+def play_autopilot_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    return check_cases(autopilot_cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
 
 
 def play_rounds(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
@@ -408,6 +427,7 @@ def check_case(case: Case) -> Counter[str]:
             check_clocks(case.governance, peers, counts)
         await checker.check_all(None if case.governance or case.rounds else listings)
         counts.update(_counts(history, checker.reference))
+        counts["other witnesses"] = int(peers[0].membership.witnesses != peers[0].genesis.witnesses)
         counts["tunnels"] = sum(peer.statistics().relayed_tunnels for peer in peers)
 
     endings = Endings(counts, case.seed)
@@ -449,7 +469,7 @@ def check_case(case: Case) -> Counter[str]:
 def _peer_options(case: Case):
     config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
     if not case.has_long_history:
-        yield {"config": config}
+        yield {"config": config, "autopilot": True} if case.has_autopilot else {"config": config}
         return
     config = replace(config, chunk_entries=SMALL_CHUNK_ENTRIES, push_entries=SMALL_CHUNK_ENTRIES)
     with patch("gossipbook.replica.market.REPLAY_COST_US", SLOW_REPLAY_US):

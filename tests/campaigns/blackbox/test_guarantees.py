@@ -5,6 +5,7 @@ from itertools import chain
 
 import pytest
 from campaigns.blackbox.run import (
+    autopilot_cases,
     case_of,
     cases,
     cases_with_funds,
@@ -119,3 +120,9 @@ def test_guarantees_hold_with_funds_and_hours():
     counts = check_cases(cases_with_funds(), draws=12, draw_seed=7)
     effects = "trades", "insufficient-funds", "market-closed", "changes of hours", "closes"
     assert all(counts[effect] for effect in effects), counts
+
+
+@pytest.mark.long
+def test_guarantees_hold_while_the_autopilot_changes_the_witnesses():
+    counts = check_cases(autopilot_cases(), draws=5, draw_seed=1, shrinks=False)
+    assert counts["trades"] and counts["other witnesses"], counts

@@ -25,6 +25,7 @@ FLAGS = {
         "IDLE",
         "DIRECT_SEALS",
         "SLOW_DOWN",
+        "VOLUNTEER",
     ),
     "Pong.token": ("ONE_LINK", "CORRECTED_CLOCK"),
 }

@@ -1,0 +1,241 @@
+"""A market with the autopilot, whose members have real folders, and the faults that strike them."""
+
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import trio
+from campaigns.folders.machines import Machine, Process, current_process
+from compatibility.upgrade.mixed_network import RELEASE_0_10, import_release
+
+import gossipbook as gb
+from gossipbook.folder import joining
+from gossipbook.folder.member_folder import MemberFolder
+from gossipbook.peer.invitation import Invitation
+from gossipbook.testing.cluster import _PoweredNetwork
+from gossipbook.testing.determinism import with_descendants
+from gossipbook.testing.sleep import Suspension
+
+_FOLDERS = ExitStack()  # whose finalizers run at exit
+
+
+class Kind(Enum):
+    VOLUNTEER = auto()
+    PLAIN = auto()
+    RELEASED = auto()
+    """It runs the real code of 0.10."""
+
+
+@dataclass(eq=False, repr=False, kw_only=True)
+class Member(Machine):
+    kind: Kind
+    is_dialable: bool
+    sleep: Suspension | None = None
+    is_disk_full: bool = False
+    is_cut_off: bool = False
+    is_stopping: bool = False
+    has_left_for_good: bool = False
+
+    def __repr__(self):
+        return self.member
+
+    @property
+    def peer(self):
+        return self.process.peer
+
+    @property
+    def key(self):
+        return self.peer.peer_id
+
+    @property
+    def is_up(self):
+        return self.is_running and not (self.is_stopping or self.sleep)
+
+    @property
+    def is_healthy(self):
+        return self.is_up and not (self.is_disk_full or self.is_cut_off)
+
+
+class Club:
+    """The members, and their network. Behind NAT, only the first two have an open port."""
+
+    def __init__(self, folder, nursery, draw, *, has_nat, link):
+        self.members = []
+        self.has_nat = has_nat
+        self.log = []
+        self._folder, self._nursery, self._draw = folder, nursery, draw
+        self._network = _PoweredNetwork(seed=draw.getrandbits(32), link=link)
+        self._machine_count = 0
+
+    def note(self, text):
+        self.log.append(f"{trio.current_time():8.2f} s  {text}")
+
+    @property
+    def healthy(self):
+        return [member for member in self.members if member.is_healthy]
+
+    @property
+    def volunteers(self):
+        return [member for member in self.healthy if member.kind is Kind.VOLUNTEER]
+
+    def membership(self, among=None):
+        """Return the latest membership that any of these members has seen."""
+        histories = [member.peer.replica.sealed for member in among or self.members]
+        return max(histories, key=lambda sealed: sealed.number).membership
+
+    def witnesses(self, among=None):
+        keys = self.membership(among).witnesses
+        return [member for member in self.members if member.key in keys]
+
+    def inviters(self):
+        dialable = [member for member in self.witnesses() if member.is_dialable]
+        return [
+            member
+            for member in dialable
+            if member.is_healthy and member.key in member.peer.membership.witnesses
+        ]
+
+    # ---------------------------------------------------------------- coming
+
+    async def found(self, market):
+        founder = self._new_member(Kind.VOLUNTEER)
+        options = {"listen": founder.address, **self._options(founder)}
+        await self._run(founder, gb.start_market(founder.folder, market, **options))
+        self.members.append(founder)
+
+    async def join(self, kind, invitation):
+        guest = self._new_member(kind)
+        self.note(f"{guest} joins as {kind.name}")
+        if kind is Kind.RELEASED:
+            current_process.set(Process(guest, self._network))
+            parsed, folder = Invitation.parse(invitation), MemberFolder(guest.folder)
+            await joining.join(parsed, folder, guest.member, alone=None, report=self.note)
+            await self._run(guest, self._open_released(guest, [str(parsed.address)]))
+            await guest.peer.wait_until_caught_up()
+        else:
+            await self._run(guest, gb.join_market(invitation, guest.folder, **self._options(guest)))
+        self.members.append(guest)
+
+    async def start(self, member):
+        self.note(f"{member} starts")
+        if member.kind is Kind.RELEASED:
+            await self._run(member, self._open_released(member, []))
+        else:
+            await self._run(member, gb.open_folder(member.folder, **self._options(member)))
+
+    def share_addresses(self):
+        """Follow the advice to a member that knows only dead addresses."""
+        dialable = [member for member in self.healthy if member.is_dialable]
+        newest = sorted(dialable, key=lambda member: -member.peer.replica.sealed.number)[:2]
+        for member in self.healthy:
+            for other in newest:
+                if other is not member and other.key not in member.peer.peers():
+                    member.peer.join(other.address)
+
+    def _new_member(self, kind):
+        self._machine_count += 1
+        name, address = f"m{self._machine_count}", f"127.0.0.1:{7000 + self._machine_count}"
+        is_dialable = not self.has_nat or self._machine_count <= 2
+        self._network.set_dialable(address, is_dialable)
+        return Member(name, self._folder / name, address, kind=kind, is_dialable=is_dialable)
+
+    def _options(self, member):
+        return {"seed": self._draw.getrandbits(32), "autopilot": member.kind is Kind.VOLUNTEER}
+
+    def _open_released(self, member, bootstrap):
+        old = _release()
+        return old.open_peer(
+            old.Genesis.load(member.folder / "market.network"),
+            old.Keypair.load(member.folder / "me.key"),
+            store=member.folder / "me.db",
+            transport=self._network.transport(member.address),
+            bootstrap=bootstrap,
+            seed=self._draw.getrandbits(32),
+        )
+
+    async def _run(self, member, opening):
+        self._network.unpowered.discard(member.address.encode())
+        member.is_stopping = member.is_disk_full = False
+        await self._nursery.start(Process(member, self._network).run, opening)
+
+    # ---------------------------------------------------------------- going
+
+    async def quit(self, member):
+        """Stop a member cleanly, and return how long that took."""
+        self.note(f"{member} quits")
+        member.is_stopping, began_s = True, trio.current_time()
+        await member.process.stop()
+        self.note(f"{member} has stopped")
+        return trio.current_time() - began_s
+
+    async def crash(self, member):
+        self.note(f"{member} crashes")
+        self.wake(member)
+        member.is_stopping = member.process.is_crashed = True
+        self._network.unpowered.add(member.address.encode())
+        self._set_writable(member, False)
+        member.peer._driver.cut_off()
+        await member.process.stop()
+
+    async def fall_asleep(self, member):
+        self.note(f"{member} falls asleep")
+        self._network.unpowered.add(member.address.encode())
+        tasks = with_descendants(member.process._tasks.parent_task)
+        member.sleep = Suspension(member.peer._driver, tasks, stops_clock=True)
+
+    def wake(self, member):
+        if member.sleep is not None:
+            self._network.unpowered.discard(member.address.encode())
+            member.sleep.end()
+            member.sleep = None
+
+    async def fill_disk(self, member):
+        self.note(f"the disk of {member} is full")
+        member.is_disk_full = True
+        self._set_writable(member, False)
+
+    async def cut_off(self, member):
+        """Move a member to the far side of a partition."""
+        self.note(f"{member} is cut off")
+        member.is_cut_off = True
+        self._network.partition([other.address for other in self.members if other.is_cut_off])
+
+    def end_faults(self):
+        """End all sleeps, partitions and full disks. Members that have stopped stay away."""
+        self.note("sleeps, partitions and full disks end")
+        self._network.heal()
+        for member in self.members:
+            self.wake(member)
+            if member.is_running and member.is_disk_full:
+                self._set_writable(member, True)
+            member.is_cut_off = member.is_disk_full = False
+
+    def _set_writable(self, member, is_writable):
+        if member.kind is not Kind.RELEASED:
+            member.process._store.on_start(is_writable)
+
+    # ---------------------------------------------------------------- trading
+
+    def order_of(self, member):
+        version = _release() if member.kind is Kind.RELEASED else gb
+        return version.LimitOrder("TEA", self._draw.choice(["buy", "sell"]), price=50, quantity=1)
+
+    def submit_somewhere(self):
+        """Have a member submit an order, on either side of a partition."""
+
+        async def submit(member):
+            with suppress(*gb.RETRYABLE_ERRORS, gb.PeerClosed):
+                await member.peer.submit(self.order_of(member))
+
+        if traders := [member for member in self.members if member.is_up]:
+            trader = self._draw.choice(traders)
+            trader.process.start_soon(submit, trader)
+
+
+@cache
+def _release():
+    folder = Path(_FOLDERS.enter_context(TemporaryDirectory()))
+    return import_release(RELEASE_0_10, folder / RELEASE_0_10)
