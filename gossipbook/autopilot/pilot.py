@@ -26,7 +26,6 @@ from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId, short
 from gossipbook.replica.approval_payload import Withdrawal, encode_change, encode_listing, level_of
-from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.member_changes import Admit, Demote, MemberChange
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.signing.head_check import HeadCheck
@@ -183,9 +182,8 @@ class Autopilot(Component):
 
     def _second_listings(self) -> None:
         genesis = self._replica.genesis
-        for request in self._requests.unanswered():
-            if isinstance(request.change, ListMarket):
-                self._submit(encode_listing(request.change.applied_to(genesis), genesis))
+        for listing in self._requests.listings_to_second():
+            self._submit(encode_listing(listing.applied_to(genesis), genesis))
 
     def _follow_policy(self) -> None:
         view = self._presence.observe(Seat.STAYS if self._stopped_us is None else Seat.STOPS)

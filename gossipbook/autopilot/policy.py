@@ -18,8 +18,8 @@ A witness that stops proposes its own demotion. Beyond that, the first row that 
     the sole witness stops                       that witness      promotion of any spare
     a change is pending, or not all stay         nobody
     proven spares fill up to three or five       each in its turn  their promotion
-    there are two, four or over five witnesses   the steward,      demotion of the last
-                                                 after all turns
+    there are two, four or over five witnesses   the steward,      demotion of the least
+                                                 after all turns   favoured
 
 So demotions come first, and only a sole witness ever depends on the vote of a new one. Promotions
 are not left to the steward alone, which may have no link to the spares.
@@ -64,6 +64,8 @@ class View:
     """The best first."""
     proven: tuple[PeerId, ...] = ()
     """Those of the spares that have passed their probation."""
+    favoured: tuple[PeerId, ...] = ()
+    """The witnesses that are the last to be surplus: the founders, then those with an open port."""
     turn: int = 0
     """How many turns have passed without a change of the seats, or of the supply of spares."""
 
@@ -198,11 +200,12 @@ def _resizing(view: View) -> list[Decision]:
     if size < MAX_SEATS and len(view.proven) >= vacancies:
         reason = f"there are volunteers for {size + vacancies} witnesses"
         return _promotions(view.proven[:vacancies], reason) if view.turn >= rank else []
+    *_, surplus = dict.fromkeys([*view.favoured, *view.present])
     if rank == 0 and size > MAX_SEATS:
-        return [Decision(Demote(view.present[-1]), f"{MAX_SEATS} witnesses are enough")]
+        return [Decision(Demote(surplus), f"{MAX_SEATS} witnesses are enough")]
     if rank == 0 and is_even and view.turn >= size:
         reason = f"{size} witnesses survive no more failures than {size - 1}"
-        return [Decision(Demote(view.present[-1]), reason)]
+        return [Decision(Demote(surplus), reason)]
     return []
 
 

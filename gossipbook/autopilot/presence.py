@@ -84,6 +84,7 @@ class Presence(Component):
             seats=self._seats,
             spares=spares,
             proven=proven,
+            favoured=tuple(key for key in ordered if key in founders or self._is_dialable(key)),
         )
         # Without a majority, it may be this peer that is cut off.
         missing = view.seated(Seat.SILENT, Seat.ABSENT) if view.margin >= 0 else []
@@ -119,14 +120,20 @@ class Presence(Component):
 
     def _spares(self) -> tuple[PeerId, ...]:
         """Return the spares: first those that we could dial, and then by the age of their links."""
-        replica, address_book = self._replica, self._peering.address_book
+        replica = self._replica
         keys = [
             key
             for key in self._volunteers_us
             if key not in self._seats and replica.may_write(key) and not replica.is_closed(key)
         ]
-        keys.sort(key=lambda key: (not address_book.has_worked(key), self._volunteers_us[key], key))
+        keys.sort(key=lambda key: (not self._is_dialable(key), self._volunteers_us[key], key))
         return tuple(keys)
+
+    def _is_dialable(self, key: PeerId) -> bool:
+        """Return whether we have seen a dial to a peer succeed, which may be this one."""
+        if key == self._own_id:
+            return bool(self._peering.reached_ms)
+        return self._peering.address_book.has_worked(key)
 
     # ---------------------------------------------------------------- the roll call
 

@@ -124,6 +124,31 @@ async def test_any_witness_acts_as_a_host_and_no_operator_is_asked():
         assert gb.ApprovalRequested not in map(type, iter(events.read_nowait, None))
 
 
+@pytest.mark.parametrize("seed", range(3))
+async def test_only_one_of_two_rival_listings_takes_effect(seed):
+    async with club(3, seed=seed) as cluster:
+        for index in 1, 2:
+            await cluster.peers[index].approve(
+                gb.ListMarket(gb.Market("TEA", max_open_orders=index))
+            )
+        await trio.sleep(5)
+        assert len(cluster.peers[0].genesis.revisions) == 2
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_last_seat_goes_to_an_open_port(seed):
+    async with club(3, dialable=[0, 1], seed=seed) as cluster:
+        await cluster.leave(0)
+        await trio.sleep(10)
+        assert seated(cluster, 1) == [1]
+
+
+async def test_only_open_port_says_that_it_is_needed(caplog):
+    async with club(3, dialable=[0]) as cluster:
+        await cluster.leave(0)
+        assert "Unless another running member has an open port" in caplog.text
+
+
 async def test_typed_demotion_gets_a_warning_takes_effect_and_is_undone(caplog):
     async with club(3) as cluster:
         await cluster.peers[1].approve(gb.Demote(cluster.peers[2].peer_id), wait=True)

@@ -47,6 +47,7 @@ ROWS = {
     "the second takes its turn": (view_of("++", own=B, proven=[C], turn=1), [promote(C)]),
     "four await all turns": (view_of("++++", turn=3), []),
     "four shrink": (view_of("++++", turn=4), [gb.Demote(D)]),
+    "an open port stays": (replace(view_of("++", turn=2), favoured=(B,)), [gb.Demote(A)]),
     "six shrink at once": (view_of("++++++"), [gb.Demote(F)]),
     "silence delays promotions": (view_of("++?", proven=[D, E]), []),
     "demotions come first": (view_of("x++", own=B, proven=[D, E]), [gb.Demote(A)]),
