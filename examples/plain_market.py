@@ -13,7 +13,7 @@ import trio
 import gossipbook as gb
 
 
-async def main(name: str, address: str, *others: str) -> None:
+async def main(name: str, address: str, others: list[str]) -> None:
     async with gb.open_peer(
         gb.Genesis("exchange", [gb.Market("TEA")]),
         gb.Keypair.load_or_create(f"{name}.key"),
@@ -30,4 +30,4 @@ async def main(name: str, address: str, *others: str) -> None:
             await trio.sleep(1)
 
 
-trio.run(main, *sys.argv[1:])
+trio.run(main, sys.argv[1], sys.argv[2], sys.argv[3:])
