@@ -17,6 +17,10 @@ def test_story_ends_with_one_history_and_running_witnesses(seed):
     assert play_story(seed)["changes"]
 
 
+def test_successor_that_crashes_just_after_its_handover_resumes_alone():
+    assert play_story(1267)["recalls"]
+
+
 def has_or_volunteers(link, flag, has=Link.has):
     return flag is Capability.VOLUNTEER or has(link, flag)
 
