@@ -71,7 +71,7 @@ def ignore_unanimity(witnesses, needed):
 SABOTAGES = {
     "sleep without links": (
         wrapped(ClockSync, "_doubt_jump", doubt_only_with_links),
-        52,
+        34,
         "host's clock",
     ),
     "seal after a sleep": (
