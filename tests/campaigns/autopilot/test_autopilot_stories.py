@@ -17,8 +17,9 @@ def test_story_ends_with_one_history_and_running_witnesses(seed):
     assert play_story(seed)["changes"]
 
 
-def test_successor_that_crashes_just_after_its_handover_resumes_alone():
-    assert play_story(1267)["recalls"]
+@pytest.mark.parametrize("seed", [1267, 1453])
+def test_successor_that_crashes_just_after_its_handover_resumes_alone(seed):
+    assert play_story(seed)["recalls"]
 
 
 def has_or_volunteers(link, flag, has=Link.has):
