@@ -9,7 +9,7 @@ import re
 import signal
 import sys
 import time
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -28,7 +28,7 @@ from gossipbook.cli.commands.peer import metrics_at, page_at, peer, run_peer
 from gossipbook.cli.common.bot import trade_randomly
 from gossipbook.cli.demo.processes import PeerProcess
 from gossipbook.cli.prompt.commands import prompt
-from gossipbook.cli.prompt.control_socket import exchange
+from gossipbook.cli.prompt.control_socket import exchange, is_listening
 from gossipbook.cli.prompt.pipe import Pipe
 
 ROOT = Path(__file__).parents[4]
@@ -325,10 +325,10 @@ def test_peer_exits_when_stdout_is_closed(files: Files) -> None:
         assert alice.process.wait(SOON_S) == 1
 
 
-def wait_for(file: Path) -> None:
+def wait_until(condition: Callable[[], bool]) -> None:
     deadline_s = time.monotonic() + SOON_S
-    while not file.exists():
-        assert time.monotonic() < deadline_s, f"no {file.name}"
+    while not condition():
+        assert time.monotonic() < deadline_s, condition
         time.sleep(0.01)
 
 
@@ -347,11 +347,11 @@ def test_service_answers_on_control_socket_and_reopens_log(files: Files) -> None
     store, log = files.folder / "alice.db", files.folder / "log"
     with process(files, "alice", 1, "--alone", "--serve", "--log-file", str(log)) as alice:
         alice.process.stdin.close()
-        wait_for(Path(f"{store}.socket"))
+        wait_until(partial(is_listening, str(store)))  # the socket's file exists a moment earlier
         log.rename(files.folder / "log.1")
         alice.process.send_signal(signal.SIGHUP)
         assert exchange(str(store), "health")["fields"]["healthy"]
-        wait_for(log)
+        wait_until(log.exists)
         assert status_after(signal.SIGTERM, alice) == 0
     assert "is closed" in log.read_text()
     with pytest.raises(gb.UsageError, match="has no open control socket"):
