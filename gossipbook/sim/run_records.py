@@ -4,7 +4,7 @@ A test can fail after its run has returned, and may change its schedule before t
 decorator knows which timeline and schedule to report, and a recorded run reports neither.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import NamedTuple
@@ -17,6 +17,8 @@ class RunRecord(NamedTuple):
     begun_steps: Callable[[], Sequence[Step]]
     """Returns the steps that have begun so far. A failure, or an early end, leaves some out."""
     timeline: Callable[[], str]
+    programs: Collection[int] = ()
+    """The indices of the peers that have been given a program so far."""
 
 
 _records: ContextVar[list[RunRecord] | None] = ContextVar("gossipbook.sim runs", default=None)

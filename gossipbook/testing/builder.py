@@ -1,6 +1,6 @@
 """Builds the steps of a drawn schedule, and keeps them within the fault model."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeAlias
 
@@ -28,10 +28,30 @@ from gossipbook.sim.schedule import (
     SubmitAtCounterparty,
     TradeWithProgram,
 )
+from gossipbook.sim.strategies import DISTANT_LINKS
+from gossipbook.transport.link_model import Link
 
 _NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership", "nat", "bandwidth", "latency")
 _NEED_WITNESSES = ("absence", "membership", "listing")
 
+_LOSSY_LINKS = (
+    Link(loss=0.2),
+    Link(loss=0.5),
+    Link(loss=0.05, duplication=0.2, reordering=0.2),
+    Link(latency=(0.05, 0.4), loss=0.1),
+)
+_NARROW_LINKS = (
+    Link(bandwidth=32_000),
+    Link(latency=(0.14, 0.16), bandwidth=32_000),
+    Link(bandwidth=8_000),
+    Link(latency=(0.14, 0.16), bandwidth=4_000),
+)
+POOR_LINKS = {"loss": _LOSSY_LINKS, "bandwidth": _NARROW_LINKS, "latency": DISTANT_LINKS}
+DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
+"""The possible pairs of factors by which a market revision divides the tick size and the lot size.
+"""
+QUOTED_LEVELS = 3
+"""The number of a program's orders on each side of one market that counterparties reach."""
 _OPENING_MS = 600
 LONGEST_NAP_MS = 10_000
 _MAX_REVISIONS = 3
@@ -106,7 +126,23 @@ class Network:
         is_majority = self.genesis.quorum == "majority"
         return self.witnesses - quorum_of(self.witnesses, majority=is_majority)
 
+    @property
+    def quote_count(self) -> int:
+        """The number of the programs' resting orders among which a trade chooses."""
+        return 2 * max(len(self.genesis.markets), QUOTED_LEVELS)
+
+    def may_wipe(self, peer: int) -> bool:
+        """Return whether consensus tolerates the loss of this peer's store."""
+        return peer >= self.witnesses or self.tolerated > 0
+
+    def can_have(self, kind: str) -> bool:
+        """Return whether any fault of this kind is within the fault model."""
+        if kind == "lost_store":
+            return any(map(self.may_wipe, range(self.peers)))
+        return self.allows(kind)
+
     def allows(self, kind: str) -> bool:
+        """Return whether the network has the peers and witnesses that this kind of fault needs."""
         if self.peers == 1 and kind in _NEED_OTHER_PEERS:
             return False
         return self.witnesses > 0 or kind not in _NEED_WITNESSES
@@ -172,7 +208,7 @@ class Builder:
         self.add_trading(pause.trading)
         milliseconds = pause.milliseconds
         previous = self.steps[-1] if self.steps else None
-        if isinstance(previous, RunFor):
+        if isinstance(previous, RunFor) and previous.until is None:
             self.steps[-1] = RunFor(previous.milliseconds + milliseconds)
         elif milliseconds:
             self.steps.append(RunFor(milliseconds))
@@ -247,3 +283,17 @@ class Builder:
         """
         wipes = isinstance(fault, KeyLoss) or (isinstance(fault, Crash) and fault.store != "kept")
         return {index for index in fault.struck if wipes and index < self._network.witnesses}
+
+
+def with_catching_up(steps: Sequence[Step], programs: Collection[int]) -> list[Step]:
+    """Return the steps, but let each restart begin a program only when its peer has caught up."""
+    faults = [step.fault for step in steps if isinstance(step, Begin)]
+    restarts = {
+        number
+        for number, fault in enumerate(faults)
+        if isinstance(fault, Downtime) and fault.peer in programs
+    }
+    return [
+        End(step.number, catch_up=step.number in restarts) if isinstance(step, End) else step
+        for step in steps
+    ]

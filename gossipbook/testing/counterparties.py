@@ -22,6 +22,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import wraps
+from math import inf
 from typing import Any, TypeVar, cast
 
 import trio
@@ -76,6 +77,8 @@ class Counterparties:
     """Submits the orders of a schedule at the peers that run no program."""
 
     def __init__(self, cluster: LiveCluster, nursery: trio.Nursery) -> None:
+        self.last_submit_s = -inf
+        """When a trade, a race or a counterparty's own order was last played, on trio's clock."""
         self._cluster = cluster
         self._nursery = nursery
         self._placed: dict[PeerId, list[OrderId]] = defaultdict(list)
@@ -117,8 +120,7 @@ class Counterparties:
     async def wait_until_quiescent(self) -> None:
         """Wait until no program, pending step or passing of time can change the books."""
         cluster = self._cluster
-        for host in cluster._running_hosts:
-            await host.wait_for_program()
+        await cluster._wait_for_programs()
         while True:
             await trio.sleep(POLL_S)
             if cluster._has_converged() and not any(map(depends_on_time, cluster.members)):
@@ -150,11 +152,16 @@ class Counterparties:
             if isinstance(target, LimitOrder | MarketOrder):
                 self._immediate_orders[target.market, target.side] = target
                 self._cluster._rest.end()  # a pending step needs it even if the order is refused
-        if not (targets and self._races):
+        if not self._races:
             return
         race = self._races[0]
+        if race.new_orders:
+            orders = [command for command in commands if isinstance(command, LimitOrder)]
+            targets += [order for order in orders if order not in targets]
+        if not targets:
+            return
         for peer in _rotated(self._counterparties, race.counterparty):
-            if self._is_ready(peer) and self._oppose(peer, targets, race.nth):
+            if self._is_ready(peer) and self._oppose(peer, targets, race.nth, race.percent):
                 self._give_head_start(peer, "races a command of a program")
                 if race.times > 1:
                     self._races[0] = replace(race, times=race.times - 1)
@@ -286,6 +293,7 @@ class Counterparties:
                 host.head_start_s = 0.0
 
         self._busy.add(peer)
+        self.last_submit_s = trio.current_time()
         host.start_soon(task)
 
     def _host_of(self, peer: Peer) -> Host:

@@ -45,6 +45,11 @@ class Example:
     def step_count(self) -> int:
         return sum(len(schedule.steps) for schedule in self.schedules.values())
 
+    @property
+    def programs(self) -> set[int] | None:
+        """The peers at which the latest call has run programs; None if it played no schedule."""
+        return {peer for run in self._runs for peer in run.programs} if self._runs else None
+
     def run(self) -> None:
         """Call the test. Any exception gets the timeline of the test's latest run as a note."""
         __tracebackhide__ = True

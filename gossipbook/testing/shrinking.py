@@ -43,7 +43,8 @@ class Shrinker:
         self.best = schedule
         self._fails = fails
         self._tried = [schedule]
-        self._has_opening_pause = bool(schedule.steps) and isinstance(schedule.steps[0], RunFor)
+        first = schedule.steps[0] if schedule.steps else None
+        self._has_opening_pause = isinstance(first, RunFor) and first.until is None
 
     @property
     def is_exhausted(self) -> bool:
@@ -122,8 +123,10 @@ class Shrinker:
 
 def _simpler_steps(step: Step) -> Iterator[Step]:
     match step:
-        case RunFor(milliseconds) if milliseconds > SHORT_PAUSE_MS:
+        case RunFor(milliseconds, until=None) if milliseconds > SHORT_PAUSE_MS:
             yield RunFor(milliseconds // 2)
+        case End(number, catch_up=True):
+            yield End(number)
         case Begin(Crash(peer, store)) if store != "kept":
             yield Begin(Crash(peer))
         case Submit(_, intents) | SubmitNowait(_, intents) if len(intents) > 1:
@@ -148,7 +151,7 @@ def _without(schedule: Schedule, deleted: Collection[int]) -> tuple[Step, ...]:
                 old.end(number)
                 if number in new_numbers:
                     new.end(new_numbers[number])
-                    steps.append(End(new_numbers[number]))
+                    steps.append(End(new_numbers[number], catch_up=step.catch_up))
             case _ if index in deleted:
                 pass
             case RunFor(milliseconds) if old.has(Sleep) and not old.up and new.up:
@@ -161,8 +164,9 @@ def _without(schedule: Schedule, deleted: Collection[int]) -> tuple[Step, ...]:
 def _with_joined_pauses(steps: Sequence[Step]) -> tuple[Step, ...]:
     joined: list[Step] = []
     for step in steps:
-        if isinstance(step, RunFor) and joined and isinstance(joined[-1], RunFor):
-            joined[-1] = RunFor(joined[-1].milliseconds + step.milliseconds)
-        else:
-            joined.append(step)
+        match joined[-1:], step:
+            case [RunFor(first_ms, until=None)], RunFor(second_ms, until=None):
+                joined[-1] = RunFor(first_ms + second_ms)
+            case _:
+                joined.append(step)
     return tuple(joined)

@@ -25,18 +25,19 @@ def with_defaults_for_old_pickles(**defaults: object) -> Callable[[T], T]:
     return decorate
 
 
-def with_added_field(name: str, default: object) -> Callable[[T], T]:
-    """Return a decorator like ``with_defaults_for_old_pickles``, for one field and subclasses too.
+def with_added_fields(**defaults: object) -> Callable[[T], T]:
+    """Return a decorator like ``with_defaults_for_old_pickles``, for subclasses too.
 
-    A subclass's own values follow ours, so the default is inserted before them. A state is also
-    short if the subclass has gained a field, so new states end with a mark. Subclasses that
-    define their own state are left alone.
+    The fields must be adjacent, and new in the same release. A subclass's own values follow ours,
+    so the defaults are inserted before them. A state is also short if the subclass has gained a
+    field, so new states end with a mark. Subclasses that define their own state are left alone.
     """
-    mark = f"gossipbook: state with {name}"
+    first = next(iter(defaults))
+    mark = f"gossipbook: state with {first}"
 
     def decorate(cls: Any) -> Any:
-        with_defaults_for_old_pickles(**{name: default})(cls)
-        index = [field.name for field in fields(cls)].index(name)
+        with_defaults_for_old_pickles(**defaults)(cls)
+        index = [field.name for field in fields(cls)].index(first)
 
         def save(self: Any) -> list[object]:
             return [*cls.__getstate__(self), mark]
@@ -45,7 +46,7 @@ def with_added_field(name: str, default: object) -> Callable[[T], T]:
             if isinstance(state[-1], str) and state[-1] == mark:
                 state = state[:-1]
             elif index <= len(state) < len(fields(self)):
-                state = [*state[:index], default, *state[index:]]
+                state = [*state[:index], *defaults.values(), *state[index:]]
             cls.__setstate__(self, state)
 
         def prepare(subclass: Any, /, **options: object) -> None:

@@ -17,6 +17,7 @@ from itertools import count
 from random import Random
 from typing import NamedTuple
 from unittest.mock import patch
+from warnings import catch_warnings, filterwarnings
 
 import trio
 from campaigns.blackbox.bills import biller
@@ -188,8 +189,9 @@ def cases(
     if "sleep" in faults and draw(st.booleans()):
         kinds = ["sleep", *draw(few)]
     genesis = _genesis(16_384, MARKETS, is_open=False)
-    schedule = draw(
-        testing.schedules(
+    with catch_warnings():
+        filterwarnings("ignore", "the faults .* are never drawn")  # kinds are drawn for any network
+        schedules = testing.schedules(
             genesis,
             peers=peers,
             witnesses=witnesses,
@@ -197,8 +199,7 @@ def cases(
             spare_programs=False,
             dialable=dialable,
         )
-    )
-    case = _draw_case(draw, schedule)
+    case = _draw_case(draw, draw(schedules))
     return case._replace(has_guests=True, is_open=False) if has_guests else case
 
 

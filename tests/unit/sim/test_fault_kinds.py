@@ -71,6 +71,12 @@ def test_kinds_that_cannot_occur_are_refused():
         given(fault_schedules(GENESIS, faults=["absence"]))(lambda schedule: None)()
 
 
+def test_impossible_kind_beside_a_possible_one_gets_a_warning():
+    test = given(fault_schedules(GENESIS, faults=["crash", "listing"]))(lambda schedule: None)
+    with pytest.warns(UserWarning, match=r"\['listing'\] are never drawn without witnesses"):
+        settings(max_examples=1)(test)()
+
+
 class Trusting(gb.sim.Gossiper):
     """Pushes until it is acknowledged. The bug: it trusts an acknowledgement across a crash."""
 

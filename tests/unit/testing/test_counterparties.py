@@ -357,3 +357,25 @@ def test_pending_trade_searches_an_unchanged_book_once(monkeypatch):
     monkeypatch.setattr(search, lambda peer, _: searched.append(peer) or [])
     testing.run_programs(schedule_of(TradeWithProgram(), RunFor(2_000)), GENESIS, {})
     assert len(searched) == len(set(searched)) == 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("new_orders", "bought"), [(False, 0), (True, 1)])
+def test_race_trades_its_share_of_a_new_resting_order_only_if_asked(new_orders, bought):
+    bid = gb.LimitOrder("ONE", "buy", price=100, quantity=4)
+    peers = run(placing(bid, after_s=0.1), RaceProgram(percent=25, new_orders=new_orders))
+    assert peers[0].position("ONE").bought == bought
+
+
+@pytest.mark.long
+def test_program_has_time_to_see_a_trade_at_the_end_of_its_grace():
+    seen = []
+
+    async def bookkeeper(peer):
+        await trio.sleep(0.75)
+        await peer.submit(gb.LimitOrder("ONE", "buy", price=100, quantity=1))
+        await trio.sleep(0.8)
+        seen.append(peer.position("ONE", final=True).bought)
+
+    run(bookkeeper, TradeWithProgram())
+    assert seen == [1]

@@ -142,8 +142,21 @@ def test_schedules_contain_overlapping_faults(kinds, inner, outer):
 
 @pytest.mark.long
 def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
-    schedules = drawn(10, faults=["absence", "membership", "listing"])
+    with pytest.warns(UserWarning, match="never drawn"):
+        schedules = drawn(10, faults=["absence", "membership", "listing"])
     assert not any(schedule.faults for schedule in schedules)
+
+
+@pytest.mark.parametrize(
+    ("kind", "peers", "witnesses"), [("lost_store", 3, 3), ("absence", 4, 0), ("partition", 1, 1)]
+)
+def test_kind_that_cannot_occur_gets_a_warning_only_if_it_was_chosen(kind, peers, witnesses):
+    schedules = partial(testing.schedules, GENESIS, peers=peers, witnesses=witnesses)
+    schedules()
+    schedules(faults=testing.FAULT_KINDS)
+    with pytest.warns(UserWarning, match=rf"\['{kind}'\] are never drawn") as caught:
+        schedules(faults=["crash", kind])
+    assert caught[0].filename == __file__
 
 
 @pytest.mark.long

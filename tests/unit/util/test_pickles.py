@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields, make_dataclass
 import pytest
 
 import gossipbook as gb
-from gossipbook.sim.schedule import TradeWithProgram
+from gossipbook.sim.schedule import End, RaceProgram, RunFor, TradeWithProgram
 
 GROWN = [
     (gb.Link, "tcp", False),
@@ -53,3 +53,10 @@ def test_subclass_that_restores_its_own_state_gets_no_mark():
                 object.__setattr__(self, field.name, value)
 
     assert copy(Own(label="lte")) == Own(label="lte")
+
+
+@pytest.mark.parametrize(("base", "state"), [(RunFor, [5]), (End, [1]), (RaceProgram, [1, 2, 3])])
+def test_step_of_0_10_gets_all_new_defaults(base, state):
+    own = subclass_of(base, "label")
+    assert load(base, state) == base(*state)
+    assert load(own, [*state, "mine"]) == own(*state, "mine")

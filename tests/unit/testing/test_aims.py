@@ -1,0 +1,71 @@
+"""``given_schedules`` learns where the programs run, and plays each schedule as it was drawn."""
+
+import pytest
+from hypothesis import Phase, settings
+from hypothesis.database import InMemoryExampleDatabase
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim.run_records import RunRecord, record_run
+
+GENESIS = gb.Genesis("shop", [gb.Market("TEA")])
+CRASHES = testing.schedules(GENESIS, faults=["crash"], orders=False, max_episodes=1)
+
+
+def pretend_to_run(schedule, programs):
+    record_run(RunRecord(schedule, lambda: schedule.steps, str, programs))
+
+
+def targets_of(schedule):
+    return {step.program for step in schedule.steps if getattr(step, "until", None)}
+
+
+def drawn_for(programs, strategy=CRASHES):
+    """Return the examples after the first, which had to guess."""
+    schedules = []
+
+    @settings(max_examples=30)
+    @testing.given_schedules(strategy)
+    def collect(schedule):
+        pretend_to_run(schedule, programs)
+        schedules.append(schedule)
+
+    collect()
+    return schedules[1:]
+
+
+@pytest.mark.parametrize("programs", [set(), {2}, {1, 3}])
+def test_sweeps_aim_at_the_programs_of_earlier_examples(programs):
+    assert set().union(*map(targets_of, drawn_for(programs))) == programs
+
+
+def test_some_examples_keep_overlapping_faults_and_restarts_are_of_both_kinds():
+    schedules = drawn_for({2})
+    assert any(schedule.overlapping_faults > 1 for schedule in schedules)
+    steps = [step for schedule in filter(targets_of, schedules) for step in schedule.steps]
+    assert {step.catch_up for step in steps if isinstance(step, testing.End)} == {False, True}
+
+
+def test_filter_can_spare_a_program():
+    sparing = CRASHES.filter(lambda schedule: testing.Crash(1) not in schedule.faults)
+    assert set().union(*map(targets_of, drawn_for({1, 3}, sparing))) == {3}
+
+
+def test_stored_failure_is_replayed_with_its_aim():
+    calls = []
+    phases = [Phase.reuse, Phase.generate]
+
+    @settings(database=InMemoryExampleDatabase(), derandomize=False, phases=phases, max_examples=99)
+    @testing.given_schedules(CRASHES)
+    def holds(schedule):
+        pretend_to_run(schedule, {2})
+        calls.append(schedule)
+        assert targets_of(schedule) != {2}
+
+    with pytest.raises(AssertionError):
+        holds()
+    failed = calls[-1]
+    calls.clear()
+    with pytest.raises(AssertionError):
+        holds()
+    assert calls[0] == failed

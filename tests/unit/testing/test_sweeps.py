@@ -1,0 +1,105 @@
+"""Sweeps honour the arguments of ``schedules``, and stay within the fault model."""
+
+import pytest
+from support.scenario import GENESIS
+
+from gossipbook import testing
+from gossipbook.randomness import SeededRandom
+from gossipbook.sim.replaced_faults import warn_of_replaced_faults
+from gossipbook.testing import Begin, End, RunFor, TradeWithProgram
+from gossipbook.testing.aims import Aim
+from gossipbook.testing.builder import Network
+from gossipbook.testing.sweeps import draw_sweep
+
+TYPES = {
+    "partition": {"Partition"},
+    "loss": {"LinkQuality"},
+    "crash": {"Crash"},
+    "restart": {"Leave"},
+    "lost_store": {"Crash"},
+    "disk_full": {"DiskFull"},
+    "clock": {"ClockOffset"},
+    "absence": {"Absence"},
+    "membership": {"KeyLoss"},
+    "listing": {"MarketListing"},
+    "nat": set(),
+    "bandwidth": {"LinkQuality"},
+    "latency": {"LinkQuality"},
+    "sleep": {"Sleep", "Pause"},
+}
+
+
+def sweeps(kinds=testing.FAULT_KINDS, *, programs=(2,), witnesses=4, count=60, **options):
+    options = {"spare_programs": True, "max_episodes": 2, "draw_order": TradeWithProgram} | options
+    network = Network(GENESIS, 4, witnesses, None)
+    aims = [Aim(programs, SeededRandom(seed)) for seed in range(count)]
+    drawn = [draw_sweep(aim, network, kinds, **options) for aim in aims]
+    return [testing.Schedule(4, steps=tuple(steps)) for steps in drawn if steps]
+
+
+def faults_of(schedules):
+    return [fault for schedule in schedules for fault in schedule.faults]
+
+
+@pytest.mark.parametrize("kind", testing.FAULT_KINDS)
+def test_chosen_kind_strikes_the_programs_peer_and_ends(kind):
+    schedules = sweeps([kind], spare_programs=False, count=20)
+    assert {type(fault).__name__ for fault in faults_of(schedules)} == TYPES[kind]
+    for schedule in schedules:
+        warn_of_replaced_faults(schedule, stacklevel=1)
+        assert all(2 in fault.struck for fault in schedule.faults if fault.struck)
+        ends = [step for step in schedule.steps if isinstance(step, End)]
+        assert len(ends) == len([fault for fault in schedule.faults if fault.lasts])
+
+
+@pytest.mark.parametrize("options", [{}, {"spare_programs": False, "witnesses": 3}])
+def test_store_and_key_are_kept_if_spared_or_needed_by_consensus(options):
+    faults = faults_of(sweeps(["lost_store", "membership"], **options))
+    assert set(map(type, faults)) == {testing.Admission}
+
+
+def test_each_sweep_waits_for_the_one_program_that_it_strikes():
+    struck = set()
+    for schedule in sweeps(["disk_full"], programs=(1, 3)):
+        (peer,) = {fault.peer for fault in schedule.faults}
+        assert {getattr(step, "program", None) for step in schedule.steps} == {peer, None}
+        struck.add(peer)
+    assert struck == {1, 3}
+
+
+def test_contested_trade_is_taken_on_the_programs_side_of_the_partition():
+    contested = [sweep for sweep in sweeps(["partition"]) if len(sweep.faults[0].group) == 2]
+    assert contested
+    for schedule in contested:
+        trade = next(step for step in schedule.steps if isinstance(step, TradeWithProgram))
+        assert trade.rival_percent and (0, 1, 3)[trade.counterparty] in schedule.faults[0].group
+
+
+def test_without_orders_there_are_only_faults_and_pauses():
+    steps = [step for schedule in sweeps(draw_order=None) for step in schedule.steps]
+    assert set(map(type, steps)) == {Begin, End, RunFor}
+
+
+@pytest.mark.parametrize(("max_episodes", "count"), [(1, 4), (2, 8), (5, 20)])
+def test_number_of_faults_follows_max_episodes(max_episodes, count):
+    schedules = sweeps(["crash"], max_episodes=max_episodes, count=10)
+    assert max(len(schedule.faults) for schedule in schedules) == count
+
+
+def test_some_sweeps_begin_at_once_and_some_after_fills_and_a_lull():
+    openings = []
+    for schedule in sweeps(["restart"]):
+        before = schedule.steps[: schedule.steps.index(Begin(testing.Leave(2)))]
+        percents = {step.percent for step in before if isinstance(step, TradeWithProgram)}
+        has_lull = any(getattr(step, "milliseconds", 0) > 10_000 for step in before)
+        openings.append((100 in percents, bool(percents - {100}), has_lull))
+    assert {(False, False, False), (True, True, True)} <= set(openings)
+
+
+@pytest.mark.parametrize("kind", ["nat", "clock"])
+def test_program_can_start_under_a_fault_that_a_running_peer_hardly_notices(kind):
+    assert any(schedule.overlapping_faults == 2 for schedule in sweeps([kind, "crash"]))
+
+
+def test_no_program_gets_no_sweep():
+    assert not sweeps(programs=()) and not sweeps(programs=(4,))
