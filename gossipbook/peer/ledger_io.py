@@ -12,10 +12,16 @@ from gossipbook.framework import interface
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.storage.environment import BUSY, condition_of, explain
 from gossipbook.storage.interface import LedgerStore
+from gossipbook.util.lasting_problems import LastingProblems, Problem
 
 log = logging.getLogger("gossipbook.storage")
 
 _Operation = Literal["read", "write"]
+
+_PROBLEMS: dict[_Operation, Problem] = {
+    "read": Problem(log, "the ledger can be read again"),
+    "write": Problem(log, "the ledger can be written again"),
+}
 
 
 @dataclass(eq=False, repr=False)
@@ -29,7 +35,9 @@ class LedgerIo:
     the results through the ``give`` callback.
     """
 
-    def __init__(self, store: LedgerStore, give: Callable[[interface.Input], None]) -> None:
+    def __init__(
+        self, store: LedgerStore, give: Callable[[interface.Input], None], problems: LastingProblems
+    ) -> None:
         self.damage: list[str] = []
         """Descriptions of the ledger corruption found since the peer started."""
         self._store = store
@@ -38,7 +46,8 @@ class LedgerIo:
         self._is_closed = False
         self._corrupt: set[bytes] = set()
         self._repair_count = 0
-        self._failures: dict[_Operation, str] = {}  # each is logged once, until the disk works
+        self._problems = problems
+        self._failures: set[_Operation] = set()  # those whose latest attempt has failed
         self._report_repairs()
 
     async def load(self, reference: Reference) -> bytes | None:
@@ -73,7 +82,7 @@ class LedgerIo:
         data = None
         try:
             data = await self._store.get(read.id)
-            self._failures.pop("read", None)
+            self._failures.discard("read")
         except (StoreError, OSError) as error:
             self._log_failure("read", "the ledger cannot be read", error)
         if data is not None and block_id(data) != read.id:
@@ -88,7 +97,7 @@ class LedgerIo:
     async def write(self, write: interface.WriteBlocks) -> None:
         try:
             await self._store.put(write.blocks, drop_before_ms=write.horizon_ms)
-            self._failures.pop("write", None)
+            self._failures.discard("write")
         except (StoreError, OSError) as error:
             self._log_failure("write", "the ledger cannot be written, so nothing is pruned", error)
         self._give(interface.BlocksWritten(is_durable="write" not in self._failures))
@@ -121,6 +130,11 @@ class LedgerIo:
             is_explained = condition is not None and condition.remedy in str(error)
             level = logging.ERROR
             cause = str(error) if is_explained else explain(error)
-        if cause != self._failures.get(operation):
-            self._failures[operation] = cause
+        self._failures.add(operation)
+        if self._problems.record(
+            _PROBLEMS[operation],
+            trio.current_time(),
+            cause=condition,
+            persists=lambda: operation in self._failures,
+        ):
             log.log(level, "%s: %s", effect, cause)

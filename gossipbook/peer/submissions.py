@@ -18,6 +18,7 @@ from gossipbook.errors import (
     RETRYABLE_ERRORS,
     GossipbookError,
     NotAMember,
+    OwnHeadUnconfirmed,
     PeerClosed,
     WriteUndecided,
 )
@@ -126,6 +127,8 @@ class Submissions:
             return
         if isinstance(error, WriteUndecided):
             call.undecided = error
+        if isinstance(error, OwnHeadUnconfirmed) and self._own.guard.is_key_shared:
+            self._event_log.needs_restart(error, trio.current_time())
         if call.retries and self._is_temporary(error):
             call.paused_by = error
             self._event_log.retrying(error, trio.current_time())

@@ -3,17 +3,24 @@
 The queue needs no size limit, because the replica already holds the same entries in memory.
 """
 
+import logging
 from collections.abc import Callable, Sequence
 
 import trio
 
-from gossipbook.errors import WriteRolledBack, WriteUndecided
+from gossipbook.errors import StoreError, WriteRolledBack, WriteUndecided
 from gossipbook.framework import interface
 from gossipbook.histogram import Histogram
 from gossipbook.log.entry import Entry
 from gossipbook.peer_status import COMMIT_TIMES_S
 from gossipbook.replica.stored import Write
+from gossipbook.storage.environment import condition_of
 from gossipbook.storage.interface import OpenStore
+from gossipbook.util.lasting_problems import LastingProblems, Problem
+
+log = logging.getLogger("gossipbook.storage")
+
+_WRITES_FAIL = Problem(log, "the store can be written again")
 
 RETRY_S = 1.0
 """The interval at which the store is polled while the outcome of a write is unknown."""
@@ -24,11 +31,18 @@ class Writer:
     the ``give`` callback.
     """
 
-    def __init__(self, *, store: OpenStore, give: Callable[[interface.Input], None]) -> None:
+    def __init__(
+        self,
+        *,
+        store: OpenStore,
+        give: Callable[[interface.Input], None],
+        problems: LastingProblems,
+    ) -> None:
         self.commits = Histogram(COMMIT_TIMES_S)
         """The durations of the store's transactions, in seconds."""
         self._store = store
         self._give = give
+        self._problems = problems
         self._queue: list[interface.Persist] = []
         self._wake = trio.lowlevel.ParkingLot()
         self._may_retry = True
@@ -84,12 +98,27 @@ class Writer:
         try:
             await self._store.write(write)
         except WriteRolledBack as error:
+            self._log_failure(error)
             return str(error)
         except WriteUndecided as error:
+            self._log_failure(error)
             self._give(interface.PersistUndecided(writes[0].token, str(error)))
             return await self._resolve_undecided(write.entries, str(error))
         self.commits.add(trio.current_time() - started_s)
         return None
+
+    def _log_failure(self, error: StoreError) -> None:
+        """Log that writes fail. That problem persists until a transaction succeeds."""
+        commit_count = self.commits.distribution().count
+        if self._problems.record(
+            _WRITES_FAIL,
+            trio.current_time(),
+            cause=(type(error), condition_of(error)),
+            persists=lambda: self.commits.distribution().count == commit_count,
+        ):
+            # Without an underlying error, the store has refused on purpose, as in a test.
+            level = logging.INFO if error.__cause__ is None else logging.ERROR
+            log.log(level, "a write failed: %s", error)
 
     async def _resolve_undecided(self, entries: Sequence[Entry], reason: str) -> str | None:
         """Poll the store until it reports whether a write succeeded. Return None if so, else the

@@ -13,7 +13,7 @@ from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Warn
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.peering import Peering
-from gossipbook.signing.fair_share import MIN_BYTES_PER_S, REPORT_GAP_US, SPIKE_US, FloodWatch
+from gossipbook.signing.fair_share import MIN_BYTES_PER_S, SPIKE_US, FloodWatch
 
 REGAIN_US = 20_000_000
 """A reduced rate holds for at least this time, and then grows by a factor of e in it. An author
@@ -47,7 +47,6 @@ class Throttle(Component):
         self._cut_from_us = 0
         self._regain_from_us = 0
         self._limited_us = 0  # when the rate was last cut, or used to the full
-        self._warn_us = 0
         self._charged_rate = 0  # at which ``paid_us`` was computed
         self.paid_us = 0
         """When the rate will have covered all entries so far."""
@@ -63,6 +62,12 @@ class Throttle(Component):
     @property
     def is_on(self) -> bool:
         return self._bytes_per_s is not None
+
+    @property
+    def is_in_effect(self) -> bool:
+        """Like ``is_on``, but without an expired limit, which only the next entry removes."""
+        ends_us = max(self._spell_until_us, self._limited_us + REGAIN_US)
+        return self.is_on and self._outbox.now_us < ends_us
 
     @property
     def excess_bytes(self) -> int:
@@ -85,6 +90,7 @@ class Throttle(Component):
         """Record that the flag is set. The argument is the rate achieved so far."""
         now_us = self._asked_us = self._outbox.now_us
         if now_us >= self._spell_until_us:
+            self._outbox.put(Warn(THROTTLED))
             self._earlier_rate = self._limit or sealed_bytes_per_s
             self._cut_from_us = now_us + SPIKE_US
             if self._limit is None:
@@ -95,9 +101,6 @@ class Throttle(Component):
             self._cut_from_us = now_us + SPIKE_US
             self._regain_from_us = now_us + min(REGAIN_US + now_us - self._began_us, MAX_HOLD_US)
         self._spell_until_us = now_us + 1_000_000 * (1 + self._earlier_rate // MIN_BYTES_PER_S)
-        if now_us >= self._warn_us:
-            self._warn_us = now_us + REPORT_GAP_US
-            self._outbox.put(Warn(THROTTLED))
 
     def charge(self, size_bytes: int) -> None:
         """Account for one of our entries."""

@@ -259,9 +259,9 @@ class OpenSqliteStore:
             self._make_durable()
             self._file.append(write)
         except (sqlite3.Error, OSError, StoreError) as error:
-            log.error("%s: a write failed: %s", self._path, error)
             reason = f"{self._path}: {error}; {_remedy(error)}"
             if not self._file.roll_back() and self._check_written(write.entries):
+                log.error("%s: a write failed, but was recovered: %s", self._path, error)
                 return
             raise WriteRolledBack(reason) from error
 

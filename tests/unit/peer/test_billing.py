@@ -395,7 +395,7 @@ async def test_ledger_warns_of_a_page_that_may_be_short(caplog):
         await bob.ledger("ONE", limit=1)
         await bob.ledger("ONE", 0, before=trade.time)
         assert not logged(caplog, "may lack")
-        for count, pause_s in ((1, 59), (1, 1), (2, 0)):
+        for count, pause_s in ((1, 59), (1, 61), (2, 0)):
             await bob.ledger("ONE", 0, before=bob.now())
             assert len(logged(caplog, "ledger of ONE may lack the newest final trades")) == count
             await trio.sleep(pause_s)

@@ -292,7 +292,9 @@ def test_debt_does_not_grow_while_the_rate_climbs():
 def test_throttle_ends_once_the_author_has_paused():
     author = Author()
     author.flagged_seconds(200, capacity=5_000)
+    assert author.throttle.is_in_effect
     author.outbox.now_us += REGAIN_US + 1_000_000
+    assert not author.throttle.is_in_effect
     assert author.write_for_a_second() == 100_000
 
 
@@ -301,18 +303,29 @@ def test_throttle_ends_once_the_author_has_paused():
 
 @pytest.mark.long
 @virtual_time
-async def test_host_and_throttled_peer_each_log_once(caplog):
+async def test_host_and_throttled_peer_each_log_the_beginning_and_the_end(caplog):
+    caplog.set_level(logging.INFO, "gossipbook.peer")
+
     def link(_, receiver):
         is_slow = receiver == "peer-2"
         return gb.Link((0.002, 0.002), bandwidth=GUEST_BYTES_PER_S if is_slow else None)
 
     genesis = gb.Genesis("class", [gb.Market("TEA")])
-    async with gb.open_peers(genesis, 3, witnesses=1, link=link) as (_, bot, _):
+    async with gb.open_peers(genesis, 3, witnesses=1, link=link) as (host, bot, guest):
         await trio.sleep(3)
         with trio.move_on_after(10):
             while True:
                 await bot.submit(BATCH)
                 await trio.sleep(0.04)
+        assert "no longer" not in caplog.text
+        await trio.sleep(130)
     warnings = [record.message for record in caplog.records if record.levelno == logging.WARNING]
+    event = gb.FloodDetected(bot.peer_id, throttled=True)
     assert warnings.count(THROTTLED) == 1
-    assert warnings.count(str(gb.FloodDetected(bot.peer_id, throttled=True))) == 1
+    assert warnings.count(f"{event}. Delayed: {guest.peer_id.hex()[:8]}") == 1
+    assert caplog.text.count("is no longer throttled") == 1
+    assert caplog.text.count(f"{bot.peer_id.hex()[:8]} no longer delay other members") == 1
+    watch = host.running.flood_watch
+    for count, end in (0, "short of CPU time"), (3, ": x, x, x"), (4, ": x, x, x and 1 more"):
+        watch.delayed = [guest.peer_id] * count
+        assert watch.describe(event, lambda _: "x").endswith(end)

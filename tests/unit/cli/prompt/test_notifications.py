@@ -169,6 +169,7 @@ def forked(author: gb.PeerId) -> gb.PeerEvent:
         ),
         (gb.FellBehind("no link is left"), "fell-behind", "bad", "not caught up"),
         (gb.DialRefused("a:1", "another net"), "dial-refused", "bad", "no link: another net (a:1)"),
+        (gb.FloodDetected(NON_MEMBER, True), "flood", "loud", "own line. Delayed: "),
         (gb.ClockSkew(90_000_000, True), "clock", "loud", "is 90.0 s behind the other peers'"),
         (gb.ClockSkew(-90_000_000, True), "clock", "loud", "is 90.0 s ahead of the other peers'"),
         (gb.ClockSkew(0, False), "clock", "plain", "agrees with the other peers' clocks again"),
