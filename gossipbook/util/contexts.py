@@ -73,6 +73,11 @@ class _SingleUse(AbstractAsyncContextManager[T]):
             return bool(await self._context.__aexit__(*error))
 
 
+# Python shows this name in its errors for ``async for``, ``await`` and a missing attribute. Methods
+# that raised better errors would make the object pass for an iterable or an awaitable.
+_SingleUse.__name__ = "context manager (enter it with `async with`)"
+
+
 @contextmanager
 def _plain_interrupt() -> Iterator[None]:
     """Replace a group by the ``KeyboardInterrupt`` in it, if it has no other error."""
