@@ -263,3 +263,18 @@ def test_program_that_waits_for_the_real_clock_is_named(capsys):
 )
 def test_broken_run_fails_with_its_cause(programs, changes, message):
     assert message in result_of(programs, peers=1, **changes)["error"]
+
+
+@pytest.mark.parametrize(
+    ("events", "texts"),
+    [
+        ([{"do": "split"}], ["the run itself healed a partition"]),
+        ([{"do": "churn", "share_per_s": 0.0001}], ["at: churn has crashed no peer"]),
+        ([{"do": "split"}, {"do": "heal"}, {"do": "churn", "share_per_s": 1}], []),
+    ],
+)
+def test_open_partition_and_idle_churn_get_warnings(events, texts):
+    result = result_of(quoters, peers=2, at=[{"s": 0} | event for event in events])
+    assert "measures" in result
+    for warning, text in zip(result.get("warnings", []), texts, strict=True):
+        assert warning.startswith(text)
