@@ -88,7 +88,10 @@ class Scenario:
             for case in self.cases
             for values in product(*self.sweep.values())
         )
-        distinct = {str(sorted(settings.items())): settings for settings in combinations}
+        distinct: dict[str, Settings] = {}
+        for settings in combinations:
+            values = [(name, _canonical(settings[name])) for name in sorted(settings)]
+            distinct.setdefault(str(values), settings)
         return list(distinct.values())
 
     def with_seeds(self, seeds: int) -> Scenario:
@@ -319,6 +322,16 @@ def _is_plain(value: Any) -> bool:
     if isinstance(value, list):
         return all(map(_is_plain, value))
     return isinstance(value, str | int | float)
+
+
+def _canonical(value: Any) -> Any:
+    """Give equal values, such as 0 and 0.0, one spelling. A summary groups them, and would take
+    their runs for further seeds.
+    """
+    if isinstance(value, list):
+        return [_canonical(item) for item in value]
+    is_whole = isinstance(value, int | float) and value % 1 == 0
+    return int(value) if is_whole else value
 
 
 def _merged(document: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:

@@ -25,7 +25,7 @@ from gossipbook.experiments.measures import (
     is_range,
 )
 from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, NAMESAKES, Row
-from gossipbook.experiments.scenario import ScenarioError, flat, is_setting
+from gossipbook.experiments.scenario import ScenarioError, flat, is_setting, known_settings
 from gossipbook.experiments.series import (
     check_series,
     is_series,
@@ -262,8 +262,12 @@ def varied_settings(rows: Sequence[Row]) -> list[str]:
     """Return the settings in which the rows differ. A row that is older than a switch, such as
     ``load.rest``, ran with it off.
     """
-    names = _settings(rows)
-    return [name for name in names if len({str(row.get(name, False)) for row in rows}) > 1]
+
+    def text_of(row: Row, name: str) -> str:
+        is_off_by_default = known_settings(row["world"]).get(name) is False
+        return str(row.get(name, False if is_off_by_default else None))
+
+    return [name for name in _settings(rows) if len({text_of(row, name) for row in rows}) > 1]
 
 
 def panel_views(

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipbook.experiments.scenario import Scenario, ScenarioError, load
+from gossipbook.experiments.scenario import Scenario, ScenarioError, from_mapping, load
 from gossipbook.experiments.set_option import with_set_options
 from gossipbook.experiments.worlds import tables
 
@@ -141,3 +141,11 @@ def test_events_of_a_panel_replace_those_above_it(path: Path) -> None:
     )
     (settings,) = load(str(path)).combinations()
     assert tables(settings, "at") == [{"s": 1, "do": "split"}]
+
+
+@pytest.mark.parametrize("name", ["params.greed", "at.0.s"])
+def test_equal_values_run_once_as_they_are_first_spelt(name: str) -> None:
+    values = [0, 0.0, -0.0, 1.0, 1, True, "1", 0.5, [2], [2.0], float("inf")]
+    for document in {"sweep": {name: values}}, {"cases": [{name: value} for value in values]}:
+        found = [settings[name] for settings in from_mapping(document).combinations()]
+        assert str(found) == "[0, 1.0, '1', 0.5, [2], inf]"

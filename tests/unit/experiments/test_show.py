@@ -215,3 +215,7 @@ def test_zero_is_printed_without_a_sign() -> None:
         caption = Caption("change", unit)
         assert caption.format_value(-0.0) == caption.format_setting(-0.0) == "0"
     assert Caption("change").format_value(-0.001) == "-0.001"
+
+
+def test_runs_without_repair_are_not_pooled_with_those_that_omit_the_setting() -> None:
+    assert varied_settings([row(), row(repair=False)]) == ["repair"]
