@@ -54,6 +54,13 @@ def test_row_that_read_an_unlisted_file_is_named_and_never_reused(capsys):
         assert "model.py will not be reused" in capsys.readouterr().err
 
 
+def test_unlisted_file_is_named_once_as_soon_as_a_run_has_read_it(capsys):
+    Path("model.py").write_text("X = 1")
+    play("import model; return {'x': model.X}", seeds=2)
+    before, _, after = capsys.readouterr().err.partition("1 of 2 runs")
+    assert "model.py will not be reused" in before and "model.py" not in after
+
+
 def test_functions_of_a_script_are_sent_with_their_state_and_never_reused():
     script = """
 import sys
