@@ -238,17 +238,20 @@ def _draw(
     label = axes.measures_label(view, names)
     unit = axes.scale_unit(view, names)
     lines = _lines(view, names, rows)
+    x_letters = round(14 * width_in)
+    y_letters = 30 if len(view.y) == 1 else 24
     if not view.x:
         summaries = [_draw_distribution(panel, view, line) for line in lines]
         samples = [sample for line in lines for sample in pooled(line.rows, line.name)]
         axes.set_scale(panel, "x", samples, log="x" in view.log, unit=unit)
         axes.set_scale(panel, "y", [], log=False, unit="%")
-        panel.set(xlabel=fill(label, round(14 * width_in)), ylabel="cumulative share (%)")
+        panel.set(xlabel=fill(label, x_letters), ylabel="cumulative share (%)")
+        axes.note_log_scale(panel.xaxis, x_letters)
         panel.set_ylim(0, 1.02)
         return summaries
     settings = [view.x, *reversed(view.by)] if view.stack else [view.x]
     x_label = "; ".join(axes.drawn_caption(view, name).axis for name in settings)
-    panel.set_xlabel(fill(x_label, round(14 * width_in)))
+    panel.set_xlabel(fill(x_label, x_letters))
     if view.stack:
         summaries = _draw_stack(panel, view, names, rows, width_in)
     elif is_list(rows, view.x):
@@ -266,7 +269,9 @@ def _draw(
     axes.include_zero(panel, names)
     if view.x == "second" and (events := _shared_events(rows)):
         _mark_events(panel, events)
-    panel.set_ylabel(fill(label, 30 if len(view.y) == 1 else 24))
+    panel.set_ylabel(fill(label, y_letters))
+    axes.note_log_scale(panel.xaxis, x_letters)
+    axes.note_log_scale(panel.yaxis, y_letters)
     return summaries
 
 

@@ -267,6 +267,16 @@ SETTINGS = {
 }
 """The axis label and unit of the settings that scenarios vary."""
 CAPTIONS = MEASURES | SETTINGS
+EVENT_OPTIONS = {
+    "do": Caption("action"),
+    "s": Caption("time", "s"),
+    "every_s": Caption("interval", "s"),
+    "seconds": Caption("duration", "s"),
+    "down_s": Caption("downtime", "s"),
+    "share_per_s": Caption("rate", "share per s"),
+    "ms": Caption("amount", "ms"),
+}
+"""The label and unit of those keys of an event whose names are no labels."""
 HEADLINES = (
     "all_s",
     "final_s",
@@ -307,3 +317,9 @@ def is_range(setting: str) -> bool:
 def caption(name: str) -> Caption:
     """Return the caption of a setting or measure, defaulting to its name."""
     return CAPTIONS.get(name, Caption(name))
+
+
+def event_caption(event: str, option: str) -> Caption:
+    """Return the caption of one of an event's keys, such as "time of heal"."""
+    label, unit = EVENT_OPTIONS.get(option, Caption(option))
+    return Caption(f"{label} of {event}", unit)

@@ -22,6 +22,7 @@ from gossipbook.experiments.measures import (
     REFERENCES,
     Caption,
     caption,
+    event_caption,
     is_range,
 )
 from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, NAMESAKES, Row
@@ -80,6 +81,8 @@ class View:
     """The measures that are summarized as shares, and shown in per cent."""
     fractions: Sequence[str] = ()
     """The series that stay between 0 and 1 in all runs, as their bands then do."""
+    event_captions: dict[str, Caption] = field(default_factory=dict)
+    """The captions of the events' settings, such as ``at.0.s``."""
 
     def statistic(self, name: str) -> str:
         """Return how a measure is summarized: by "median", "mean" or "share"."""
@@ -105,7 +108,7 @@ class View:
             return Caption(
                 label or (caption(name).label if caption(name).unit == "%" else name), "%"
             )
-        return Caption(label, unit) if label else caption(name)
+        return Caption(label, unit) if label else self.event_captions.get(name, caption(name))
 
     def format_settings(self, names: Sequence[str], values: Sequence[Any]) -> list[str]:
         """Format the value of each of these settings."""
@@ -161,7 +164,29 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
     shares = [name for name in measures_of(rows) if statistic_of(rows, name, mean=mean) == "share"]
     series = _series(rows, x)
     fractions = [name for name in series if stays_within_one(rows, name)]
-    return View(**chosen, shares=shares, fractions=fractions)
+    return View(**chosen, shares=shares, fractions=fractions, event_captions=_event_captions(rows))
+
+
+def _event_captions(rows: Sequence[Row]) -> dict[str, Caption]:
+    """Name each event's settings after what it does, and after its number if that is ambiguous."""
+    keys = [key for name in _settings(rows) if (key := re.fullmatch(r"at\.(\d+)\.(.+)", name))]
+    actions = {key[1]: _action_of(rows, key[1]) for key in keys}
+    captions = {}
+    for key in keys:
+        number, option = key.groups()
+        event = actions[number]
+        if not event or option == "do":
+            event = f"event {number}"
+        elif list(actions.values()).count(event) > 1:
+            event = f"{event}, event {number}"
+        captions[key.string] = event_caption(event, option)
+    return captions
+
+
+def _action_of(rows: Sequence[Row], number: str) -> str:
+    """Return the name of an event's function, or "" if the runs differ in it."""
+    actions = {row.get(f"at.{number}.do") for row in rows} - {None}
+    return str(actions.pop()).rpartition(":")[-1].strip("<>") if len(actions) == 1 else ""
 
 
 def _check_show(wanted: dict[str, Any]) -> None:

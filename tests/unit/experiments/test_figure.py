@@ -304,3 +304,30 @@ def test_reference_lines_do_not_depend_on_words_in_a_name() -> None:
     rows = [row(peers=peers, steps=1, turnarounds=2) for peers in (3, 9)]
     panels = drawn(rows, {"y": ["steps", "turnarounds"], "lines": ["log3 N"]}).axes
     assert [panel.get_legend_handles_labels()[1] for panel in panels] == [["log3 N"], []]
+
+
+def test_only_a_logarithmic_axis_says_that_it_is_one() -> None:
+    def labels(rows: list[Row], **wanted: Any) -> tuple[str, str]:
+        (panel,) = drawn(rows, wanted).axes
+        return panel.get_xlabel(), panel.get_ylabel()
+
+    rows = [row(at__0__s=at_s, at__0__do="heal", gain=at_s - 2) for at_s in (2, 120)]
+    wanted = {"x": "at.0.s", "y": "gain"}
+    assert labels(rows, **wanted) == ("time of heal (s), log scale", "gain")
+    assert labels(rows, **wanted, log="") == ("time of heal (s)", "gain")
+    assert labels(rows, **wanted, log="y")[1] == "gain, log scale"
+    assert labels(LISTS, y="delivery_s", log="x")[0] == "delivery time (s), log scale"
+
+
+def test_setting_of_an_event_is_labelled_by_its_action_and_if_need_be_its_number() -> None:
+    def run(last: str) -> Row:
+        actions = "crash", "crash", "ideas:flood", last
+        return row(gain=1) | scenario.flat({"at": [{"do": do, "s": 1} for do in actions]})
+
+    view = view_of([run("heal"), run("leave")], {"y": "gain", "labels": {"at.0.s": "outage"}})
+    assert [view.caption(f"at.{number}.s").axis for number in range(4)] == [
+        "outage",
+        "time of crash, event 1 (s)",
+        "time of flood (s)",
+        "time of event 3 (s)",
+    ]
