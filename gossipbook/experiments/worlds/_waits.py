@@ -29,18 +29,22 @@ class Waits:
         self._is_closed = True
 
     def finish(self, key: object) -> None:
-        self._ended_s.append(self._end(key))
+        self._ended_s.append(self._since_s(self.started_us.pop(key)))
 
     def abandon(self, key: object) -> None:
         """End a wait because the waiting peer has stopped."""
-        if self._end(key) > IN_TIME_S:
+        self.add_abandoned(self.started_us.pop(key))
+
+    def add_abandoned(self, started_us: int) -> None:
+        """Count a wait that ends now without its result, if it is late."""
+        if self._since_s(started_us) > IN_TIME_S:
             self._ended_s.append(inf)
 
     def samples(self) -> list[float]:
         return self._ended_s + [inf] * len(self.started_us)
 
-    def _end(self, key: object) -> float:
-        return float(self._cluster.now_us - self.started_us.pop(key)) / 1_000_000
+    def _since_s(self, started_us: int) -> float:
+        return float(self._cluster.now_us - started_us) / 1_000_000
 
 
 def after_each_call(cluster: Any, name: str, callback: Callable[..., None]) -> None:

@@ -3,8 +3,10 @@
 import json
 import random
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
+from math import inf
 from pathlib import Path
 
 import pytest
@@ -72,6 +74,18 @@ async def place_on_exit(peer):
     finally:
         with trio.CancelScope(shield=True):
             await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+
+
+async def bid(peer, timeout_s, retry):
+    """Submit one order in each life, with a new price."""
+    CALLS.append(peer)
+    order = gb.LimitOrder("TEA", "buy", price=len(CALLS), quantity=1)
+    with trio.move_on_after(timeout_s), suppress(gb.OwnHeadUnconfirmed):
+        await peer.submit(order, client_id=len(CALLS), retry=retry)
+
+
+def bidder(peers, timeout_s=inf, retry=True):
+    return {1: partial(bid, timeout_s=timeout_s, retry=retry)}
 
 
 async def fail(peer):
@@ -142,6 +156,47 @@ def test_order_that_is_repeated_after_a_restart_is_counted_and_timed_once():
     found = measured(witnesses=1, watch=["finality", "trades"], at=at, load={"seconds": 4.0})
     assert (found["orders"], len(found["final_s"]), found["not_final"]) == (3, 3, 0)
     assert max(found["final_s"]) < 1
+
+
+@pytest.mark.parametrize(
+    ("params", "events", "censored"),
+    [
+        ({}, [], [inf]),
+        ({"retry": False}, [], [inf]),
+        ({"timeout_s": 1.1}, [], [inf]),
+        ({"timeout_s": 0.9}, [], []),
+        ({}, [{"s": 3, "do": "crash", "count": 2}, {"s": 6.5, "do": "restart"}], [inf]),
+    ],
+    ids=["cancelled", "refused", "timed out", "given up in time", "crashed"],
+)
+def test_submit_that_waits_in_vain_for_over_a_second_is_censored(params, events, censored):
+    at = [{"s": 0.8, "do": "split"}, {"s": 0.9, "do": "crash", "count": 2}]
+    at += [{"s": 1, "do": "restart"}, *events]
+    network = {"peers": 2, "witnesses": 1, "load.seconds": 7.0, "watch": ["finality"]}
+    found = measured(bidder, params=params, at=at, **network)
+    assert found["final_s"] == [found["drained_s"], *censored]
+    assert (found["orders"], found["not_final"]) == (1, 0)
+
+
+def test_write_that_outlasts_its_peer_is_censored():
+    at = [{"s": 1.2, "do": "leave", "count": 2}, {"s": 2, "do": "restart"}]
+    found = measured(bidder, peers=2, disk_ms=[1_400, 1_400], at=at, watch=["finality"])
+    assert (found["orders"], found["final_s"], found["drained_s"]) == (1, [inf], None)
+
+
+def test_order_that_takes_the_id_of_a_lost_one_is_counted():
+    at = [{"s": 0, "do": "split"}, {"s": 0.5, "do": "crash", "count": 2}, {"s": 1, "do": "heal"}]
+    at.append({"s": 1, "do": "restart", "store": "lost"})
+    assert measured(bidder, peers=2, at=at, load={"seconds": 8.0})["orders"] == 2
+
+
+def test_backlog_is_timed_from_the_last_call_and_not_from_the_last_return():
+    cluster = gb.sim.Cluster(genesis(1), peers=1, witnesses=1)
+    pending = cluster.submit_nowait(0, gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+    watcher = Finality(cluster, [Submit(500_000, 0, pending), Submit(0, 0, pending)], 0.0)
+    cluster.run_for(2)
+    watcher.after_step(cluster)
+    assert watcher.measures()["drained_s"] == 1.5
 
 
 def test_program_runs_from_the_warm_up_and_each_restart_until_the_load_ends():
