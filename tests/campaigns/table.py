@@ -47,6 +47,7 @@ IN_PROCESS = SIMULATOR | {
 }
 CAMPAIGNS = IN_PROCESS | {
     "measures": Campaign("measures.campaign:play_seed", "the measures of a study are recounted"),
+    "measures-programs": Campaign("measures.campaign:play_programs", "only of trading programs"),
     "differential": Campaign("differential.campaign:play_seed", "a program on three releases"),
     "fuzz": Campaign("fuzz.campaign:fuzz", "coverage-guided fuzzing; counts inputs", "inputs"),
     "crash": Campaign("crash.campaign:play_trial", "a peer is killed; counts kills", "kills"),

@@ -2,6 +2,8 @@
 
 from random import Random
 
+from campaigns.measures.traders import TRADERS
+
 WATCHERS = "deliveries", "finality", "links", "joins", "forks", "repairs", "roots", "trades"
 WATCHERS += "work", "pauses", "priority"
 GOSSIPERS = [f"campaigns.measures.gossipers:{name}" for name in ("Flood", "Batching", "Announcing")]
@@ -45,6 +47,30 @@ STORIES = [
 ]
 """Events, each with the watcher that a user would choose for them. The last two do nothing."""
 
+OF_PROGRAMS = {
+    "link.latency_ms": [[1, 2], [100, 300]],
+    "link.loss": [0.05],
+    "link.tcp": [True],
+    "disk_ms": [[5, 30], [100, 200]],
+    "warm_s": [0.1],
+    "load.rest_s": [0.5, 2],
+}
+CUT_OFF = [{"do": "split"}, {"do": "crash", "share": 1.0}, {"do": "restart"}]
+"""A peer that restarts alone in its part cannot sign."""
+PROGRAM_STORIES = [
+    [],
+    *(events for _, events in STORIES if events[0]["do"] not in ("join", "fork", "corrupt")),
+    [{"do": "leave"}, {"do": "restart"}],
+    [{"do": "crash"}, {"do": "restart", "store": "stale"}],
+    [{"do": "split"}, {"do": "crash"}, {"do": "restart", "store": "lost"}, {"do": "heal"}],
+    [{"do": "split"}, {"do": "heal"}, {"do": "leave"}, {"do": "restart"}],
+    [{"do": "churn", "share_per_s": 0.3, "down_s": 0.7}],
+    CUT_OFF,
+    [*CUT_OFF, {"do": "heal"}],
+    [*CUT_OFF, {"do": "crash"}, {"do": "restart"}],
+    [*CUT_OFF, {"do": "leave"}, {"do": "restart"}],
+]
+
 
 def draw_scenario(random: Random) -> dict:
     if random.random() < 0.04:
@@ -64,6 +90,23 @@ def draw_scenario(random: Random) -> dict:
     if random.random() < 0.15:
         return drawn | {"follow": random.randint(1, 4)}
     return drawn | _load(drawn, random)
+
+
+def draw_program_scenario(random: Random) -> dict:
+    peers = random.choice([2, 2, 3, 3, 4])
+    events = random.choice(PROGRAM_STORIES)
+    seconds = random.choice([1, 2, 4]) + len(events)
+    tenths = sorted(random.sample(range(1, 10 * seconds + 1), len(events)))
+    return {
+        "peers": peers,
+        "witnesses": random.choice([0, 1, 1, peers]),
+        "genesis": "campaigns.measures.traders:market",
+        "load.programs": "campaigns.measures.traders:programs",
+        "load.seconds": seconds,
+        "params.traders": random.choices(list(TRADERS), k=random.randint(2, peers)),
+        "watch": random.choice([["finality"], ["trades"], *[["finality", "trades"]] * 2]),
+        "at": [{"s": tenth / 10} | event for tenth, event in zip(tenths, events, strict=True)],
+    } | _some_of(OF_PROGRAMS, random)
 
 
 def _burst(random):
