@@ -18,6 +18,7 @@ HEAVY = PEER | {
     "html",
     "hypothesis",
     "sqlite3",
+    "gossipbook.autopilot",
     "gossipbook.market_data.windows",
     "gossipbook.sim",
     "gossipbook.transport.memory",
