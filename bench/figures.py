@@ -1,0 +1,74 @@
+"""The simulated figures of docs/design/performance.md that `make ratios` compares with a release.
+
+A row costs two runs in every comparison, so the list omits rows that take long or resemble another.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from gossipbook.experiments.command_line import parser
+from gossipbook.experiments.scenario import Scenario, load
+from gossipbook.experiments.set_option import with_set_options
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """The figures of one documented command."""
+
+    command: str
+    """The arguments of ``python -m bench run``, as the page quotes them."""
+    measures: Sequence[str]
+    """The compared measures. For each of them, less must be better."""
+    only: Mapping[str, Sequence[object]] = field(default_factory=dict)
+    """The values of settings that select the compared rows. By default, all are compared."""
+
+    def scenario(self) -> Scenario:
+        """Return the command's scenario, with one case for each compared row."""
+        options = parser().parse_args(["run", *shlex.split(self.command)])
+        whole = with_set_options(load(options.scenario, small=options.small), options.set)
+        cases = [
+            settings
+            for settings in whole.combinations()
+            if all(settings[name] in values for name, values in self.only.items())
+        ]
+        return replace(whole, cases=cases, sweep={}, given=(), notices=())
+
+
+TABLES = [
+    Table(
+        "guests",
+        ["final_s", "final_p95_s", "order_bytes"],
+        {"guests": [12], "shape": ["dial", "listen"]},
+    ),
+    Table(
+        "guestfaults",
+        ["final_s", "final_p95_s", "taken_back_0s"],
+        {"case": ["3 % loss, TCP", "10 % dropped", "the founder crashes", "uplink of 1 Mbit/s"]},
+    ),
+    Table(
+        "faults --seeds 3",
+        ["final_s", "final_p99_s", "taken_back_0s", "order_bytes"],
+        {"case": ["3 % loss, TCP", "20 % dropped", "3 crash"]},
+    ),
+    Table(
+        "takenback --set load.orders_per_s=10 --set link.loss=0,0.03,0.1 --set link.tcp=true "
+        "--seeds 5",
+        ["all_s", "taken_back_0s"],
+    ),
+    Table("survivors", ["all_s"], {"case": ["90 % crash", "90 % crash at rest"]}),
+    Table("quiet", ["frames_per_s"]),
+    Table("narrow", ["final_s"], {"case": ["single orders"]}),
+    Table("protocols", ["bytes_per_delivery", "all_s"], {"push": ["default"]}),
+    Table(
+        "witnesses --set peers=4,10 --set load.orders_per_s=10 --set load.seconds=8",
+        ["order_bytes", "checks_per_order", "final_s"],
+    ),
+    Table("capacity", ["settled_s", "order_bytes"], {"peers": [100], "authors": [8]}),
+    Table(
+        "relay --set peers=5 --set witnesses=1,2,5",
+        ["server_idle_gb", "server_order_kb", "home_idle_gb", "home_order_kb"],
+    ),
+]
