@@ -4,6 +4,9 @@ A test names its programs only when it runs. So ``given_schedules`` learns their
 earlier examples, and guesses peer 0 until then. A drawn schedule is never redirected, since the
 test may have filtered or read its faults.
 
+A test may also reject most sweeps, as by assuming that faults overlap. It then gets no more of
+them, since Hypothesis fails a test that rejects too many examples.
+
 A stored failure is replayed before any other example. To be drawn as before, it needs the peers
 that were known then, so those are stored beside it in Hypothesis's database.
 """
@@ -18,6 +21,7 @@ from hypothesis import settings
 from gossipbook.randomness import SeededRandom
 
 _FIRST_GUESS = (0,)
+_FREE_REJECTIONS = 2
 
 
 class Aim(NamedTuple):
@@ -39,6 +43,7 @@ class Aims:
         self._known: set[int] | None = None
         self._by_salt: dict[bytes, tuple[int, ...]] = {}
         self._salt = b""
+        self._passed_count = 0
 
     def begin_example(self, salt: bytes) -> Aim:
         if salt not in self._by_salt:
@@ -47,7 +52,8 @@ class Aims:
         return Aim(self._by_salt[salt], SeededRandom(salt))
 
     def learn(self, programs: Collection[int] | None) -> None:
-        """Note the peers at which an example has run programs; None if it has played nothing."""
+        """Note a pass, and the peers at which it has run programs; None if it played nothing."""
+        self._passed_count += 1
         if programs is not None:
             self._known = {*(self._known or ()), *programs}
 
@@ -61,4 +67,7 @@ class Aims:
         if (database := settings().database) is not None:
             for stored in database.fetch(self._key_prefix + salt):
                 return tuple(json.loads(stored))
+        rejected_count = len(self._by_salt) - self._passed_count
+        if rejected_count > self._passed_count + _FREE_REJECTIONS:
+            return ()
         return _FIRST_GUESS if self._known is None else tuple(sorted(self._known))

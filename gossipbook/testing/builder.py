@@ -139,9 +139,9 @@ class Network:
         """Return whether any fault of this kind is within the fault model."""
         if kind == "lost_store":
             return any(map(self.may_wipe, range(self.peers)))
-        return self.allows(kind)
+        return self.has_peers_for(kind)
 
-    def allows(self, kind: str) -> bool:
+    def has_peers_for(self, kind: str) -> bool:
         """Return whether the network has the peers and witnesses that this kind of fault needs."""
         if self.peers == 1 and kind in _NEED_OTHER_PEERS:
             return False

@@ -60,7 +60,7 @@ class _Plan(NamedTuple):
     until: Literal["await", "submit"] | None
     """Where the fault strikes. With None, it strikes once the program's orders are in the books."""
     rounds: int
-    """How often it strikes, with the default of ``max_episodes``."""
+    """How often it strikes at most, with the default of ``max_episodes``."""
     durations_ms: tuple[int, ...]
     is_contested: bool = False
     """Whether the taker is cut off too, so that the program can act on a fill that it will lose."""
@@ -90,8 +90,11 @@ _PLANS = (
     _Plan("bandwidth", 1, "submit", 1, (8_000,)),
 )
 
-_PATIENCE_MS = 2_500
-"""How long a round waits for a new place. The fault then strikes wherever the program is."""
+_PATIENCES_MS = (2_500, 2_500, 2_500, 2_500, 6_000, 12_000)
+"""How long a round waits for a new place. The fault then strikes wherever the program is. Most are
+short, because a program that has no further place trades on meanwhile.
+"""
+_TOTAL_PATIENCE_MS = 60_000
 _LEAD_IN_MS = 1_500
 """The time in which a program usually starts, and its first orders spread."""
 _LAGS_MS = (0, 0, 0, 0, 1, 100)
@@ -164,18 +167,20 @@ class _Sweep:
         self._random = random
         self._draw_order = draw_order
         self._builder = Builder(network, rival_percent=100 if plan.is_contested else 0)
+        self._patience_ms = random.choice(_PATIENCES_MS)
         self._percents = random.choice(_PERCENTS)
         self._taker = random.below(max(1, len(target.counterparties)))
 
     def draw(self, *, length: float) -> list[Step]:
         """Return the steps. ``length`` multiplies the warm-up, and the number of faults."""
         plan, random = self._plan, self._random
-        rounds = ceil(plan.rounds * length)
+        rounds = ceil(min(plan.rounds, _TOTAL_PATIENCE_MS / self._patience_ms) * length)
         if plan.is_contested:  # further trades would make up for a lost fill
             for _ in range(rounds):
                 self._add_round(during=[self._trade(self._percents)])
             return self._builder.steps
-        has_lull = plan.durations_ms != _LULLS_MS and self._one_in(3)
+        is_fault_brief = min(plan.durations_ms) < min(_LULLS_MS)
+        has_lull = is_fault_brief and self._one_in(3)
         is_lull_early = has_lull and not self._one_in(3)
         if self._one_in(4):
             self._add_trades(random.between(1, ceil(_MAX_TRADES_IN_A_ROW * length)), self._percents)
@@ -217,7 +222,9 @@ class _Sweep:
         if plan.until is None:
             self._pause(_LEAD_IN_MS)
         else:
-            builder.steps.append(RunFor(_PATIENCE_MS, until=plan.until, program=self._target.peer))
+            builder.steps.append(
+                RunFor(self._patience_ms, until=plan.until, program=self._target.peer)
+            )
         self._pause(lag_ms)
         numbers = builder.begin([self._fault()])
         if plan.has_crash:

@@ -28,25 +28,27 @@ def with_defaults_for_old_pickles(**defaults: object) -> Callable[[T], T]:
 def with_added_fields(**defaults: object) -> Callable[[T], T]:
     """Return a decorator like ``with_defaults_for_old_pickles``, for subclasses too.
 
-    The fields must be adjacent, and new in the same release. A subclass's own values follow ours,
-    so the defaults are inserted before them. A state is also short if the subclass has gained a
-    field, so new states end with a mark. Subclasses that define their own state are left alone.
+    Give the trailing fields in their order. A subclass's own values follow ours, so the defaults
+    are inserted before them. A state is also short if the subclass has gained a field, so it ends
+    with a mark that names our last field. Subclasses that define their own state are left alone.
     """
-    first = next(iter(defaults))
-    mark = f"gossipbook: state with {first}"
+    marks = [f"gossipbook: state with {name}" for name in defaults]
+    values = list(defaults.values())
 
     def decorate(cls: Any) -> Any:
         with_defaults_for_old_pickles(**defaults)(cls)
-        index = [field.name for field in fields(cls)].index(first)
+        index = [field.name for field in fields(cls)].index(next(iter(defaults)))
 
         def save(self: Any) -> list[object]:
-            return [*cls.__getstate__(self), mark]
+            return [*cls.__getstate__(self), marks[-1]]
 
         def restore(self: Any, state: Sequence[object]) -> None:
-            if isinstance(state[-1], str) and state[-1] == mark:
-                state = state[:-1]
+            if isinstance(state[-1], str) and state[-1] in marks:
+                saved_count = marks.index(state[-1]) + 1
+                end = index + saved_count
+                state = [*state[:end], *values[saved_count:], *state[end:-1]]
             elif index <= len(state) < len(fields(self)):
-                state = [*state[:index], *defaults.values(), *state[index:]]
+                state = [*state[:index], *values, *state[index:]]
             cls.__setstate__(self, state)
 
         def prepare(subclass: Any, /, **options: object) -> None:

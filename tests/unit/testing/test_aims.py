@@ -1,7 +1,7 @@
 """``given_schedules`` learns where the programs run, and plays each schedule as it was drawn."""
 
 import pytest
-from hypothesis import Phase, settings
+from hypothesis import Phase, assume, settings
 from hypothesis.database import InMemoryExampleDatabase
 
 import gossipbook as gb
@@ -49,6 +49,19 @@ def test_some_examples_keep_overlapping_faults_and_restarts_are_of_both_kinds():
 def test_filter_can_spare_a_program():
     sparing = CRASHES.filter(lambda schedule: testing.Crash(1) not in schedule.faults)
     assert set().union(*map(targets_of, drawn_for({1, 3}, sparing))) == {3}
+
+
+def test_search_stops_sweeping_while_the_test_rejects_most_examples():
+    sweeps = []
+
+    @settings(max_examples=10)
+    @testing.given_schedules(CRASHES)
+    def holds(schedule):
+        sweeps.extend(targets_of(schedule))
+        assume(schedule.overlapping_faults > 3)
+
+    holds()
+    assert 0 < len(sweeps) < 10
 
 
 def test_stored_failure_is_replayed_with_its_aim():

@@ -1,6 +1,7 @@
 """Counterparties trade with programs at the programs' prices, and race their commands."""
 
 import pickle
+from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
 
@@ -368,7 +369,8 @@ def test_race_trades_its_share_of_a_new_resting_order_only_if_asked(new_orders, 
 
 
 @pytest.mark.long
-def test_program_has_time_to_see_a_trade_at_the_end_of_its_grace():
+@pytest.mark.parametrize(("reaction_ms", "expected"), [(0, []), (5_000, [1])])
+def test_reaction_time_lets_a_program_see_a_late_trade(reaction_ms, expected):
     seen = []
 
     async def bookkeeper(peer):
@@ -377,5 +379,6 @@ def test_program_has_time_to_see_a_trade_at_the_end_of_its_grace():
         await trio.sleep(0.8)
         seen.append(peer.position("ONE", final=True).bought)
 
-    run(bookkeeper, TradeWithProgram())
-    assert seen == [1]
+    schedule = replace(schedule_of(TradeWithProgram()), reaction_ms=reaction_ms)
+    testing.run_programs(schedule, GENESIS, {0: bookkeeper}, grace=1)
+    assert seen == expected

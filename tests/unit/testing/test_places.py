@@ -53,6 +53,11 @@ def test_pause_waits_for_a_submit_of_the_chosen_program():
     assert places_in(timeline) == [(1, "submits", 3)]
 
 
+def test_pause_for_a_peer_that_does_not_exist_is_refused():
+    with pytest.raises(gb.UsageError, match="there is no peer 7"):
+        run({}, RunFor(1, until="await", program=7))
+
+
 def test_fault_after_the_pause_meets_the_write():
     stored = []
 

@@ -89,6 +89,7 @@ def test_default_schedules_end_every_fault_and_protect_program_peers():
             elif isinstance(step, End):
                 state.end(step.number)
         assert not state.open_faults and schedule.spare_programs
+        assert "reaction_ms=5000" in repr(schedule)
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields, make_dataclass
 import pytest
 
 import gossipbook as gb
-from gossipbook.sim.schedule import End, RaceProgram, RunFor, TradeWithProgram
+from gossipbook.sim.schedule import End, RaceProgram, RunFor, Schedule, TradeWithProgram
 
 GROWN = [
     (gb.Link, "tcp", False),
@@ -60,3 +60,9 @@ def test_step_of_0_10_gets_all_new_defaults(base, state):
     own = subclass_of(base, "label")
     assert load(base, state) == base(*state)
     assert load(own, [*state, "mine"]) == own(*state, "mine")
+
+
+def test_state_with_an_older_mark_gets_only_the_later_defaults():
+    own = subclass_of(Schedule, "label")(3, seed=7, label="mine")
+    state = [getattr(own, field.name) for field in fields(own) if field.name != "reaction_ms"]
+    assert load(type(own), [*state, "gossipbook: state with seed"]) == own == copy(own)
