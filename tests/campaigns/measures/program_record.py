@@ -54,6 +54,7 @@ class ProgramRecord:
     def __init__(self):
         self.calls = []
         self.crash_count = 0
+        self.trades_counted_us = inf  # churn ends with the load
         self.linked_us = self.first_check_us = self.ended_us = self.trade_count = None
         self._lives = {}  # by driver
         self._unpowered = set()

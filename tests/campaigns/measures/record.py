@@ -15,6 +15,7 @@ from unittest.mock import patch
 import cbor2
 
 import gossipbook as gb
+from gossipbook.experiments.worlds._watching import Trades
 from gossipbook.framework import interface
 from gossipbook.log.entry import decode_run
 from gossipbook.peer_view import PeerView
@@ -88,8 +89,13 @@ def recording():
         records[-1].life_of(peer).note(records[-1].cluster.now_us, root=root)
         return root
 
+    def count_trades(watcher, measures=Trades.measures):
+        records[-1].trades_counted_us = watcher.cluster.now_us
+        return measures(watcher)
+
     with (
         patch.object(gb.sim, "Cluster", recorded),
+        patch.object(Trades, "measures", count_trades),
         patch.object(gb.sim.SimulatedPeer, "root", property(read_root)),
     ):
         yield records
@@ -107,6 +113,8 @@ class Record:
         self.dead_links, self.forks, self.corruptions = [], [], []
         self.ended_us = None
         """When the run ended. The record goes on for as long as the cluster runs."""
+        self.trades_counted_us = inf
+        """Churn can outlast that moment, and each peer that it restarts emits its trades anew."""
         self._current = {}
         driver = cluster._driver
         _spy(driver, "execute", after=self._after_step)
