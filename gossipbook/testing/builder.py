@@ -52,6 +52,8 @@ DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
 """
 QUOTED_LEVELS = 3
 """The number of a program's orders on each side of one market that counterparties reach."""
+RIVAL_PERCENT = 75
+"""Enough that later trades do not fill the order after all. A large order still gets some fills."""
 _OPENING_MS = 600
 LONGEST_NAP_MS = 10_000
 _MAX_REVISIONS = 3

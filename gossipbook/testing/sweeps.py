@@ -43,6 +43,7 @@ from gossipbook.testing.aims import Aim
 from gossipbook.testing.builder import (
     DIVISORS,
     POOR_LINKS,
+    RIVAL_PERCENT,
     Builder,
     Drawn,
     Interval,
@@ -166,7 +167,7 @@ class _Sweep:
         self._network = network
         self._random = random
         self._draw_order = draw_order
-        self._builder = Builder(network, rival_percent=100 if plan.is_contested else 0)
+        self._builder = Builder(network, rival_percent=RIVAL_PERCENT if plan.is_contested else 0)
         self._patience_ms = random.choice(_PATIENCES_MS)
         self._percents = random.choice(_PERCENTS)
         self._taker = random.below(max(1, len(target.counterparties)))
@@ -188,7 +189,8 @@ class _Sweep:
             self._pause(random.choice(_LULLS_MS), self._trade(_PARTS))  # the remainder can expire
         self._add_rounds(rounds)
         self._pause(random.choice(_LULLS_MS) if has_lull and not is_lull_early else _LEAD_IN_MS)
-        if has_lull or not self._one_in(4):
+        has_traded = any(isinstance(step, TradeWithProgram) for step in self._builder.steps)
+        if has_lull or not self._one_in(4) or not has_traded:
             self._add_trades(_MAX_TRADES_IN_A_ROW, _WHOLE)
         return self._builder.steps
 

@@ -75,6 +75,11 @@ def test_contested_trade_is_taken_on_the_programs_side_of_the_partition():
         assert trade.rival_percent and (0, 1, 3)[trade.counterparty] in schedule.faults[0].group
 
 
+def test_every_sweep_trades_with_the_program():
+    for schedule in sweeps(count=300, draw_order=testing.RaceProgram):
+        assert any(isinstance(step, TradeWithProgram) for step in schedule.steps)
+
+
 def test_without_orders_there_are_only_faults_and_pauses():
     steps = [step for schedule in sweeps(draw_order=None) for step in schedule.steps]
     assert set(map(type, steps)) == {Begin, End, RunFor}
