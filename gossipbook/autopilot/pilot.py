@@ -7,8 +7,10 @@ A peer that stops first withdraws its flag. The driver then keeps it running whi
 
     it is                       until
     one of several witnesses    it is demoted, or too few are linked for that
-    the sole witness            it has a successor, or no volunteer has linked for a moment
+    the sole witness            it has a successor, or no known volunteer has linked for a moment
     a spare                     no promotion of it is pending, or can still be on its way
+
+A peer without links stops at once, unless it is a witness that has lost them in its own pause.
 """
 
 from gossipbook.approvals.approval_requests import ApprovalRequests
@@ -253,13 +255,15 @@ class Autopilot(Component):
     def is_needed(self) -> bool:
         """Whether this stopping peer should keep running, by the table above."""
         assert self._stopped_us is not None, "call step_down first"
-        if not self._peering.member_links() or self._own.guard.refusal() is not None:
+        if self._own.guard.refusal() is not None:
             return False
+        if not self._peering.member_links():
+            return self._approvals.is_witness and self._freshness.is_redialling
         is_lingering = self._outbox.now_us < self._lingers_until_us(self._stopped_us)
         if not self._approvals.is_witness:
             return is_lingering or self._may_be_promoted(self._stopped_us)
         if self._sole_witness.is_this_peer:
-            return is_lingering or self._has_unsealed_change
+            return is_lingering or self._has_unsealed_change or self._presence.expects_volunteer
         return is_lingering or self._has_linked_quorum
 
     def _lingers_until_us(self, stopped_us: int) -> int:

@@ -47,6 +47,7 @@ class Presence(Component):
         super().__init__(context)
         self._peering = peering
         self._volunteers_us: dict[PeerId, int] = {}
+        self._past_volunteers_us: dict[PeerId, int] = {}  # the present ones too
         self._silent_us: dict[PeerId, int] = {}
         self._lost_seats: dict[PeerId, _LostSeats] = {}
         self._seats: dict[PeerId, Seat] = {}  # of the latest view
@@ -62,7 +63,15 @@ class Presence(Component):
             for key, link in self._peering.by_peer.items()
             if link.has(Capability.VOLUNTEER) and not link.is_stale
         }
+        self._past_volunteers_us |= self._volunteers_us
+        drop_oldest(self._past_volunteers_us, MAX_REMEMBERED_KEYS)
         return self._volunteers_us != before
+
+    @property
+    def expects_volunteer(self) -> bool:
+        """Whether a linked peer has volunteered, although it may be busy or catching up now."""
+        links = self._peering.member_links()
+        return any(link.peer_id in self._past_volunteers_us for link in links)
 
     def suspend(self) -> None:
         """Count nobody's absence, because this peer is in no position to judge it."""

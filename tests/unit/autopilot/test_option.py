@@ -4,9 +4,11 @@ import asyncio
 import re
 import subprocess
 import sys
+import time
 from contextlib import AsyncExitStack
 
 import pytest
+import trio
 
 import gossipbook as gb
 from gossipbook import aio
@@ -46,5 +48,32 @@ def test_founder_hands_over_under_asyncio(tmp_path):
                 joining = aio.join_market(await ann.invite(), tmp_path / "bob", **options)
                 bob = await stack.enter_async_context(joining)
             return await bob.place(gb.LimitOrder("DEMO", "buy", price=5, quantity=1))
+
+    assert asyncio.run(main()).order.final
+
+
+def test_founder_hands_over_after_blocking_its_loop_until_its_link_has_closed(tmp_path):
+    """Only real sockets deliver the close in the instant in which the founder resumes."""
+    options = {"listen": "127.0.0.1:0", "autopilot": True}
+    order = gb.LimitOrder("DEMO", "buy", price=5, quantity=1)
+
+    async def found(run, stack):
+        async with gb.start_market(tmp_path / "ann", **options) as ann:
+            joining = aio.join_market(ann.invite(), tmp_path / "bob", **options)
+            bob = await trio.to_thread.run_sync(run, stack.enter_async_context(joining))
+            await trio.to_thread.run_sync(run, bob.place(order))
+            while run(bob.peers()):
+                time.sleep(0.1)
+        return bob
+
+    async def main():
+        loop = asyncio.get_running_loop()
+
+        def run(call):
+            return asyncio.run_coroutine_threadsafe(call, loop).result()
+
+        async with asyncio.timeout(120), AsyncExitStack() as stack:
+            bob = await asyncio.to_thread(trio.run, found, run, stack)
+            return await bob.place(order)
 
     assert asyncio.run(main()).order.final

@@ -71,6 +71,16 @@ async def test_five_witnesses_that_stop_at_once_hand_over_to_the_spare():
         await place_promptly(cluster.peers[5])
 
 
+async def test_stopping_sole_witness_waits_for_a_volunteer_that_blocks_its_loop():
+    async with club(2) as cluster:
+        cluster.sleep(1, stops_clock=False)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.leave, 0)
+            await trio.sleep(2.2)
+            cluster.wake(1)
+        await place_promptly(cluster.peers[1])
+
+
 async def test_witness_that_stops_beside_a_crashed_one_leaves_a_quorum():
     async with club(3) as cluster:
         await cluster.crash(2)
