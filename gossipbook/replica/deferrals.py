@@ -36,8 +36,6 @@ class Deferrals:
     def __init__(self) -> None:
         self.writer: PeerId | None = None
         """The author whose entries never wait: this peer, once it has its own log and may sign."""
-        self.awaits_download = False
-        """Whether a replay has waited for a download since all markets were last up to date."""
         self._download_until_us = 0
         self._deferred: dict[MarketReplica, _Deferral] = {}
 
@@ -59,9 +57,7 @@ class Deferrals:
 
     def defer(self, market: MarketReplica, now_us: int) -> bool:
         """Defer a market's pending replay if it must wait, and return whether it must."""
-        if now_us < self._download_ends_us(market):
-            self.awaits_download = True
-        elif now_us >= market.earliest_apply_us():
+        if now_us >= self._download_ends_us(market) and now_us >= market.earliest_apply_us():
             return False
         if market not in self._deferred:
             wait_us = min(market.rollback_cost * WAIT_PER_STEP_US, MAX_WAIT_US)
@@ -79,13 +75,11 @@ class Deferrals:
 
     def on_applied(self, market: MarketReplica) -> None:
         """Record that a market has no pending entries any more."""
-        if self._deferred.pop(market, None) and not self._deferred:
-            self.awaits_download = False
+        self._deferred.pop(market, None)
 
     def clear(self) -> None:
         """Forget all markets, which a checkpoint has replaced."""
         self._deferred.clear()
-        self.awaits_download = False
 
     def has_any(self, as_of_us: int) -> bool:
         """Return whether a replay that was deferred at this time is still waiting."""

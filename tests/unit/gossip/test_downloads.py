@@ -8,6 +8,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.framework.interface import DropLink, LinkDown, Verified, Verify
+from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
 from gossipbook.log.frontier import Head
@@ -62,12 +63,27 @@ def test_replay_begins_with_the_last_chunk_whatever_another_link_claims(peer):
     assert peer.matched == 80 and peer.protocol.replica.undone_count == 1_500
 
 
-def test_peer_is_not_caught_up_while_its_books_wait():
+def test_entries_that_are_merely_late_do_not_make_a_peer_fall_behind():
     peer = Healing()
-    peer.claim(SOURCE, 80)
-    assert peer.protocol.caught_up
-    peer.send(peer.old, 40)
-    assert not peer.protocol.caught_up
+    for _ in range(5):
+        peer.send(peer.old, 20)
+        assert peer.protocol.caught_up
+    assert peer.protocol.replica.has_pending_work
+
+
+@pytest.mark.long
+def test_peer_falls_behind_in_a_download_but_not_for_longer_than_its_link_has_earned(monkeypatch):
+    monkeypatch.setattr("gossipbook.replica.deferrals.WAIT_PER_STEP_US", 10**6)
+    monkeypatch.setattr("gossipbook.gossip.downloads.timeout_us", lambda _, at_us: at_us + 600_000)
+    peer, caught_up = Healing(), []
+    peer.claim(SOURCE, 10**6)
+    for _ in range(20):
+        peer.send(peer.old, 1)
+        peer.receive(OTHER, ping())
+        peer.receive(OTHER, AllHeads(()))
+        peer.fire_timers(490_000)
+        caught_up.append(peer.protocol.caught_up)
+    assert not caught_up[6] and any(caught_up[6:])
 
 
 def test_claim_alone_defers_nothing():
