@@ -31,7 +31,8 @@ async def keep_positions(peer: gb.Peer, value: Decimal) -> None:
                 by_key = [positions[key] for key in peer.keys_of(author)]  # also replaced keys
                 held = sum(position.quantity for position in by_key)
                 gain = sum(position.profit(value) for position in by_key)
-                print(f"{peer.all_names[author]:<5} holds {held:+}, gain {gain:+.2f}")
+                name = peer.all_names.get(author, author.hex()[:8])  # names are optional
+                print(f"{name:<5} holds {held:+}, gain {gain:+.2f}")
 
 
 async def main() -> None:

@@ -14,6 +14,7 @@ witness (validator), which is the maker's peer.
 """
 
 import random
+from contextlib import suppress
 from decimal import Decimal
 
 import trio
@@ -46,12 +47,13 @@ async def trade_on_signal(peer: gb.Peer) -> None:
     """Evaluate the signal after every market update, and trade on it."""
     async with peer.subscribe("TEA") as updates:
         async for _ in updates:
-            (bids, asks), held = peer.depth("TEA", 1), peer.position("TEA").quantity
-            signal = imbalance(peer)
-            if held <= 0 and signal > THRESHOLD and asks:
-                await buy(peer, asks[0].price, signal)
-            elif held > 0 and signal < -THRESHOLD and bids:
-                await close_position(peer, bids[0].price, signal)
+            with suppress(*gb.RETRYABLE_ERRORS):  # as on a full disk; the next update decides anew
+                (bids, asks), held = peer.depth("TEA", 1), peer.position("TEA").quantity
+                signal = imbalance(peer)
+                if held <= 0 and signal > THRESHOLD and asks:
+                    await buy(peer, asks[0].price, signal)
+                elif held > 0 and signal < -THRESHOLD and bids:
+                    await close_position(peer, bids[0].price, signal)
 
 
 async def buy(peer: gb.Peer, price: Decimal, signal: Decimal) -> None:
@@ -93,7 +95,8 @@ async def make_market(peer: gb.Peer, rng: random.Random) -> None:
                 # The book is thinner on the side towards which the price moves.
                 quantity = rng.randint(8, 12) * (1 if sign == direction else 3)
                 commands.append(limit(side, middle + sign * level * TICK, quantity))
-        await peer.submit(commands)
+        with suppress(*gb.RETRYABLE_ERRORS):  # the next round quotes afresh
+            await peer.submit(commands)
         await trio.sleep(0.05)
 
 

@@ -39,7 +39,10 @@ async def main(invitation: str, folder: str) -> None:
             await quote(peer)
         finally:
             with trio.move_on_after(5, shield=True):
-                await peer.cancel_orders()
+                try:
+                    await peer.cancel_orders()
+                except gb.RETRYABLE_ERRORS as error:  # as on a full disk
+                    logging.warning("orders may remain open: %s", error)
         await peer.wait_until_closed("KWH")
         name, bill = peer.all_names[peer.peer_id], await peer.bill("KWH")
         print(f"bill of {name}: {bill.quantity:+} kWh, cash {bill.cash:+}")
