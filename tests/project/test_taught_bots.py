@@ -1,12 +1,19 @@
 """The bots that the manual and the examples teach can be tested as they are."""
 
+import ast
+import random
 import re
 import runpy
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
+from datetime import timedelta
+from decimal import Decimal
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
+from hypothesis import seed, settings
 from support.programs import ROOT
 from support.virtual_time import virtual_time
 
@@ -103,3 +110,363 @@ async def test_equivalents_of_ccxt_run():
             value = eval(call, names)
             if is_awaited:
                 await value
+
+
+# ---------------------------------------------------------------- under generated faults
+
+EXAMPLES = 300
+TRADING_GUIDE = "docs/guides/trading_program.md"
+TEA = gb.Genesis("taught", [gb.Market("TEA")])
+MEMBERS = {name: gb.Keypair.generate().peer_id for name in ("ann", "bob")}
+BOT = 1
+"""The bot's peer. Peer 0 is the witness, so a bot that is cut off gets nothing final."""
+
+CASES = []
+"""Functions that load a bot, and return its schedules and a function that plays one of them."""
+
+
+def case(load):
+    CASES.append(load)
+    return load
+
+
+@case
+def buyer_of_the_readme():
+    page = printed("README.md", "def buyer")
+    return network(page.genesis), player(page.genesis, page.buyer, invariant=page.at_most_once)
+
+
+@case
+def joining_bot_of_the_readme():
+    page = printed("README.md", "gb.join_market")
+    return network(GENESIS, peers=2), player(GENESIS, page.main, invariant=buys_at_most_three)
+
+
+@case
+def careful_buyer_and_seller_of_the_tutorial():
+    page = printed("docs/tutorial.md", "TEA = gb.Genesis", "def seller", "def careful_buyer")
+
+    def check(peers):
+        assert peers[BOT].position("TEA-EUR").quantity == 5
+        assert peers[2].exposure("TEA-EUR")["sell"] == 45
+
+    options = {"others": {2: page.seller}, "invariant": page.never_overbuys, "check": check}
+    return network(page.TEA, orders=False), player(page.TEA, page.careful_buyer, **options)
+
+
+@case
+def bot_of_the_testing_guide_beside_three_readers():
+    page = printed("docs/guides/testing.md", "def bot", "def ledger_within_limit")
+    lines, bids, asks = [], {}, {}
+    keeper = printed("examples/position_keeper.py", print=lines.append)
+    ladder, treasurer = printed("examples/live_ladder.py"), printed("examples/settlement.py")
+
+    async def program(books, peer):
+        for memory in (lines, bids, asks):  # only the database survives a restart
+            memory.clear()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(page.bot, peer)
+            nursery.start_soon(keeper.keep_positions, peer, Decimal(100))
+            nursery.start_soon(ladder.follow, peer, bids, asks)
+            while True:
+                await peer.wait_until_caught_up()
+                await treasurer.settle(peer, books)
+                await trio.sleep(1)
+
+    async def check(books, peers):
+        peer = peers[BOT]
+        await page.ledger_within_limit([peer])
+        book = peer.book("TEA")
+        assert bids == {level.price: level.quantity for level in book.bids}
+        assert asks == {level.price: level.quantity for level in book.asks}
+        shown = re.findall(r"(\w+) +holds (\S+),", "\n".join(lines))
+        for member in peers:
+            labels = [key.hex()[:8] for key in peer.keys_of(member.peer_id)]
+            held = [0] + [Decimal(quantity) for label, quantity in shown if label in labels]
+            assert held[-1] == (await peer.bill("TEA", member=member.peer_id)).quantity
+        paid = books.execute("SELECT trade, amount FROM payments")
+        assert {trade_id: Decimal(amount) for trade_id, amount in paid} == {
+            trade.id: trade.price * trade.quantity
+            for market in peer.genesis.markets
+            for trade in await peer.ledger(market.symbol)
+        }
+
+    def play(schedule):
+        with closing(sqlite3.connect(":memory:")) as books:
+            books.executescript(treasurer.TABLES)
+            options = {"invariant": page.within_limit, "check": partial(check, books)}
+            return run(page.GENESIS, partial(program, books), schedule, **options)
+
+    return network(page.GENESIS), play
+
+
+@case
+def buy_of_the_trading_guide():
+    page = printed(TRADING_GUIDE, "def buy(")
+    return network(GENESIS, peers=2), player(GENESIS, page.buy, invariant=buys_at_most_three)
+
+
+@case
+def buy_cheap_offers_of_the_trading_guide():
+    page = printed(TRADING_GUIDE, "def buy(", "def buy_cheap_offers")
+
+    async def seller(peer):  # counterparties rarely make the first move
+        for price in (39, 45, 40, 38, 40):
+            with suppress(*gb.RETRYABLE_ERRORS):
+                await peer.submit(gb.LimitOrder("KWH", "sell", price=price, quantity=2))
+            await trio.sleep(0.5)
+
+    def check(peers):
+        position, (_, asks) = peers[BOT].position("KWH"), peers[BOT].depth("KWH")
+        assert position.spent <= 40 * position.quantity
+        assert not asks or asks[0].price > 40
+
+    options = {"invariant": {BOT: lambda peer: not peer.orders()}, "check": check}
+    schedules = network(GENESIS, peers=2, orders=False)
+    return schedules, player(GENESIS, page.buy_cheap_offers, others={0: seller}, **options)
+
+
+@case
+def quote_and_record_fills_of_the_trading_guide():
+    page = printed(TRADING_GUIDE, "def quote", "def record_fills")
+
+    async def program(database, peer):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(page.record_fills, peer, database)
+            await page.quote(peer)
+
+    async def check(database, peers):
+        assert len(peers[BOT].orders()) <= 1
+        trades = await peers[BOT].ledger("KWH", author=peers[BOT].peer_id)
+        rows = database.execute("SELECT side, quantity, price FROM fills")
+        fills = [(side, Decimal(quantity), Decimal(price)) for side, quantity, price in rows]
+        assert fills == [("buy", trade.quantity, trade.price) for trade in trades]
+
+    def play(schedule):
+        with closing(sqlite3.connect(":memory:")) as database:
+            bot = partial(program, database)
+            return run(GENESIS, bot, schedule, check=partial(check, database))
+
+    return network(GENESIS, peers=2), play
+
+
+@case
+def plain_equal_peer():
+    page = printed(TRADING_GUIDE, 'gb.Genesis("exchange"')
+
+    def check(peers):
+        authors = [command.command_id.author for command in peers[0].commands("TEA")]
+        assert authors.count(peers[BOT].peer_id) >= 10
+        assert have_one_root(peers)
+
+    schedules = network(TEA, peers=2, witnesses=0, ticks=(48, 52))
+    return schedules, player(TEA, page.main, check=check)
+
+
+@case
+def equal_peer_with_witnesses():
+    example = printed("examples/equal_peers.py")
+    genesis = gb.Genesis("equals", [gb.Market(symbol) for symbol in example.SYMBOLS])
+    schedules = network(genesis, peers=2, ticks=(45, 55))
+    return schedules, player(genesis, example.trade, check=have_one_root, grace=1)
+
+
+@case
+def own_invariant():
+    example = printed("examples/own_invariant.py")
+    genesis = example.GENESIS
+    return network(genesis), player(genesis, example.bot, invariant=example.invariants)
+
+
+@case
+def zero_intelligence():
+    example = printed("examples/zero_intelligence/traders.py")
+    genesis = example.market(2)
+
+    def within_units(peer):
+        assert abs(peer.position(example.SYMBOL).quantity) <= example.UNITS
+
+    async def never_at_a_loss(index, peers):
+        trades = await peers[BOT].ledger(example.SYMBOL, author=peers[BOT].peer_id)
+        traded = 0
+        for trade in trades:
+            limit = example.limits_of(index)[int(traded)]
+            assert trade.price <= limit if example.side_of(index) == "buy" else trade.price >= limit
+            traded += trade.quantity
+
+    def play(schedule):
+        index = schedule.seed % 2  # a buyer or a seller
+        options = {"invariant": within_units, "check": partial(never_at_a_loss, index), "grace": 1}
+        return run(genesis, partial(example.trader, index=index), schedule, **options)
+
+    return network(genesis, peers=2), play
+
+
+@case
+def market_maker():
+    example = printed("examples/market_maker.py")
+    genesis = gb.Genesis("taught", [example.TEA])
+
+    async def program(peer):
+        client_id = 0
+        while True:
+            client_id = max(client_id + 1, int(peer.now().timestamp() * 1e9))
+            await example.quote(peer, 10.0, client_id=client_id)
+            await trio.sleep(1)
+
+    def within_limit(peer):
+        assert abs(peer.position("TEA").quantity) <= example.LIMIT
+
+    schedules = network(genesis, peers=2, ticks=(195, 205), lots=(5, 20))
+    return schedules, player(genesis, program, invariant=within_limit, grace=1)
+
+
+@case
+def contest():
+    bot, market = printed("examples/contest/bot.py"), printed("examples/contest/host.py").KWH
+    genesis = gb.Genesis("taught", [market], MEMBERS)
+
+    def within_funds(peers):
+        position = peers[BOT].position("KWH")
+        assert position.quantity >= -100 and position.cash >= -5_000
+
+    schedules = network(genesis, peers=2, ticks=(48, 52))
+    return schedules, player(genesis, bot.main, check=within_funds, grace=0.5)
+
+
+@case
+def signal_trader():
+    example = printed("examples/signal_trader.py")
+    genesis = gb.Genesis("taught", example.GENESIS.markets)
+
+    async def reverse_the_signal_every_two_seconds(peer):
+        for bid, ask in [(60, 20), (20, 60)] * 3:
+            commands = [gb.CancelOrder(order.order_id) for order in peer.orders()]
+            commands += [example.limit("buy", "9.95", bid), example.limit("sell", "10", ask)]
+            with suppress(*gb.RETRYABLE_ERRORS):
+                await peer.submit(commands)
+            await trio.sleep(2)
+
+    def holds_one_purchase_at_most(peer):
+        assert 0 <= peer.position("TEA").quantity <= example.SIZE
+
+    options = {"others": {0: reverse_the_signal_every_two_seconds}, "grace": 1}
+    options["invariant"] = {BOT: holds_one_purchase_at_most}
+    return network(genesis, ticks=(197, 203)), player(genesis, example.trade_on_signal, **options)
+
+
+@case
+def maker_of_the_signal_trader():
+    example = printed("examples/signal_trader.py")
+    genesis = gb.Genesis("taught", example.GENESIS.markets)
+    bot = partial(example.make_market, rng=random)
+    schedules = network(genesis, peers=2, ticks=(197, 203))
+    return schedules, player(genesis, bot, check=have_one_root, grace=0.2)
+
+
+@case
+def trade_of_the_experiments_guide():
+    page = printed("docs/guides/experiments.md", "def trade")
+    bot = partial(page.trade, side="buy")
+    return network(TEA, peers=2), player(TEA, bot, check=have_one_root, grace=0.2)
+
+
+@case
+def rounds_of_the_markets_guide():
+    page = printed("docs/guides/markets.md", "def host_rounds", "def two_rounds", gb=gb, trio=trio)
+    lobby = gb.Market("MUG-0", closes=gb.HALTED, max_open_orders=100)
+    genesis = gb.Genesis("taught", [lobby], MEMBERS)
+
+    async def host(peer):
+        funds = gb.Funds(quantity=2, cash=20)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(page.host_rounds, peer, funds, timedelta(seconds=10))
+            await page.follow_rounds(peer, page.sell, lambda mug, bill: None)
+
+    async def check(bills, peers):
+        for mug, bill in bills.items():
+            assert bill == await peers[0].bill(mug, member=peers[BOT].peer_id)
+            assert (bill.quantity, bill.cash) in [(0, 0), (2, -14)]
+
+    def play(schedule):
+        bills = {}
+        bot = partial(page.follow_rounds, trade=page.buy, settle=bills.__setitem__)
+        return run(genesis, bot, schedule, others={0: host}, check=partial(check, bills), grace=12)
+
+    return network(genesis, peers=2, orders=False), play
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("load", CASES)
+def test_taught_bot_loads_and_runs(load):
+    _, play = load()
+    play(testing.Schedule(peers=3, witnesses=1, steps=(testing.RunFor(500),)))
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@pytest.mark.power
+@pytest.mark.parametrize("load", CASES)
+def test_taught_bot_keeps_its_promise_under_generated_faults(load):
+    schedules, play = load()
+    has_traded = []
+
+    @seed(0)
+    @settings(max_examples=EXAMPLES)
+    @testing.given_schedules(schedules)
+    def holds(schedule):
+        has_traded.append(play(schedule))
+
+    holds()
+    print(f"traded in {has_traded.count(True)} of {len(has_traded)} examples")
+    assert has_traded.count(True) >= EXAMPLES / 3
+
+
+def buys_at_most_three(peer):
+    assert peer.exposure("KWH")["buy"] + peer.position("KWH", final=True).quantity <= 3
+
+
+def have_one_root(peers):
+    return len({peer.root for peer in peers}) == 1
+
+
+def network(genesis, *, peers=3, witnesses=1, **options):
+    return testing.schedules(genesis, peers=peers, witnesses=witnesses, max_episodes=1, **options)
+
+
+def player(genesis, bot, **options):
+    return partial(run, genesis, bot, **options)
+
+
+def run(genesis, bot, schedule, *, others=None, check=None, **options):
+    """Run a bot beside the programs ``others``, and return whether it has traded."""
+    positions = []
+
+    def note_and_check(peers):
+        peer = peers[BOT]
+        positions.extend(peer.position(market.symbol) for market in peer.genesis.markets)
+        return check(peers) if check else None
+
+    programs = {BOT: bot} | (others or {})
+    testing.run_programs(schedule, genesis, programs, check=note_and_check, **options)
+    return any(position.bought or position.sold for position in positions)
+
+
+def printed(path, *phrases, **names):
+    """Return what an example defines, or the blocks of a page that contain these phrases.
+
+    A ``main`` that only opens a peer takes that peer instead, which makes it a program.
+    """
+    source = (ROOT / path).read_text("utf-8")
+    if phrases:
+        blocks = re.findall(r"(?ms)^```py(?:thon)?\n(.*?)^```", source)
+        source = "".join(next(block for block in blocks if phrase in block) for phrase in phrases)
+    module = ast.parse(source)
+    module.body = [node for node in module.body if not isinstance(node, ast.Expr)]  # trio.run
+    for node in module.body:
+        match node:
+            case ast.AsyncFunctionDef(name="main", body=[ast.AsyncWith(body=body)]):
+                node.args, node.body = ast.parse("def main(peer): ...").body[0].args, body
+    names = {"__name__": "taught", "print": lambda *_, **__: None} | names
+    exec(compile(module, f"<{path}>" if phrases else ROOT / path, "exec"), names)
+    return SimpleNamespace(**names)
