@@ -452,7 +452,7 @@ def check_case(case: Case) -> Counter[str]:
             checking_wakings(schedule, tap, counts),
         ):
             timeline = testing.run_programs(
-                schedule,
+                replace(schedule, reaction_ms=0),  # the checks allow for unseen trades
                 case.genesis,
                 programs,
                 check=check,

@@ -95,3 +95,21 @@ def test_restarted_program_begins_at_once_or_after_catching_up(fault):
     down = RunFor(2_000), Begin(fault), testing.Submit(1, (BID,))
     run({0: program}, *down, End(0, catch_up=True), *down, End(1), RunFor(100))
     assert seen == [0, 2, 2]
+
+
+@pytest.mark.long
+def test_program_with_reaction_time_sees_the_order_that_its_fast_clock_has_dated_ahead():
+    starts, final_s = [], []
+
+    async def program(peer):
+        starts.append(peer)
+        if len(starts) == 2:
+            await peer.place(BID, client_id=1, retry=True)
+            final_s.append(trio.current_time())
+
+    restart = Begin(testing.ClockOffset(1, 90)), Begin(Crash(1)), End(1, catch_up=True)
+    schedule = Schedule(
+        2, witnesses=1, steps=(RunFor(100), *restart, RunFor(4_000)), reaction_ms=5_000
+    )
+    testing.run_programs(schedule, GENESIS, {1: program})
+    assert final_s[0] > 60
