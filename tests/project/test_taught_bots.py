@@ -6,6 +6,7 @@ import re
 import runpy
 import sqlite3
 from contextlib import closing, suppress
+from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
@@ -106,6 +107,7 @@ async def test_equivalents_of_ccxt_run():
     async with gb.open_peers(GENESIS, 1, witnesses=1) as (peer,):
         result = await peer.place(gb.LimitOrder("KWH", "buy", price=1, quantity=3))
         names |= {"peer": peer, "id": result.receipt.order_id, "ids": [result.receipt.order_id]}
+        names["receipt"] = result.receipt
         for is_awaited, call in calls:
             value = eval(call, names)
             if is_awaited:
@@ -368,7 +370,8 @@ def maker_of_the_signal_trader():
 def trade_of_the_experiments_guide():
     page = printed("docs/guides/experiments.md", "def trade")
     bot = partial(page.trade, side="buy")
-    return network(TEA, peers=2), player(TEA, bot, check=have_one_root, grace=0.2)
+    distant = partial(replace, link=gb.Link(latency=(0.05, 0.15)))  # only latency limits this bot
+    return network(TEA, peers=2).map(distant), player(TEA, bot, check=have_one_root, grace=0.2)
 
 
 @case
