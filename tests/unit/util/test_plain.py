@@ -92,6 +92,7 @@ def values(call):
 def faults_and_adversaries(call):
     samples = {"store": "lost", "kind": "Forger", "what": "book", "market": "TEA"}
     samples |= dict.fromkeys(("group", "lengths", "authors"), (1, 2))
+    samples["until"] = "submit"
     others = {"cluster": gb.sim.Cluster(GENESIS), "intents": (BUY,)}
     special = (strategies.Schedule, strategies.ScheduleRun, strategies.MarketListing)
     for module in (strategies, adversaries, testing):
@@ -116,7 +117,16 @@ def schedules(call):
         first = settings(database=None, phases=[Phase.generate], derandomize=True)
         call.note(find(strategy, lambda _: True, settings=first))
     schedule = call(
-        strategies.Schedule, 1, gb.sim.Link(), (0, 0), (0, 0), (), 1, dialable=(0,), seed=1
+        strategies.Schedule,
+        1,
+        gb.sim.Link(),
+        (0, 0),
+        (0, 0),
+        (),
+        1,
+        dialable=(0,),
+        seed=1,
+        reaction_ms=1,
     )
     call(call(strategies.ScheduleRun, schedule, GENESIS, 1, witnesses=1).calm, deadline=60)
     call(call(strategies.run_schedule, schedule, GENESIS, 1).transcript)
