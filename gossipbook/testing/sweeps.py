@@ -103,8 +103,9 @@ _LAGS_MS = (0, 0, 0, 0, 1, 100)
 _WHOLE, _PARTS = (100,), (50, 25)
 _PERCENTS = (_WHOLE, _WHOLE, _PARTS, _PARTS, _WHOLE + _PARTS)
 """The shares of an order among which the trades of one sweep choose."""
-_OFFSETS_S = (90, -90, 90, -90, 45, -45, -10)
-"""A peer corrects the smaller ones, and refuses to sign with the largest."""
+_LARGE_OFFSETS_S = (90, -90)
+_OFFSETS_S = (*_LARGE_OFFSETS_S * 2, 45, -45, -10)
+"""A peer corrects the smaller ones, and refuses to sign with the large ones."""
 _TRADE_GAP_MS = 700
 _MAX_TRADES_IN_A_ROW = 6
 _RACE_COUNT = 3
@@ -182,8 +183,9 @@ class _Sweep:
             return self._builder.steps
         is_fault_brief = min(plan.durations_ms) < min(_LULLS_MS)
         has_lull = is_fault_brief and self._one_in(3)
-        is_lull_early = has_lull and not self._one_in(3)
-        if self._one_in(4):
+        may_be_late = not plan.has_crash  # a short program meets those faults in no other way
+        is_lull_early = may_be_late and has_lull and not self._one_in(3)
+        if may_be_late and self._one_in(4):
             self._add_trades(random.between(1, ceil(_MAX_TRADES_IN_A_ROW * length)), self._percents)
         if is_lull_early:
             self._pause(random.choice(_LULLS_MS), self._trade(_PARTS))  # the remainder can expire
@@ -251,6 +253,8 @@ class _Sweep:
                 return Partition((peer,), one_way=self._one_in(4))
             case "absence":
                 return Absence(peer)
+            case "clock" if self._plan.has_crash:
+                return ClockOffset(peer, random.choice(_LARGE_OFFSETS_S))
             case "clock":
                 return ClockOffset(peer, random.choice(_OFFSETS_S))
             case "nat":
