@@ -15,7 +15,7 @@ from typing import Any
 from matplotlib import rcParams
 from matplotlib.ticker import NullFormatter, PercentFormatter
 
-from gossipbook.experiments.axes import LOG_NOTE
+from gossipbook.experiments.axes import note_log_scale
 from gossipbook.experiments.figure import save_drawing
 from gossipbook.experiments.print_figure import new_figure
 from gossipbook.experiments.rows import Row
@@ -104,7 +104,8 @@ def _draw_spread(panel: Any, runs: list[Row], style: dict[str, Any]) -> list[Sum
 
 
 def _set_time_axis(panel: Any, label: str) -> None:
-    panel.set(xscale="log", xlabel=f"{label},\n{LOG_NOTE}")
+    panel.set(xscale="log", xlabel=label)
+    note_log_scale(panel.xaxis, letters=len(label))
     panel.xaxis.set_major_formatter("{x:g}")
     panel.xaxis.set_minor_formatter(NullFormatter())
     panel.xaxis.get_major_locator().set_params(subs=(1, 3))
