@@ -53,7 +53,8 @@ class Aims:
 
     def learn(self, programs: Collection[int] | None) -> None:
         """Note a pass, and the peers at which it has run programs; None if it played nothing."""
-        self._passed_count += 1
+        if self._by_salt:  # explicit examples come first, and make up for no rejection
+            self._passed_count += 1
         if programs is not None:
             self._known = {*(self._known or ()), *programs}
 

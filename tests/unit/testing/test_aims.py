@@ -1,7 +1,7 @@
 """``given_schedules`` learns where the programs run, and plays each schedule as it was drawn."""
 
 import pytest
-from hypothesis import Phase, assume, settings
+from hypothesis import Phase, assume, example, settings
 from hypothesis.database import InMemoryExampleDatabase
 
 import gossipbook as gb
@@ -60,6 +60,22 @@ def test_search_stops_sweeping_while_the_test_rejects_most_examples():
         sweeps.extend(targets_of(schedule))
         assume(schedule.overlapping_faults > 3)
 
+    holds()
+    assert 0 < len(sweeps) < 10
+
+
+@pytest.mark.long
+def test_explicit_examples_allow_no_further_rejected_sweeps():
+    sweeps = []
+
+    @settings(max_examples=10)
+    @testing.given_schedules(CRASHES)
+    def holds(schedule):
+        sweeps.extend(targets_of(schedule))
+        assume(not schedule.steps or schedule.overlapping_faults > 3)
+
+    for seed in range(60):
+        holds = example(testing.Schedule(2, seed=seed))(holds)
     holds()
     assert 0 < len(sweeps) < 10
 
