@@ -382,3 +382,19 @@ def test_reaction_time_lets_a_program_see_a_late_trade(reaction_ms, expected):
     schedule = replace(schedule_of(TradeWithProgram()), reaction_ms=reaction_ms)
     testing.run_programs(schedule, GENESIS, {0: bookkeeper}, grace=1)
     assert seen == expected
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("grace", "reaction_ms", "is_named"), [(1, 0, True), (1, 5_000, False), (5, 0, False)]
+)
+def test_check_that_fails_just_after_a_trade_names_the_reaction_time(grace, reaction_ms, is_named):
+    async def bidder(peer):
+        await trio.sleep(0.75)
+        await peer.submit(gb.LimitOrder("ONE", "buy", price=100, quantity=1))
+        await trio.sleep_forever()
+
+    schedule = replace(schedule_of(TradeWithProgram()), reaction_ms=reaction_ms)
+    with pytest.raises(AssertionError) as caught:
+        testing.run_programs(schedule, GENESIS, {0: bidder}, grace=grace, check=lambda _: False)
+    assert any("see every fill" in note for note in caught.value.__notes__) == is_named
