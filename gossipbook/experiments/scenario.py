@@ -94,6 +94,17 @@ class Scenario:
             distinct.setdefault(str(values), settings)
         return list(distinct.values())
 
+    def respelt_settings(self) -> list[str]:
+        """Return the settings that the sweep or the cases give one value in several spellings."""
+        names = dict.fromkeys(name for case in self.cases for name in case)
+        cases = [self.settings | case for case in self.cases]
+        values = {name: [case.get(name) for case in cases] for name in names} | self.sweep
+        return [
+            name
+            for name, given in values.items()
+            if len(set(map(str, given))) > 1 and all(value == given[0] for value in given)
+        ]
+
     def with_seeds(self, seeds: int) -> Scenario:
         """Return a copy that runs seeds 1 to ``seeds``."""
         if type(seeds) is not int or seeds < 1:

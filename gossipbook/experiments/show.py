@@ -145,7 +145,10 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
         if name != "commit" and not is_setting(rows[0]["world"], name):
             raise ScenarioError(f"show: {name!r} is no setting; use one of {varied or settings}")
     if missing := [name for name in shown + own_columns if not any(name in row for row in rows)]:
-        raise ScenarioError(f"no run has {missing[0]!r}; --y can be {', '.join(measures_of(rows))}")
+        raise ScenarioError(
+            f"no run has {missing[0]!r}; --y can be {', '.join(measures_of(rows))}"
+            f"{watcher_hint(rows, missing[0])}"
+        )
     if is_list(rows, x):
         for name in shown:
             check_series(rows, name, x=x)
@@ -274,6 +277,15 @@ def _completed(wanted: dict[str, Any], rows: Sequence[Row], varied: list[str]) -
     against_setting = {"x": ""} if set(varied) - {"commit"} else {}
     y = [name for name in table if name in series] or series or table
     return against_setting | wanted | {"table": table, "y": y[:DEFAULT_PANELS]}
+
+
+def watcher_hint(rows: Sequence[Row], measure: str) -> str:
+    """Return the end of an error message, if simulated runs lack a built-in measure."""
+    if measure in CAPTIONS and all(
+        row["world"] == "simulated" and measure not in row for row in rows
+    ):
+        return ". Further measures need a watcher, as final_s needs watch = ['finality']"
+    return ""
 
 
 def measures_of(rows: Sequence[Row]) -> list[str]:

@@ -8,6 +8,7 @@ from support.bench_rows import row
 
 from gossipbook.errors import UsageError
 from gossipbook.experiments import Results
+from gossipbook.experiments.scenario import Scenario
 from gossipbook.experiments.show import print_table, view_of
 
 UNEVEN = [
@@ -17,7 +18,8 @@ UNEVEN = [
 
 
 def results(rows, **show):
-    return Results(SimpleNamespace(show=show, panels={}), SimpleNamespace(latest=lambda **_: rows))
+    scenario = Scenario("study", "", "simulated", {}, show=show)
+    return Results(scenario, SimpleNamespace(latest=lambda **_: rows))
 
 
 def test_summary_is_by_x_value_and_a_run_that_repeats_one_has_one_vote():

@@ -299,3 +299,19 @@ def test_study_in_a_spawned_worker_sends_the_functions_of_its_script():
     Path("script.py").write_text(IN_A_WORKER)
     done = run_python("script.py")
     assert "[42, 42]" in done.stdout, done.stderr
+
+
+@pytest.mark.parametrize(
+    "values", [{"sweep": {"at.0.s": [0, 0.0]}}, {"cases": [{"at.0.s": 0}, {"at.0.s": 0.0}]}]
+)
+def test_summary_keeps_a_setting_whose_values_are_all_equal(values):
+    (line,) = run(load={"seconds": 0.2}, at=[{"do": "join"}], **values).summary("orders")
+    assert (line["at.0.s"], line["runs"]) == (0, 1)
+
+
+def test_measure_without_its_watcher_is_refused_with_the_remedy():
+    results = run(witnesses=1, load={"seconds": 0.2})
+    with pytest.raises(gb.UsageError, match=r"watch = \['finality'\]"):
+        results.summary("final_s")
+    with pytest.raises(gb.UsageError, match=r"watch = \['finality'\]"):
+        results.figure(y="final_s")
