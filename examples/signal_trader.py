@@ -49,8 +49,8 @@ async def trade_on_signal(peer: gb.Peer) -> None:
         async for _ in updates:
             with suppress(*gb.RETRYABLE_ERRORS):  # as on a full disk; the next update decides anew
                 (bids, asks), signal = peer.depth("TEA", 1), imbalance(peer)
-                held = peer.position("TEA", final=True).quantity
                 buying = peer.exposure("TEA")["buy"]  # an order from before a restart
+                held = peer.position("TEA", final=True).quantity
                 if held + buying <= 0 and signal > THRESHOLD and asks:
                     await buy(peer, asks[0].price, signal)
                 elif held > 0 and signal < -THRESHOLD and bids:
@@ -70,7 +70,8 @@ async def close_position(peer: gb.Peer, price: Decimal, signal: Decimal) -> None
     """Cancel the offer, and sell the remaining position at the bid."""
     for cancelled in await peer.cancel_orders("TEA"):
         await peer.wait_until_final(cancelled)
-    held = peer.position("TEA", final=True).quantity - peer.exposure("TEA")["sell"]
+    selling = peer.exposure("TEA")["sell"]
+    held = peer.position("TEA", final=True).quantity - selling
     if held > 0:  # otherwise the offer was filled before the cancel
         print(f"{signal:+.2f}   cancels the offer, sells {held} at {price}")
         await peer.place(limit("sell", price, held, "ioc"))
