@@ -17,7 +17,9 @@ from collections.abc import Callable, Collection, Sequence
 from math import ceil
 from typing import Literal, NamedTuple
 
+from gossipbook.genesis import Genesis
 from gossipbook.randomness import SeededRandom
+from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
 from gossipbook.sim.faults import (
     Absence,
     Admission,
@@ -109,6 +111,8 @@ _OFFSETS_S = (*_LARGE_OFFSETS_S * 2, 45, -45, -10)
 _TRADE_GAP_MS = 700
 _MAX_TRADES_IN_A_ROW = 6
 _RACE_COUNT = 3
+_WIND_DOWN_MS = 60_000
+"""The time after the last step in which peers recover, and programs have their grace period."""
 
 
 def draw_sweep(
@@ -120,7 +124,8 @@ def draw_sweep(
     max_episodes: int,
     draw_order: Callable[[], CounterpartyStep] | None,
 ) -> list[Step] | None:
-    """Return the steps of a sweep; None if no program can meet any of these kinds of fault.
+    """Return the steps of a sweep; None if no program can meet any of these kinds of fault, or if
+    a market could close during it.
 
     ``draw_order`` draws a counterparty's own order. Without it, the counterparties do not trade.
     """
@@ -143,7 +148,16 @@ def draw_sweep(
         return None
     plan = aim.random.choice([plan for plan in plans for _ in range(plan.weight)])
     sweep = _Sweep(plan, _Target(peer, may_wipe, counterparties), network, aim.random, draw_order)
-    return sweep.draw(length=max_episodes / 2)
+    steps = sweep.draw(length=max_episodes / 2)
+    return None if _may_outlast_a_market(steps, network.genesis) else steps
+
+
+def _may_outlast_a_market(steps: Sequence[Step], genesis: Genesis) -> bool:
+    """Episodes are shorter than sweeps, and a test may rely on ending before its market closes."""
+    start_ms = max(DEFAULT_EPOCH_MS, genesis.start_ms)
+    pauses_ms = sum(step.milliseconds for step in steps if isinstance(step, RunFor))
+    end_ms = start_ms + pauses_ms + _WIND_DOWN_MS
+    return any(start_ms < market.closes_ms <= end_ms for market in genesis.markets)
 
 
 class _Target(NamedTuple):

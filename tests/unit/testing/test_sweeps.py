@@ -1,8 +1,11 @@
 """Sweeps honour the arguments of ``schedules``, and stay within the fault model."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 from support.scenario import GENESIS
 
+import gossipbook as gb
 from gossipbook import testing
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.replaced_faults import warn_of_replaced_faults
@@ -29,9 +32,11 @@ TYPES = {
 }
 
 
-def sweeps(kinds=testing.FAULT_KINDS, *, programs=(2,), witnesses=4, count=60, **options):
+def sweeps(
+    kinds=testing.FAULT_KINDS, *, programs=(2,), witnesses=4, count=60, genesis=GENESIS, **options
+):
     options = {"spare_programs": True, "max_episodes": 2, "draw_order": TradeWithProgram} | options
-    network = Network(GENESIS, 4, witnesses, None)
+    network = Network(genesis, 4, witnesses, None)
     aims = [Aim(programs, SeededRandom(seed)) for seed in range(count)]
     drawn = [draw_sweep(aim, network, kinds, **options) for aim in aims]
     return [testing.Schedule(4, steps=tuple(steps)) for steps in drawn if steps]
@@ -108,3 +113,21 @@ def test_program_can_start_under_a_fault_that_a_running_peer_hardly_notices(kind
 
 def test_no_program_gets_no_sweep():
     assert not sweeps(programs=()) and not sweeps(programs=(4,))
+
+
+@pytest.mark.parametrize("year", [2026, 2030])
+def test_sweeps_end_a_minute_before_a_market_closes(year):
+    start = datetime(year, 1, 1, tzinfo=UTC)
+
+    def lengths_ms(closes):
+        genesis = gb.Genesis("shop", [gb.Market("TEA", closes=closes)], start=start)
+        return [
+            sum(step.milliseconds for step in schedule.steps if isinstance(step, RunFor))
+            for schedule in sweeps(genesis=genesis, count=20)
+        ]
+
+    usual = lengths_ms(None)
+    short = [length_ms for length_ms in usual if length_ms < 30_000]
+    assert [] != short != usual
+    assert lengths_ms(start + timedelta(seconds=90)) == short
+    assert lengths_ms(gb.HALTED) == lengths_ms(start + timedelta(minutes=3)) == usual
