@@ -113,3 +113,21 @@ def test_program_with_reaction_time_sees_the_order_that_its_fast_clock_has_dated
     )
     testing.run_programs(schedule, GENESIS, {1: program})
     assert final_s[0] > 60
+
+
+@pytest.mark.long
+def test_program_with_reaction_time_outlasts_an_order_that_a_fast_witness_has_sealed():
+    placed_s = []
+
+    async def witness(peer):
+        await peer.submit(BID, client_id=1, retry=True)
+
+    async def guest(peer):
+        await trio.sleep(3)
+        await peer.place(BID, client_id=1, retry=True)
+        placed_s.append(trio.current_time())
+
+    restart = Begin(testing.ClockOffset(0, 90)), Begin(Crash(0)), End(1)
+    schedule = Schedule(2, witnesses=1, steps=(*restart, RunFor(4_000)), reaction_ms=5_000)
+    testing.run_programs(schedule, GENESIS, {0: witness, 1: guest})
+    assert placed_s[0] > 60
