@@ -35,6 +35,7 @@ RELEASE_0_7 = "9311680d"
 RELEASE_0_8 = "b5d61b52"
 RELEASE_0_9 = "92bd257d"
 RELEASE_0_10 = "cf7310be"
+RELEASE_0_11 = "21442d87"
 RELEASES = (
     RELEASE_0_3,
     RELEASE_0_4,
@@ -44,6 +45,7 @@ RELEASES = (
     RELEASE_0_8,
     RELEASE_0_9,
     RELEASE_0_10,
+    RELEASE_0_11,
 )
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}

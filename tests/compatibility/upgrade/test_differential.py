@@ -6,7 +6,7 @@ from campaigns.differential.corrections import CORRECTIONS
 from campaigns.differential.player import play
 from campaigns.differential.programs import draw_program
 from campaigns.e2e.machines import TODAY
-from compatibility.upgrade.mixed_network import RELEASE_0_8, RELEASE_0_10
+from compatibility.upgrade.mixed_network import RELEASE_0_8, RELEASE_0_11
 
 EXTENSION_SEED = 0
 """An order follows an extension of the hours."""
@@ -29,11 +29,11 @@ def test_programs_differ_from_both_releases_by_exactly_the_corrections(package_o
 
 
 @pytest.mark.long
-def test_comparison_with_0_10_finds_the_shifted_bills_of_0_8(package_of):
+def test_comparison_with_0_11_finds_the_shifted_bills_of_0_8(package_of):
     program = draw_program(BILLS_SEED)
-    correct, shifted = (play(program, package_of(commit)) for commit in (RELEASE_0_10, RELEASE_0_8))
+    correct, shifted = (play(program, package_of(commit)) for commit in (RELEASE_0_11, RELEASE_0_8))
     with pytest.raises(ChangedResult, match="name='bill'"):
-        compare(program, "0.10", old=correct, new=shifted)
+        compare(program, "0.11", old=correct, new=shifted)
 
 
 def test_changelog_announces_each_correction_after_its_releases():
