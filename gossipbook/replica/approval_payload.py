@@ -191,6 +191,7 @@ def level_of(payload: Payload | None) -> int:
     return 2 if has_cap or isinstance(payload, Withdrawal | Demote) else 1
 
 
+@lru_cache(maxsize=256)  # pending changes are read again and again, and checking a key is slow
 def decode_change(data: bytes) -> MemberChange:
     """Decode a payload that must be a membership change. Raises EncodingError."""
     change = decode_approval(data, MEMBER_TAGS)
