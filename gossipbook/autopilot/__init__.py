@@ -7,5 +7,7 @@ Modules, in reading order::
 
     what to sign              policy.py
     who is there, since when  presence.py
+    who should have a seat    ranking.py
+    who may volunteer         fitness.py
     the component             pilot.py
 """

@@ -15,9 +15,10 @@ A peer without links stops at once, unless it is a witness that has lost them in
 
 from gossipbook.approvals.approval_requests import ApprovalRequests
 from gossipbook.approvals.own_approvals import OwnApprovals
+from gossipbook.autopilot.fitness import Fitness
 from gossipbook.autopilot.policy import MAX_SEATS, Seat, decide, relied_on
 from gossipbook.autopilot.presence import TURN_US, Presence
-from gossipbook.consensus.eligibility import Eligibility, Standing
+from gossipbook.autopilot.ranking import Ranking
 from gossipbook.consensus.level_consent import LevelConsent
 from gossipbook.errors import UsageError
 from gossipbook.framework.component import Component, Context
@@ -29,8 +30,6 @@ from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId, short
 from gossipbook.replica.approval_payload import Withdrawal, encode_change, encode_listing, level_of
 from gossipbook.replica.member_changes import Admit, Demote, MemberChange
-from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
-from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.sync.freshness import Freshness
 
@@ -39,6 +38,9 @@ RETRY_US = 1_000_000
 
 PROMOTION_US = 500_000
 """The time for a witness to store and send a promotion that it has just decided."""
+
+DISK_PROBE_US = 300_000
+"""How long a stopping sole witness lets the spares test their disks, before its roll call."""
 
 SUCCESSOR_US = 2_000_000
 """How long a stopping sole witness waits for a volunteer that is still dialling or catching up."""
@@ -74,25 +76,24 @@ class Autopilot(Component):
         *,
         peering: Peering,
         own: OwnLog,
-        head_check: HeadCheck,
         approvals: OwnApprovals,
         requests: ApprovalRequests,
         freshness: Freshness,
-        eligibility: Eligibility,
+        fitness: Fitness,
+        ranking: Ranking,
         consent: LevelConsent,
     ) -> None:
         super().__init__(context)
         self._peering = peering
         self._own = own
-        self._head_check = head_check
         self._approvals = approvals
         self._requests = requests
         self._freshness = freshness
-        self._eligibility = eligibility
+        self._fitness = fitness
+        self.ranking = ranking
         self._consent = consent
-        self._presence = Presence(context, peering=peering)
+        self._presence = Presence(context, peering=peering, ranking=ranking)
         self._is_volunteer = False
-        self._started_us = 0
         self._stopped_us: int | None = None
         self._reviewed: object = None  # the position at which no review is due
         self._witnesses: tuple[PeerId, ...] = ()
@@ -106,19 +107,21 @@ class Autopilot(Component):
 
     def start(self) -> None:
         """Record that this process has begun to run."""
-        self._started_us = self._outbox.now_us
+        self._fitness.start()
+        self.ranking.start()
 
     def follow_volunteers(self) -> None:
         """Request a review if this peer or a linked one has begun or ceased to volunteer."""
-        if self._presence.follow_links() or self._may_volunteer != self._is_volunteer:
+        if self._follow_links() or self._may_volunteer != self._is_volunteer:
             self._request_review()
 
     def after_step(self) -> None:
-        """Review the membership if that is due: during a stop or a roll call, at every step."""
+        """Review the membership if that is due."""
         sealed = self._replica.sealed
-        position = sealed.number, sealed.checkpoint_is_due, self._freshness.is_caught_up
-        is_waiting = self._stopped_us is not None or self._presence.is_calling_roll
-        if (is_waiting or position != self._reviewed) and not self._peering.has_left:
+        can_step_down = self._stopped_us is not None and self._can_act  # no time for a ping round
+        position = sealed.number, sealed.checkpoint_is_due, self._fitness.signs, can_step_down
+        is_due = position != self._reviewed or self._presence.is_roll_call_answered
+        if is_due and not self._peering.has_left:
             self._reviewed = position
             self._review()
 
@@ -131,14 +134,15 @@ class Autopilot(Component):
 
     def _review(self) -> None:
         self._follow_witnesses()
-        self._presence.follow_links()
+        self.ranking.follow_membership()
+        self._follow_links()
         if self._may_volunteer != self._is_volunteer:
             self._is_volunteer = not self._is_volunteer
             self._peering.pings.announce(Capability.VOLUNTEER, self._is_volunteer, at_once=True)
         self._seek_witnesses()
         if self._stopped_us is not None:
             self._review_at(self._lingers_until_us(self._stopped_us))
-        if not (self._approvals.is_witness and self._is_able and self._has_linked_quorum):
+        if not self._can_act:
             self._presence.suspend()
         elif not self._replica.sealed.checkpoint_is_due:  # which may revise a market
             self._second_listings()  # first, since a demotion ends its witness's proposals
@@ -148,21 +152,23 @@ class Autopilot(Component):
 
     @property
     def _may_volunteer(self) -> bool:
-        return self._stopped_us is None and self._is_able
+        return self._stopped_us is None and self._fitness.is_fit
 
     @property
-    def _is_able(self) -> bool:
-        """Whether this peer has caught up, can sign, and votes or would vote once promoted."""
-        if not (self._freshness.is_caught_up or self._freshness.has_all_seals):
-            return False
-        can_sign = self._own.is_recovered and self._head_check.may_sign_unasked()
-        if not can_sign or self._head_check.obstacle() is not None:
-            return False
-        if self._approvals.is_witness:
-            return self._eligibility.standing is Standing.VOTES
-        # Without a record of its votes, it votes only if the promotion is provably new.
-        uptime_ms = (self._outbox.now_us - self._started_us) // 1_000
-        return not self._eligibility.record.has_lost_votes or uptime_ms > 2 * MAX_CLOCK_ERROR_MS
+    def _can_act(self) -> bool:
+        return self._approvals.is_witness and self._fitness.is_fit and self._has_linked_quorum
+
+    @property
+    def _may_get_seat(self) -> bool:
+        is_spare = self._stopped_us is None and not self._approvals.is_witness
+        return is_spare and len(self._witnesses) < MAX_SEATS
+
+    def _follow_links(self) -> bool:
+        """Return whether the linked volunteers have changed. A promotion may follow from that."""
+        has_changed = self._presence.follow_links()
+        if has_changed and self._may_get_seat:
+            self._fitness.probe_disk()
+        return has_changed
 
     @property
     def _has_linked_quorum(self) -> bool:
@@ -171,8 +177,7 @@ class Autopilot(Component):
 
     def _seek_witnesses(self) -> None:
         """Keep a spare linked to the witnesses while a seat stays vacant, so that they see it."""
-        is_spare = self._stopped_us is None and not self._approvals.is_witness
-        has_vacancy = is_spare and len(self._witnesses) < MAX_SEATS
+        has_vacancy = self._may_get_seat
         from_us = self._witnesses_us
         if has_vacancy and self._sole_witness.key is None:  # a sole witness may be stopping
             from_us += SEEK_AFTER_US
@@ -193,6 +198,11 @@ class Autopilot(Component):
         if self._has_unsealed_change:
             self._review_at(self._outbox.now_us + RETRY_US)
             return
+        if self._stopped_us is not None and self._sole_witness.is_this_peer:
+            probed_us = self._stopped_us + DISK_PROBE_US
+            if self._outbox.now_us < probed_us:
+                self._review_at(probed_us)
+                return
         decisions = decide(view)
         if not self._presence.call_roll(relied_on(view, decisions)):
             return
@@ -250,6 +260,7 @@ class Autopilot(Component):
     def step_down(self) -> None:
         """Stop volunteering, and give up the seat if this peer has one or is about to get one."""
         self._stopped_us = self._outbox.now_us
+        self._request_review()
 
     @property
     def is_needed(self) -> bool:

@@ -1,6 +1,6 @@
 """The autopilot's policy: which changes of the membership a witness approves, as one pure function.
 
-A *volunteer* runs the autopilot, has caught up, could vote, and is not stopping. A *spare* is a
+A *volunteer* runs the autopilot, is fit (``fitness.py``), and is not stopping. A *spare* is a
 linked volunteer that is no witness. A witness is *present* if it stays or stops (``Seat``), and the
 *steward* is the first that stays, or else the first that stops.
 
@@ -18,11 +18,14 @@ A witness that stops proposes its own demotion. Beyond that, the first row that 
     the sole witness stops                       that witness      promotion of any spare
     a change is pending, or not all stay         nobody
     proven spares fill up to three or five       each in its turn  their promotion
-    there are two, four or over five witnesses   the steward,      demotion of the least
-                                                 after all turns   favoured
+    a proven spare outranks the sole witness,    that witness      its promotion
+    or may be linked to spares that it is not
+    there are two, four or over five witnesses   each in a second  demotion of the last in
+                                                 round of turns    its ranking
 
 So demotions come first, and only a sole witness ever depends on the vote of a new one. Promotions
-are not left to the steward alone, which may have no link to the spares.
+are not left to the steward alone, which may have no link to the spares. The second round begins
+with the witness that has been seated for the longest (``ranking.py``).
 """
 
 from collections.abc import Iterator, Mapping
@@ -37,6 +40,12 @@ from gossipbook.replica.membership import Membership
 
 MAX_SEATS = 5
 """Five witnesses survive two failures at once. More would make each seal cost more."""
+
+GRACE_US = 10_000_000
+"""How long a peer may be silent. That outlasts a restart, and a move to another relay."""
+
+LAST_TURN = 2 * MAX_SEATS
+"""By this turn, each witness has had both of its own, and a new spare has passed its probation."""
 
 
 class Seat(Enum):
@@ -64,8 +73,12 @@ class View:
     """The best first."""
     proven: tuple[PeerId, ...] = ()
     """Those of the spares that have passed their probation."""
-    favoured: tuple[PeerId, ...] = ()
-    """The witnesses that are the last to be surplus: the founders, then those with an open port."""
+    ranking: tuple[PeerId, ...]
+    """The witnesses and the proven spares, the best first."""
+    longer_seated_count: int = 0
+    """How many witnesses have had their seats for longer than this one."""
+    may_miss_spares: bool = False
+    """Whether this sole witness is behind a router, and has news of a peer that is not linked."""
     turn: int = 0
     """How many turns have passed without a change of the seats, or of the supply of spares."""
 
@@ -194,16 +207,32 @@ def _demotions_of_missing(view: View, seconded: list[MemberChange]) -> list[Deci
 
 
 def _resizing(view: View) -> list[Decision]:
-    size, rank = len(view.seats), view.present.index(view.own_id)
-    is_even = size % 2 == 0
-    vacancies = 1 if is_even else 2
+    size = len(view.seats)
+    vacancies = 1 if size % 2 == 0 else 2
     if size < MAX_SEATS and len(view.proven) >= vacancies:
-        reason = f"there are volunteers for {size + vacancies} witnesses"
-        return _promotions(view.proven[:vacancies], reason) if view.turn >= rank else []
-    *_, surplus = dict.fromkeys([*view.favoured, *view.present])
-    if rank == 0 and size > MAX_SEATS:
+        if view.turn < view.present.index(view.own_id):
+            return []
+        # The first may have to vote on the second, and the newest has just written to its disk.
+        newest_first = view.proven[:vacancies][::-1]
+        return _promotions(newest_first, f"there are volunteers for {size + vacancies} witnesses")
+    return _second_seat(view) if size == 1 else _demotion_of_surplus(view)
+
+
+def _second_seat(view: View) -> list[Decision]:
+    """Promote the only proven spare. Either a third witness follows, or the better one remains."""
+    if view.ranking[0] != view.own_id:
+        return _promotions(view.proven, "it is easier to reach, or has run for longer")
+    if view.may_miss_spares and view.turn >= LAST_TURN:
+        return _promotions(view.proven, "it may reach volunteers that the sole witness cannot")
+    return []
+
+
+def _demotion_of_surplus(view: View) -> list[Decision]:
+    size = len(view.seats)
+    *_, surplus = (key for key in view.ranking if key in view.seats)
+    if size > MAX_SEATS and view.turn >= view.longer_seated_count:
         return [Decision(Demote(surplus), f"{MAX_SEATS} witnesses are enough")]
-    if rank == 0 and is_even and view.turn >= size:
+    if size % 2 == 0 and view.turn >= size + view.longer_seated_count:
         reason = f"{size} witnesses survive no more failures than {size - 1}"
         return [Decision(Demote(surplus), reason)]
     return []

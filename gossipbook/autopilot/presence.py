@@ -12,24 +12,23 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
-from gossipbook.autopilot.policy import MAX_SEATS, Seat, View
+from gossipbook.autopilot.policy import GRACE_US, LAST_TURN, MAX_SEATS, Seat, View
+from gossipbook.autopilot.ranking import MAX_REMEMBERED_KEYS, Ranking
 from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
 from gossipbook.replica.member_changes import Demote
 from gossipbook.util.limits import drop_oldest
 
-GRACE_US = 10_000_000
-"""How long a witness may be silent. That outlasts a restart, and a move to another relay."""
-
-PROBATIONS_US = (5_000_000, 5_000_000, 30_000_000, 180_000_000, 600_000_000)
-"""A spare's probation, by the number of seats that it has lost."""
+PROBATIONS_US = (5_000_000, 5_000_000, 20_000_000, 30_000_000, 180_000_000, 600_000_000)
+"""A spare's probation, by the number of seats that it has lost. A laptop's lid can close three
+times in an hour, so only more than that keeps it out for minutes.
+"""
 
 FORGIVEN_US = 3_600_000_000
 """The time after a key's latest lost seat at which all of them are forgotten."""
-
-MAX_REMEMBERED_KEYS = 1_024
 
 TURN_US = 1_000_000
 """The time that each witness leaves to the one before it. A proposal is usually sealed by then."""
@@ -43,9 +42,10 @@ class _LostSeats(NamedTuple):
 class Presence(Component):
     """Tracks since when each linked peer has volunteered, and each witness has been silent."""
 
-    def __init__(self, context: Context, *, peering: Peering) -> None:
+    def __init__(self, context: Context, *, peering: Peering, ranking: Ranking) -> None:
         super().__init__(context)
         self._peering = peering
+        self._ranking = ranking
         self._volunteers_us: dict[PeerId, int] = {}
         self._past_volunteers_us: dict[PeerId, int] = {}  # the present ones too
         self._silent_us: dict[PeerId, int] = {}
@@ -54,6 +54,8 @@ class Presence(Component):
         self._situation: object = None
         self._situation_us = 0
         self._roll_call_us: int | None = None
+        self._awaited: list[Link] = []  # in the roll call
+        self._looked_for: set[PeerId] = set()  # the peers known when we last shared the seats
 
     def follow_links(self) -> bool:
         """Record which links lead to volunteers, and return whether that has changed."""
@@ -76,7 +78,7 @@ class Presence(Component):
     def suspend(self) -> None:
         """Count nobody's absence, because this peer is in no position to judge it."""
         self._silent_us, self._seats, self._situation = {}, {}, None
-        self._roll_call_us = None
+        self._roll_call_us, self._awaited = None, []
 
     def observe(self, own_seat: Seat) -> View:
         """Advance the waits, and return this witness's view."""
@@ -87,18 +89,23 @@ class Presence(Component):
         self._seats = {key: self._seat_of(key) for key in ordered} | {self._own_id: own_seat}
         spares = self._spares()
         proven = tuple(key for key in spares if now_us >= self._proven_us(key))
+        if len(ordered) > 1:
+            self._looked_for = self._known_peers()
+        missed = self._missed_peers()
         view = View(
             own_id=self._own_id,
             membership=membership,
             seats=self._seats,
             spares=spares,
             proven=proven,
-            favoured=tuple(key for key in ordered if key in founders or self._is_dialable(key)),
+            ranking=self._ranking.ordered([*ordered, *proven]),
+            longer_seated_count=self._ranking.longer_seated_count,
+            may_miss_spares=bool(missed),
         )
         # Without a majority, it may be this peer that is cut off.
         missing = view.seated(Seat.SILENT, Seat.ABSENT) if view.margin >= 0 else []
         self._silent_us = {key: self._silent_us.get(key, now_us) for key in missing}
-        situation = self._seats, min(len(proven), 2)  # no step needs more spares
+        situation = self._seats, missed, min(len(proven), 2)  # no step needs more spares
         if situation != self._situation:
             self._situation, self._situation_us = situation, now_us
         return replace(view, turn=(now_us - self._situation_us) // TURN_US)
@@ -108,8 +115,8 @@ class Presence(Component):
         times_us = [since_us + GRACE_US for since_us in self._silent_us.values()]
         if len(view.seats) < MAX_SEATS:
             times_us += map(self._proven_us, view.spares)
-            if view.turn < len(view.seats):
-                times_us.append(self._situation_us + (view.turn + 1) * TURN_US)
+        if len(view.seats) != MAX_SEATS and view.turn < LAST_TURN:
+            times_us.append(self._situation_us + (view.turn + 1) * TURN_US)
         return min((at_us for at_us in times_us if at_us > self._outbox.now_us), default=None)
 
     def _seat_of(self, witness: PeerId) -> Seat:
@@ -128,27 +135,33 @@ class Presence(Component):
         return self._outbox.now_us - self._silent_us.get(witness, self._outbox.now_us)
 
     def _spares(self) -> tuple[PeerId, ...]:
-        """Return the spares: first those that we could dial, and then by the age of their links."""
+        """Return the spares: the best first."""
         replica = self._replica
         keys = [
             key
             for key in self._volunteers_us
             if key not in self._seats and replica.may_write(key) and not replica.is_closed(key)
         ]
-        keys.sort(key=lambda key: (not self._is_dialable(key), self._volunteers_us[key], key))
-        return tuple(keys)
+        return self._ranking.ordered(keys)
 
-    def _is_dialable(self, key: PeerId) -> bool:
-        """Return whether we have seen a dial to a peer succeed, which may be this one."""
-        if key == self._own_id:
-            return bool(self._peering.reached_ms)
-        return self._peering.address_book.has_worked(key)
+    def _missed_peers(self) -> set[PeerId]:
+        """Return the peers that may be volunteers unable to dial us. Each counts only until we have
+        shared the seats with a witness that could have promoted it, so that they do not oscillate.
+        """
+        if not self._sole_witness.is_this_peer or self._ranking.is_dialable(self._own_id):
+            return set()
+        return self._known_peers().difference(self._looked_for, self._peering.by_peer)
+
+    def _known_peers(self) -> set[PeerId]:
+        members = self._replica.sealed.members
+        return set(members or self._peering.address_book.addresses_by_peer) - {self._own_id}
 
     # ---------------------------------------------------------------- the roll call
 
     @property
-    def is_calling_roll(self) -> bool:
-        return self._roll_call_us is not None
+    def is_roll_call_answered(self) -> bool:
+        """Whether a roll call is running, and awaits nobody any more."""
+        return bool(self._awaited) and not any(map(self._is_awaited, self._awaited))
 
     def call_roll(self, keys: Iterable[PeerId]) -> bool:
         """Begin or continue a roll call of the linked ones among these peers. End it and return
@@ -158,13 +171,17 @@ class Presence(Component):
             self._roll_call_us = self._outbox.now_us
         began_us, by_peer = self._roll_call_us, self._peering.by_peer
         links = [by_peer[key] for key in keys if key in by_peer]
-        awaited = [link for link in links if link.heard_us < began_us and not link.is_stale]
-        for link in awaited:
+        self._awaited = list(filter(self._is_awaited, links))
+        for link in self._awaited:
             if link.trips.sent_us < began_us:
                 self._peering.pings.send(link)
-        if not awaited:
+        if not self._awaited:
             self._roll_call_us = None
-        return not awaited
+        return not self._awaited
+
+    def _is_awaited(self, link: Link) -> bool:
+        assert self._roll_call_us is not None, "a roll call is running"
+        return link.heard_us < self._roll_call_us and not link.is_stale
 
     # ---------------------------------------------------------------- flap damping
 

@@ -23,7 +23,7 @@ def promote(member):
     return gb.Admit(member, witness=True)
 
 
-def view_of(seats, *, own=A, proven=(), new=(), turn=0, approvals=()):
+def view_of(seats, *, own=A, proven=(), new=(), turn=0, approvals=(), best=(), **fields):
     """``seats`` has a character for each witness from A on."""
     encoded = tuple((witness, encode_change(change, GENESIS)) for witness, change in approvals)
     return View(
@@ -32,7 +32,9 @@ def view_of(seats, *, own=A, proven=(), new=(), turn=0, approvals=()):
         seats=dict(zip(KEYS, map(SEATS.get, seats), strict=False)),
         spares=(*new, *proven),
         proven=tuple(proven),
+        ranking=(*dict.fromkeys([*best, *KEYS[: len(seats)], *proven]),),
         turn=turn,
+        **fields,
     )
 
 
@@ -41,13 +43,20 @@ ROWS = {
     "three stay three": (view_of("+++", proven=[D], turn=9), []),
     "five stay five": (view_of("+++++", proven=[F, G], turn=9), []),
     "one needs two spares": (view_of("+", proven=[B], new=[C]), []),
-    "one grows only to three": (view_of("+", proven=[D, C, B, E]), [promote(D), promote(C)]),
+    "one grows only to three": (view_of("+", proven=[D, C, B, E]), [promote(C), promote(D)]),
     "a vacancy is filled": (view_of("++++", proven=[F, E]), [promote(F)]),
     "the second awaits its turn": (view_of("++", own=B, proven=[C]), []),
     "the second takes its turn": (view_of("++", own=B, proven=[C], turn=1), [promote(C)]),
     "four await all turns": (view_of("++++", turn=3), []),
     "four shrink": (view_of("++++", turn=4), [gb.Demote(D)]),
-    "an open port stays": (replace(view_of("++", turn=2), favoured=(B,)), [gb.Demote(A)]),
+    "the better one stays": (view_of("++", turn=2, best=[B]), [gb.Demote(A)]),
+    "the longest seated decides": (view_of("++", own=B, turn=2, best=[B]), [gb.Demote(A)]),
+    "a newer one lets it": (view_of("++", turn=2, longer_seated_count=1), []),
+    "and then decides itself": (view_of("++", turn=3, longer_seated_count=1), [gb.Demote(B)]),
+    "one yields to a better one": (view_of("+", proven=[B], best=[B]), [promote(B)]),
+    "three do not": (view_of("+++", proven=[D], best=[D], turn=10), []),
+    "missed spares get time": (view_of("+", proven=[B], may_miss_spares=True, turn=9), []),
+    "and then a way in": (view_of("+", proven=[B], may_miss_spares=True, turn=10), [promote(B)]),
     "six shrink at once": (view_of("++++++"), [gb.Demote(F)]),
     "silence delays promotions": (view_of("++?", proven=[D, E]), []),
     "demotions come first": (view_of("x++", own=B, proven=[D, E]), [gb.Demote(A)]),
@@ -106,11 +115,12 @@ def test_witnesses_reach_their_size_in_any_order_of_seals(seats, spare_count, ra
     volunteers = [member for member, seat in states.items() if seat is Seat.STAYS]
     if not volunteers or 2 * seats.count("x") >= len(seats):
         return
-    membership = view.membership
+    membership, ranking = view.membership, random.sample(KEYS, len(KEYS))
     for _ in range(200):
         spares = tuple(member for member in volunteers if member not in membership.witnesses)
         now = {witness: states[witness] for witness in membership.witnesses}
         view = replace(view, membership=membership, seats=now, spares=spares, proven=spares)
+        view = replace(view, ranking=tuple(peer for peer in ranking if peer in (*now, *spares)))
         wanted = {own: decide(replace(view, own_id=own)) for own in view.present}
         if not any(wanted.values()):
             break
@@ -121,3 +131,5 @@ def test_witnesses_reach_their_size_in_any_order_of_seals(seats, spare_count, ra
         membership = membership.after([(signer, data)], is_closed=lambda _: False).membership
     assert set(membership.witnesses) <= set(volunteers) and not membership.approvals
     assert len(membership.witnesses) == max(size for size in (1, 3, 5) if size <= len(volunteers))
+    if len(membership.witnesses) == 1:
+        assert membership.witnesses[0] == min(volunteers, key=ranking.index)

@@ -1,0 +1,82 @@
+"""Fitness: whether this peer may volunteer for a seat, or act in the one that it has.
+
+Beside a sole witness, a new one must vote on every seal, also on its own demotion. So one unfit
+volunteer can stall everybody. For example, Bob's disk fills up while the market is idle, and
+nothing tells him. Ann stops and promotes him, and he can store no vote.
+
+A peer is fit if it has caught up, can sign, and its disk takes writes. A witness must also be
+voting. Any other peer must show that it would: its clock is usable, and it could trust a promotion.
+And it must not be fetching the ledger, of which its predecessor may hold the only copy.
+"""
+
+from gossipbook.consensus.eligibility import Eligibility, Standing
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.write_queue import WriteQueue
+from gossipbook.log.clock import MAX_CORRECTION_US
+from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
+from gossipbook.signing.head_check import HeadCheck
+from gossipbook.signing.own_log import OwnLog
+from gossipbook.sync.backfill import Backfill
+from gossipbook.sync.freshness import Freshness
+
+MAX_SKEW_US = MAX_CORRECTION_US // 2
+"""The error of a usable clock. Any two of those can agree on the time without a third."""
+
+
+class Fitness(Component):
+    """The one test of whether this peer can do a witness's work."""
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        freshness: Freshness,
+        own: OwnLog,
+        head_check: HeadCheck,
+        eligibility: Eligibility,
+        write_queue: WriteQueue,
+        backfill: Backfill,
+    ) -> None:
+        super().__init__(context)
+        self._freshness = freshness
+        self._own = own
+        self._head_check = head_check
+        self._eligibility = eligibility
+        self._write_queue = write_queue
+        self._backfill = backfill
+        self._started_us = 0
+
+    def start(self) -> None:
+        """Record that this process has begun to run."""
+        self._started_us = self._outbox.now_us
+
+    @property
+    def is_fit(self) -> bool:
+        if not (self._freshness.is_caught_up or self._freshness.has_all_seals):
+            return False
+        if not (self._own.is_recovered and self._head_check.may_sign_unasked()):
+            return False
+        if self._head_check.obstacle() is not None:  # such as a failed write
+            return False
+        if self._own_id in self._replica.sealed.membership.witnesses:
+            return self._eligibility.standing is Standing.VOTES
+        return self._has_usable_clock and self._trusts_promotion and not self._backfill.is_fetching
+
+    @property
+    def signs(self) -> object:
+        """A value that is cheap to read, and changes if the test must be repeated at once."""
+        return self._freshness.is_caught_up, self._write_queue.is_failing
+
+    def probe_disk(self) -> None:
+        """Make a write, without which an idle peer does not notice that its disk is full."""
+        self._write_queue.save(is_probe=True)
+
+    @property
+    def _has_usable_clock(self) -> bool:
+        return abs(self._outbox.clock.skew_us) <= MAX_SKEW_US
+
+    @property
+    def _trusts_promotion(self) -> bool:
+        """Without a record of its votes, a peer votes only if its promotion is provably new."""
+        uptime_ms = (self._outbox.now_us - self._started_us) // 1_000
+        return not self._eligibility.record.has_lost_votes or uptime_ms > 2 * MAX_CLOCK_ERROR_MS

@@ -1,0 +1,173 @@
+"""The ranking: which volunteers should get a seat, and which should keep one.
+
+Every evening, the seats shrink to one. If that one goes to a laptop, its lid stops the market,
+although a server runs. If it goes behind a router, the other volunteers cannot reach it. Nobody
+declares which machine stays on, so each peer judges by what it has seen.
+
+For example, Ann founds a market on her laptop, and a server joins. She ranks first until she closes
+her lid for lunch. From then on the server has been there for longer, and ranks first.
+
+The best rank goes to:
+
+1. a founder that has never been away, so that a host's program keeps its seat;
+2. then a peer that can be dialled;
+3. among equals, the one with the longest *tenure*.
+
+A tenure ends with a restart, a sleep or a lost link that outlasts the grace period, or the loss of
+a seat. So whoever is demoted ranks below its equals at every witness, and no seat moves back.
+
+Nothing here is stored or sent, and peers can disagree: after a partition, each side holds that the
+other was away. But a witness that is away loses its seat. So the one that has been seated for the
+longest has seen the most, and the policy lets it decide first.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from gossipbook.autopilot.policy import GRACE_US
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import PUBLIC, Dial, LinkUp
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId
+from gossipbook.util.limits import drop_oldest
+
+STARTING_US = 2_000_000
+"""A member that links this soon after our start was running before it."""
+
+WAKING_US = 20_000_000
+"""The same after a sleep, when the Wi-Fi has to return, and the old links have to time out."""
+
+MAX_REMEMBERED_KEYS = 1_024
+
+
+@dataclass(slots=True, kw_only=True)
+class _Tenure:
+    """One unbroken stay of a peer."""
+
+    since_us: int
+    process: bytes = b""
+    unlinked_us: int | None = None
+    dialled_from: set[str] = field(default_factory=set)
+    """The scopes in which a dial to the peer has succeeded. It may return at another place."""
+
+
+class Ranking(Component):
+    """Tracks the tenures of this peer and the linked ones, and orders them."""
+
+    def __init__(self, context: Context, *, peering: Peering, is_store_lost: bool) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._own = _Tenure(since_us=0)
+        self._tenures: dict[PeerId, _Tenure] = {}
+        self._membership = self._replica.sealed.membership
+        self._seated = list(self._membership.witnesses)  # in the order of their promotions
+        is_new = self._replica.sealed.number == 0 and not is_store_lost
+        self._founders = set(self._seated if is_new else ())  # that have never been away
+        peering.link_lost_callbacks.append(self._on_link_lost)
+        self._outbox.standstill_callbacks.append(self._on_standstill)
+
+    def ordered(self, keys: Iterable[PeerId]) -> tuple[PeerId, ...]:
+        """Return these peers, the best first."""
+
+        def rank(key: PeerId) -> tuple[bool, bool, int, PeerId]:
+            since_us = self._tenure_of(key).since_us
+            return key not in self._founders, not self.is_dialable(key), since_us, key
+
+        return tuple(sorted(keys, key=rank))
+
+    def is_dialable(self, key: PeerId) -> bool:
+        """Return whether a dial to a peer, which may be this one, has succeeded in its tenure. In
+        a market that spans the internet, a dial within a private network proves nothing.
+        """
+        scopes = self._tenure_of(key).dialled_from
+        if not scopes or PUBLIC in scopes:
+            return bool(scopes)
+        links = self._peering.member_links()
+        return not any(link.scope == PUBLIC and link.via is None for link in links)
+
+    @property
+    def longer_seated_count(self) -> int:
+        """How many witnesses have had their seats for longer than this one."""
+        return self._seated.index(self._own_id)
+
+    def _tenure_of(self, key: PeerId) -> _Tenure:
+        if key == self._own_id:
+            return self._own
+        return self._tenures.get(key) or _Tenure(since_us=self._latest_us)
+
+    @property
+    def _latest_us(self) -> int:
+        """A time after the beginning of every tenure, although ours may be dated ahead."""
+        return max(self._outbox.now_us, self._own.since_us) + 1
+
+    # ---------------------------------------------------------------- this peer
+
+    def start(self) -> None:
+        """Begin this process's tenure."""
+        self._own = _Tenure(since_us=self._outbox.now_us + STARTING_US)
+
+    def _on_standstill(self, paused_us: int) -> None:
+        if paused_us + self._outbox.clock.jump_us > GRACE_US:
+            self._own = _Tenure(since_us=self._outbox.now_us + WAKING_US)
+            self._founders.discard(self._own_id)
+
+    # ---------------------------------------------------------------- links
+
+    def on_link_up(self, up: LinkUp) -> None:
+        """Learn from a connection, even if it has lost against a simultaneous one."""
+        if up.peer_id not in self._peering.by_peer:
+            return
+        tenure = self._tenures[up.peer_id] = self._continued_tenure(up)
+        drop_oldest(self._tenures, MAX_REMEMBERED_KEYS)
+        if up.dialled:
+            tenure.dialled_from.add(up.scope)
+        elif up.via is None:
+            self._own.dialled_from.add(up.scope)
+            self._dial_back(up.peer_id, tenure)
+
+    def _continued_tenure(self, up: LinkUp) -> _Tenure:
+        now_us = self._outbox.now_us
+        if (tenure := self._tenures.pop(up.peer_id, None)) is not None:
+            was_away = tenure.unlinked_us is not None and now_us > tenure.unlinked_us + GRACE_US
+            if tenure.process == up.process and not was_away:
+                tenure.unlinked_us = None
+                return tenure
+            self._founders.discard(up.peer_id)
+        return _Tenure(since_us=now_us, process=up.process)
+
+    def _dial_back(self, key: PeerId, tenure: _Tenure) -> None:
+        """Find out, for both ends, whether a peer that should rank above us can be dialled. A
+        server that always dials first would otherwise look like a laptop behind a router. As after
+        any simultaneous dial, one of the two connections stays.
+        """
+        is_senior = tenure.since_us < self._own.since_us or key == self._sole_witness.key
+        address = self._peering.address_book.address_of(key)
+        if is_senior and address is not None and not tenure.dialled_from:
+            self._outbox.put(Dial(address, key))
+
+    def _on_link_lost(self, link: Link) -> None:
+        if link.peer_id not in self._peering.by_peer:
+            lost_us = link.heard_us if link.is_stale else self._outbox.now_us
+            self._tenure_of(link.peer_id).unlinked_us = lost_us
+
+    # ---------------------------------------------------------------- seats
+
+    def follow_membership(self) -> None:
+        """Begin a new tenure for each peer that has lost its seat."""
+        before, after = self._membership, self._replica.sealed.membership
+        if after is before:
+            return
+        self._membership = after
+        self._seated = [key for key in self._seated if key in after.witnesses]
+        self._seated += [key for key in after.witnesses if key not in self._seated]
+        self._founders &= set(after.witnesses)
+        if self._own_id not in before.witnesses:
+            return  # these changes may be old ones, with which we are catching up
+        if self._own_id not in after.witnesses:
+            self._own.since_us = self._latest_us
+            return
+        for key in set(before.witnesses).difference(after.witnesses):
+            self._tenure_of(key).since_us = self._latest_us
+        if after.members != before.members:  # a guest is not among those that were here before us
+            self._own.since_us = min(self._own.since_us, self._outbox.now_us - 1)
