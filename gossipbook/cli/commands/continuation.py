@@ -14,6 +14,13 @@ from gossipbook.storage.offline_peer import open_ledger
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
 
+MAJORITY_DROPPED = (
+    "warning: the old network had a majority quorum, and the new one has not, so it refuses "
+    '--autopilot. To keep it, put quorum = "majority" at the top of the TOML file, and repeat '
+    "this command before any peer starts: with another --output, and with --accept-loss in place "
+    "of any --word. That loses nothing, since the new network has not run"
+)
+
 
 @click.command("last-word")
 @click.argument("store", type=STORE)
@@ -56,7 +63,7 @@ def continue_with(
     Stop the peer of STORE first. TERMS is a network file, or a TOML file as for `gossipbook
     genesis`. It defines the new markets, members and witnesses, which are unchanged without TERMS.
     Orders, order ids, positions, names and key successions carry over. So do the funds and trading
-    hours that TERMS omits.
+    hours that TERMS omits. The quorum does not: the autopilot needs quorum = "majority" in TERMS.
     """
     new, path = None, Path("next.network")
     if terms is not None and Path(terms).suffix == ".toml":
@@ -97,4 +104,6 @@ def keep_omitted_terms(new: gb.Genesis, store: str) -> tuple[gb.Genesis, list[st
         for market in markets
         for change in describe_changes(present, market, new.names)
     ]
+    if present.quorum == "majority" and new.quorum != "majority":
+        changes.append(MAJORITY_DROPPED)
     return new.changed(markets=markets), changes

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 from support.trio_peers import keypair
-from support.virtual_time import virtual_time
+from support.virtual_time import real_time, virtual_time
 from unit.cli.ledgers import run
 
 import gossipbook as gb
@@ -136,3 +136,37 @@ async def test_key_that_a_continuation_leaves_out_can_get_a_successor(folder: Pa
         await peer.approve(gb.Replace(first, heir.peer_id))
         await trio.sleep(1)
         assert peer.all_names[heir.peer_id] == "p0" and peer.replica.unstated_keys() == []
+
+
+@pytest.mark.long
+@real_time
+async def test_dropped_majority_is_a_warning_whose_remedy_restores_the_autopilot(
+    folder: Path,
+) -> None:
+    old = CLUB.changed(witnesses=[KEYS[0].peer_id], quorum="majority")
+    order = gb.LimitOrder("TEA", "buy", price=5, quantity=1)
+
+    async def trade(genesis: gb.Genesis) -> int:
+        transport = gb.MemoryNetwork().transport
+        async with (
+            gb.open_peer(genesis, KEYS[0], store="a.db", transport=transport("a"), alone=True),
+            gb.open_peer(
+                genesis, KEYS[1], store="b.db", transport=transport("b"), bootstrap=["a"]
+            ) as member,
+        ):
+            with trio.fail_after(60):
+                await member.place(order, client_id=1 if genesis is old else 2, retry=True)
+            return int(member.depth("TEA")[0][0].quantity)
+
+    await trade(old)
+    members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
+    terms = f'name = "club"\nwitnesses = ["p0"]\n[[markets]]\nsymbol = "TEA"\n[members]\n{members}'
+    await trio.Path("next.toml").write_text(terms)
+    dropped = run("continue", "a.db", "next.toml")
+    assert dropped.exit_code == 0 and 'quorum = "majority"' in dropped.stderr
+    assert gb.Genesis.load("next.network").quorum == CLUB.quorum
+    await trio.Path("next.toml").write_text(f'quorum = "majority"\n{terms}')
+    kept = run("continue", "a.db", "next.toml", "--accept-loss", "--output", "kept.network")
+    assert kept.exit_code == 0 and "warning" not in kept.stderr
+    network = gb.Genesis.load("kept.network")
+    assert network.quorum == "majority" and await trade(network) == 2
