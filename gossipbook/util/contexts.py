@@ -37,7 +37,7 @@ async def background_tasks() -> AsyncIterator[trio.Nursery]:
     propagates as it is, not in a group.
     """
     failure: BaseException | None = None
-    with _plain_interrupt():
+    with plain_interrupt():
         async with trio.open_nursery() as nursery:
             try:
                 yield nursery
@@ -63,13 +63,13 @@ class _SingleUse(AbstractAsyncContextManager[T]):
                 "this context manager was entered before; call the function that returned it again"
             )
         self._is_used = True
-        with _plain_interrupt():
+        with plain_interrupt():
             value: T = await self._context.__aenter__()
             return value
 
     @trio.lowlevel.enable_ki_protection
     async def __aexit__(self, *error: Any) -> bool:
-        with _plain_interrupt():  # the block's own exception is not raised in here
+        with plain_interrupt():  # the block's own exception is not raised in here
             return bool(await self._context.__aexit__(*error))
 
 
@@ -79,7 +79,7 @@ _SingleUse.__name__ = "context manager (enter it with `async with`)"
 
 
 @contextmanager
-def _plain_interrupt() -> Iterator[None]:
+def plain_interrupt() -> Iterator[None]:
     """Replace a group by the ``KeyboardInterrupt`` in it, if it has no other error."""
     try:
         yield
