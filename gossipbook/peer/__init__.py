@@ -3,12 +3,12 @@
 Modules, in reading order::
 
     the public API              opening.py, peer.py, open_peers.py
-    inputs in, outputs out      driver.py, submissions.py
+    inputs in, outputs out      driver.py, submissions.py, stop_budget.py
     the driver's network tasks  dialer.py, connections.py, forwarder.py
     the driver's disk tasks     writer.py, ledger_io.py
     how a task waits            waiting.py
     what the calls wait for     conditions.py, approving.py
-    notifying the program       subscriptions.py, update_feeds.py, event_log.py
+    notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py

@@ -83,23 +83,21 @@ async def open_peers(
     genesis = joined_by(genesis, keys, witnesses, stand_in=not keypairs)
     options = {"verifier": Verifier(), **options}
     async with AsyncExitStack() as stack:
-        peers = [
-            await stack.enter_async_context(
-                open_peer(
-                    genesis,
-                    keypair,
-                    transport=transport,
-                    bootstrap=[other.address for other in transports[:index]],
-                    alone=True,
-                    seed=1_000 * seed + index,
-                    **options,
-                )
+        peers = list[Peer]()
+        for index, (keypair, transport) in enumerate(zip(keys, transports, strict=True)):
+            opening = open_peer(
+                genesis,
+                keypair,
+                transport=transport,
+                bootstrap=[other.address for other in transports[:index]],
+                alone=True,
+                seed=1_000 * seed + index,
+                **options,
             )
-            for index, (keypair, transport) in enumerate(zip(keys, transports, strict=True))
-        ]
-        await wait_until_linked(peers, options.get("config") or GossipConfig())
-        for peer in peers:
+            peer = await stack.enter_async_context(opening)
             peer._driver.hands_over = False
+            peers.append(peer)
+        await wait_until_linked(peers, options.get("config") or GossipConfig())
         yield peers
 
 

@@ -177,6 +177,8 @@ class MemoryNetwork:
 class MemoryTransport:
     """One peer's transport on a ``MemoryNetwork``; made by ``MemoryNetwork.transport``."""
 
+    _is_simulated = True  # its program stages the faults, so ``open_peer`` prints no notices
+
     def __init__(self, network: MemoryNetwork, address: str) -> None:
         self.network = network
         self.address = address

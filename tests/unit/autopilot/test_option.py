@@ -29,7 +29,9 @@ def test_start_founds_a_majority_market_whose_folder_forgets_the_option(tmp_path
     assert "the market now needs this peer" in first.stderr
     assert gb.Genesis.load(tmp_path / "ann/market.network").quorum == "majority"
     second = start(tmp_path)
-    assert second.returncode == 0 and "autopilot" not in second.stdout + second.stderr
+    assert second.returncode == 0 and "autopilot" not in second.stdout
+    assert second.stderr.count("restart it with --autopilot") == 1
+    assert "restart it with --autopilot" not in first.stderr
 
 
 def test_refusal_leaves_a_hosts_folder_as_it_was(tmp_path):
@@ -39,31 +41,52 @@ def test_refusal_leaves_a_hosts_folder_as_it_was(tmp_path):
     assert "can sign       yes" in start(tmp_path).stdout
 
 
-def test_founder_hands_over_under_asyncio(tmp_path):
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_founder_hands_over_under_asyncio(tmp_path, is_cancelled):
     options = {"listen": "127.0.0.1:0", "autopilot": True}
+
+    async def found(stack, guests):
+        async with aio.start_market(tmp_path / "ann", **options) as ann:
+            joining = aio.join_market(await ann.invite(), tmp_path / "bob", **options)
+            guests.append(await stack.enter_async_context(joining))
+            if is_cancelled:
+                asyncio.current_task().cancel()
+                await asyncio.Event().wait()
 
     async def main():
         async with asyncio.timeout(120), AsyncExitStack() as stack:
-            async with aio.start_market(tmp_path / "ann", **options) as ann:
-                joining = aio.join_market(await ann.invite(), tmp_path / "bob", **options)
-                bob = await stack.enter_async_context(joining)
+            guests = []
+            founder = asyncio.create_task(found(stack, guests))
+            await asyncio.wait([founder])
+            assert founder.cancelled() == is_cancelled
+            (bob,) = guests
             return await bob.place(gb.LimitOrder("DEMO", "buy", price=5, quantity=1))
 
     assert asyncio.run(main()).order.final
 
 
-def test_founder_hands_over_after_blocking_its_loop_until_its_link_has_closed(tmp_path):
-    """Only real sockets deliver the close in the instant in which the founder resumes."""
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_founder_hands_over_after_blocking_its_loop_until_its_link_has_closed(
+    tmp_path, is_cancelled
+):
+    """Only real sockets deliver the close in the instant in which the founder resumes. The
+    cancelled founder has the only open port, so it must keep accepting connections.
+    """
     options = {"listen": "127.0.0.1:0", "autopilot": True}
+    guest_options = {**options, "listen": False} if is_cancelled else options
     order = gb.LimitOrder("DEMO", "buy", price=5, quantity=1)
 
     async def found(run, stack):
-        async with gb.start_market(tmp_path / "ann", **options) as ann:
-            joining = aio.join_market(ann.invite(), tmp_path / "bob", **options)
-            bob = await trio.to_thread.run_sync(run, stack.enter_async_context(joining))
-            await trio.to_thread.run_sync(run, bob.place(order))
-            while run(bob.peers()):
-                time.sleep(0.1)
+        with trio.CancelScope() as scope:
+            async with gb.start_market(tmp_path / "ann", **options) as ann:
+                joining = aio.join_market(ann.invite(), tmp_path / "bob", **guest_options)
+                bob = await trio.to_thread.run_sync(run, stack.enter_async_context(joining))
+                await trio.to_thread.run_sync(run, bob.place(order))
+                while run(bob.peers()):
+                    time.sleep(0.1)
+                if is_cancelled:
+                    scope.cancel()
+                    await trio.lowlevel.checkpoint()
         return bob
 
     async def main():

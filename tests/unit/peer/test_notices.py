@@ -1,0 +1,163 @@
+"""A stall names whom to call, and a sole witness learns that it lacks the autopilot."""
+
+import io
+import json
+import logging
+import shutil
+import subprocess
+from contextlib import asynccontextmanager, redirect_stderr
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+import trio
+from support.protocol_driver import key
+from support.task_backends import TaskTransport
+from support.trio_peers import drain_events
+from support.virtual_time import real_time, run_in_virtual_time, virtual_time
+
+import gossipbook as gb
+from gossipbook.cli.prompt.session import Session
+from gossipbook.services.health import warnings
+from gossipbook.services.json_fields import stall_fields
+
+pytestmark = pytest.mark.long
+
+KEYS = {name: key(number) for number, name in enumerate(["ann", "bob", "dan", "eve"], 1)}
+MEMBERS = {name: keypair.peer_id for name, keypair in KEYS.items()}
+TEA = gb.Market("TEA")
+GENESIS = gb.Genesis("club", [TEA], MEMBERS, witnesses=[MEMBERS["dan"]], quorum="majority")
+ORDER = gb.LimitOrder("TEA", "buy", price=5, quantity=1)
+OMITTED = "restart it with --autopilot"
+
+
+def member(transport, name, *bootstrap, genesis=GENESIS, **options):
+    options |= {"transport": transport(name), "bootstrap": bootstrap, "alone": True}
+    return gb.open_peer(genesis, KEYS[name], **options)
+
+
+def users_transport():
+    return partial(TaskTransport, gb.MemoryNetwork())
+
+
+@asynccontextmanager
+async def morning(transport, stderr=None, *, handlers=(), **options):
+    """Yield Bob, whose order has waited for a minute beside Ann. No witness has returned."""
+    with (
+        redirect_stderr(stderr),
+        patch.object(logging.root, "handlers", [*handlers]),
+        patch.object(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()]),
+    ):
+        async with (
+            member(transport, "ann", **options),
+            member(transport, "bob", "ann", **options) as bob,
+        ):
+            with trio.move_on_after(60):
+                await bob.place(ORDER)
+            yield bob
+
+
+@virtual_time
+async def test_only_the_waiting_program_is_told_once_for_each_stall():
+    transport, stderr = users_transport(), io.StringIO()
+    async with morning(transport, stderr) as bob:
+        assert stderr.getvalue().count("\n") == 1
+        async with member(transport, "dan", "ann"):
+            await bob.place(ORDER)
+        await bob.submit(ORDER)
+        await trio.sleep(60)
+        first, second = stderr.getvalue().splitlines()
+    assert "dan is away" in first and "dan is away" in second
+
+
+@virtual_time
+async def test_stall_is_not_printed_with_logging_or_on_a_simulated_network():
+    stderr = io.StringIO()
+    async with morning(gb.MemoryNetwork().transport, stderr) as bob:
+        assert bob.stall
+    handlers = [logging.StreamHandler(io.StringIO())]
+    async with morning(users_transport(), stderr, handlers=handlers) as bob:
+        assert bob.stall
+    assert not stderr.getvalue()
+
+
+@virtual_time
+async def test_peer_survives_a_closed_or_missing_stderr(capsys):
+    closed = io.StringIO()
+    closed.close()
+    for stderr in (closed, None):
+        async with morning(users_transport(), stderr) as bob:
+            assert await bob.submit(ORDER)
+    assert not capsys.readouterr().out
+
+
+@virtual_time
+async def test_status_names_the_missing_witnesses_and_blames_no_link():
+    genesis = GENESIS.changed(witnesses=[MEMBERS["dan"], MEMBERS["eve"]])
+    async with morning(users_transport(), genesis=genesis) as bob:
+        lines = [line.text for line in (await Session(bob).answer("status")).lines]
+        named = [line.split()[2] for line in lines if line.startswith("not voting")]
+        assert sorted(named) == ["dan", "eve"]
+        assert not warnings(bob)
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+def test_page_names_the_missing_witness_with_or_without_a_link():
+    async def stall():
+        async with morning(users_transport()) as bob:
+            return stall_fields(bob)
+
+    linked = {"caught_up": True, "links": [{}], "finality": {}, "stall": run_in_virtual_time(stall)}
+    peers = [linked, linked | {"caught_up": False}, linked | {"caught_up": False, "links": []}]
+    program = (Path(gb.__file__).parent / "services/web/page/standing.js").read_text()
+    program += f"console.log(JSON.stringify({json.dumps(peers)}.map(describeStanding)))"
+    command = ["node", "--input-type=module", "--eval", program]
+    output = subprocess.check_output(command, timeout=60)
+    for text, is_warning in json.loads(output):
+        assert is_warning and "Not final: 0 witnesses are" in text and "; dan is away" in text
+        assert "`join`" not in text
+
+
+@virtual_time
+async def test_seals_from_before_a_stall_do_not_report_its_end():
+    transport, store = gb.MemoryNetwork().transport, gb.MemoryStore()
+    async with member(transport, "ann") as ann:
+        async with member(transport, "dan", "ann", store=store):
+            await ann.place(ORDER)
+        await trio.sleep(5)
+        async with member(transport, "bob") as bob, bob.events() as events:
+            await bob.submit(ORDER)
+            await trio.sleep(10)
+            assert bob.stall
+            bob.join("ann")
+            await trio.sleep(2)
+            assert bob.finality.seal == ann.finality.seal > 0
+            assert not await drain_events(events, gb.FinalityResumed)
+            async with member(transport, "dan", "ann", store=store):
+                await bob.place(ORDER)
+            assert len(await drain_events(events, gb.FinalityResumed)) == 1
+
+
+@pytest.mark.parametrize("has_volunteer", [False, True])
+@virtual_time
+async def test_only_the_sole_witness_is_told_once_of_a_linked_volunteer(has_volunteer, caplog):
+    transport = users_transport()
+    async with (
+        member(transport, "dan"),
+        member(transport, "ann", "dan"),
+        member(transport, "bob", "dan", autopilot=has_volunteer),
+    ):
+        await trio.sleep(30)
+    assert caplog.text.count(OMITTED) == has_volunteer
+
+
+@pytest.mark.parametrize("had_autopilot", [False, True])
+@real_time
+async def test_founders_program_is_told_only_if_its_market_had_the_option(
+    had_autopilot, tmp_path, caplog
+):
+    for autopilot in (had_autopilot, False):
+        async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0", autopilot=autopilot):
+            pass
+    assert caplog.text.count(OMITTED) == had_autopilot
