@@ -24,7 +24,7 @@ from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import Encodable, Item, decode, encode
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Genesis, Market
-from gossipbook.identity import PeerId, is_valid_peer_id
+from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId, is_valid_peer_id
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import LEVEL
 from gossipbook.replica.listing import Upgrade
@@ -95,7 +95,7 @@ class Withdrawal:
     def encode(self) -> bytes:
         if isinstance(self.subject, str):
             return _encode(Tag.WITHDRAW_SYMBOL, self.subject.encode())
-        if not is_valid_peer_id(self.subject):
+        if not _is_key(self.subject):
             raise UsageError(f"invalid subject {self.subject!r:.80}; give a peer_id or a symbol")
         return _encode(Tag.WITHDRAW_KEY, self.subject)
 
@@ -136,14 +136,14 @@ def decode_approval(
 
 def _read(tag: int, fields: list[Item], data: bytes) -> Payload | None:
     match tag, *fields:
-        case Tag.ADMIT, bytes(key), 0 | 1 as witness if is_valid_peer_id(key):
+        case Tag.ADMIT, bytes(key), 0 | 1 as witness if _is_key(key):
             return Admit(PeerId(key), bool(witness))
-        case Tag.REMOVE, bytes(key) if is_valid_peer_id(key):
+        case Tag.REMOVE, bytes(key) if _is_key(key):
             return Remove(PeerId(key))
-        case Tag.DEMOTE, bytes(key) if is_valid_peer_id(key):
+        case Tag.DEMOTE, bytes(key) if _is_key(key):
             return Demote(PeerId(key))
         case Tag.REPLACE, bytes(old), bytes(new) if old != new:
-            if is_valid_peer_id(old) and is_valid_peer_id(new):
+            if _is_key(old) and _is_key(new):
                 return Replace(PeerId(old), PeerId(new))
         case Tag.LEGACY_LISTING, [_, _, _, _]:
             return LegacyListing(_market_in(data))
@@ -158,6 +158,13 @@ def _read(tag: int, fields: list[Item], data: bytes) -> Payload | None:
         case Tag.WITHDRAW_SYMBOL, bytes(symbol) if symbol and len(data) <= MAX_WITHDRAWAL_BYTES:
             return Withdrawal(symbol.decode())
     return None
+
+
+def _is_key(data: bytes) -> bool:
+    return len(data) == PEER_ID_SIZE_BYTES and _is_valid_key(data)  # which bounds the cache
+
+
+_is_valid_key = lru_cache(maxsize=256)(is_valid_peer_id)  # slow, and handovers repeat their keys
 
 
 @lru_cache(maxsize=4)  # all witnesses sign the same bytes
@@ -257,7 +264,7 @@ def _encode(tag: Tag, *fields: Encodable) -> bytes:
 
 
 def _checked(key: PeerId) -> PeerId:
-    if not is_valid_peer_id(key):
+    if not _is_key(key):
         raise UsageError(f"{key!r:.80} is not a public key; give the peer_id of a peer")
     return key
 

@@ -10,12 +10,16 @@ The pages are verified from the start of the gap, and are kept only once the tru
 follows from them. They are only ever passed on: this peer's own state never depends on them. A
 chain that fails gets nobody banned, because its sender may have fetched it in good faith.
 
+A download that is interrupted, or reaches its link's size limit, is continued by the next link. If
+that link's chain is another one, it starts again, so a liar's pages cost no honest link its turn.
+
 A link that has the same gap stays silent, and answers once it has filled its own. So each link is
 asked only a few times, and a gap that nobody can fill causes no lasting traffic.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
@@ -39,11 +43,23 @@ MAX_SILENCES = 3
 MAX_CHAIN_BYTES = 64 * MAX_HANDOVER_BYTES
 """Stolen keys can sign a chain without end. This suffices for 13,000 handovers of 5 witnesses."""
 
+WITNESS_CHAIN_FACTOR = 8
+"""A current witness may send a chain that is this many times as long."""
+
 MIN_PAGE_BYTES = MAX_HANDOVER_BYTES // 2
 """All pages but the last are full. A liar could otherwise spend a timeout on every handover."""
 
 STEP_US = 500_000
 """The pause between two pages, which leaves half of a link's rate limit to other messages."""
+
+
+class _Outcome(Enum):
+    """What a page means for a download."""
+
+    INCOMPLETE = auto()
+    COMPLETE = auto()
+    TOO_LONG = auto()
+    INVALID = auto()
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -57,12 +73,14 @@ class _Source:
 
 @dataclass(slots=True, eq=False, repr=False)
 class _Fetch:
-    """The handovers that one link has sent so far."""
+    """The handovers that have arrived so far, and the link that is asked for more."""
 
     link: Link
     gap: Gap
     handovers: list[CheckpointCertificate] = field(default_factory=list)
     size_bytes: int = 0
+    is_resumed: bool = False
+    """Whether some of the handovers are those of an earlier link."""
     asked_us: int | None = None
     """When the awaited page was requested; None between two pages."""
 
@@ -88,6 +106,7 @@ class EarlierHandovers(Component):
         self._freshness = freshness
         self._sources = PerLink(lambda _: _Source())
         self._fetch: _Fetch | None = None
+        self._interrupted: _Fetch | None = None
         self._outbox.add_timer("earlier handovers", self._continue)
         peering.pings.ping_round_callbacks.append(self._begin)
         freshness.caught_up_callbacks.append(self._begin)
@@ -106,7 +125,11 @@ class EarlierHandovers(Component):
             link = min(links, key=lambda link: (link.peer_id not in witnesses, link.opened_us))
             if self._sources[link].gap != gap:
                 self._sources[link] = _Source(gap)
-            self._fetch = _Fetch(link, gap)
+            before, self._interrupted = self._interrupted, None
+            if before is not None and before.gap == gap and before.handovers:
+                self._fetch = replace(before, link=link, is_resumed=True, asked_us=None)
+            else:
+                self._fetch = _Fetch(link, gap)
             self._continue()
 
     def _may_ask(self, link: Link, gap: Gap) -> bool:
@@ -124,6 +147,7 @@ class EarlierHandovers(Component):
             return
         link, now_us = fetch.link, self._outbox.now_us
         if not self._may_ask(link, fetch.gap):
+            self._interrupted = fetch
             self._end()
             return
         if fetch.asked_us is None:
@@ -162,32 +186,40 @@ class EarlierHandovers(Component):
             self._begin()
 
     def _on_page(self, fetch: _Fetch, page: Sequence[CheckpointCertificate]) -> None:
-        size_before = fetch.size_bytes
-        if self._extend(fetch, page):
-            if page[-1].number >= fetch.gap.end:
-                self._keep_if_complete(fetch, page)
-            elif fetch.size_bytes >= size_before + MIN_PAGE_BYTES:
-                fetch.asked_us = None
-                return
-        self._sources[fetch.link].silences_left = 0
-        self._end()
+        outcome = self._extend(fetch, page)
+        if outcome is _Outcome.INCOMPLETE:
+            fetch.asked_us = None
+        elif outcome is _Outcome.INVALID and fetch.is_resumed:
+            self._fetch = _Fetch(fetch.link, fetch.gap)
+        else:
+            self._interrupted = fetch if outcome is _Outcome.TOO_LONG else None
+            self._sources[fetch.link].silences_left = 0
+            self._end()
 
-    def _extend(self, fetch: _Fetch, page: Sequence[CheckpointCertificate]) -> bool:
-        """Add the page's handovers within the gap. Return whether all of them are acceptable."""
-        last = self._last_of(fetch)
+    def _extend(self, fetch: _Fetch, page: Sequence[CheckpointCertificate]) -> _Outcome:
+        """Add the page's handovers within the gap, and fill the gap if they are the last."""
+        last, size_before = self._last_of(fetch), fetch.size_bytes
+        if fetch.is_resumed and page[0]._replace(votes=()) != last._replace(votes=()):
+            return _Outcome.INVALID
+        limit_bytes = MAX_CHAIN_BYTES
+        if fetch.link.peer_id in self._replica.sealed.membership.witnesses:
+            limit_bytes *= WITNESS_CHAIN_FACTOR
         for step in page:
             if last.number < step.number < fetch.gap.end and step.witnesses != last.witnesses:
-                fetch.size_bytes += len(step.encode())
-                if fetch.size_bytes > MAX_CHAIN_BYTES:
-                    return False
+                size_bytes = fetch.size_bytes + len(step.encode())
+                if size_bytes > limit_bytes:
+                    return _Outcome.TOO_LONG
                 if not step.is_certified(self._replica.genesis, last.witnesses):
-                    return False
+                    return _Outcome.INVALID
                 fetch.handovers.append(step)
-                last = step
-        return True
+                last, fetch.size_bytes = step, size_bytes
+        if page[-1].number >= fetch.gap.end:
+            return _Outcome.COMPLETE if self._keep_if_complete(fetch, page) else _Outcome.INVALID
+        is_full = fetch.size_bytes >= size_before + MIN_PAGE_BYTES
+        return _Outcome.INCOMPLETE if is_full else _Outcome.INVALID
 
-    def _keep_if_complete(self, fetch: _Fetch, page: Sequence[CheckpointCertificate]) -> None:
-        """Fill the gap if the trusted checkpoint follows from the last handover.
+    def _keep_if_complete(self, fetch: _Fetch, page: Sequence[CheckpointCertificate]) -> bool:
+        """Fill the gap and return True, if the trusted checkpoint follows from the last handover.
 
         Its root does not cover its votes, so whoever supplied it may have left them out or signed
         them itself. Only a witness may replace any, since stolen keys can sign that root too.
@@ -201,4 +233,5 @@ class EarlierHandovers(Component):
             if follows(version, self._last_of(fetch), self._replica.genesis):
                 self._checkpoints.fill_gap(fetch.handovers, version)
                 self._state_sync.answer_deferred()
-                return
+                return True
+        return False

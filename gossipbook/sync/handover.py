@@ -47,7 +47,7 @@ class Handover(Component):
         self._anti_entropy = anti_entropy
         self._checkpoints = checkpoints
         self._approvals = approvals
-        self._stored_number = max(checkpoints.certificates)  # certified before this run
+        self._stored_number = checkpoints.latest.number  # certified before this run
         self._confirmed_number = 0  # the latest checkpoint whose certificate a member has shown
         self._outbox.add_timer("handover", self.pursue)
 

@@ -79,7 +79,7 @@ class MissingHandovers(Component):
 
     @property
     def _position(self) -> tuple[int, int]:
-        return self._replica.sealed.number, max(self._checkpoints.certificates)
+        return self._replica.sealed.number, self._checkpoints.latest.number
 
     # ---------------------------------------------------------------- the inviter's checkpoint
 

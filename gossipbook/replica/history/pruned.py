@@ -216,13 +216,14 @@ class PrunedHistory:
     def _next(
         self,
         engines: Sequence[MatchingEngine],
-        closed: Iterable[OrderStatus],
+        closed: Sequence[OrderStatus],
         markets: Sequence[Market],
     ) -> _Summary:
         latest = self._latest
         totals = latest.totals.plus([engine.final_totals() for engine in engines])
         totals = totals.revised([engine.market for engine in engines], markets)
-        return _Summary(totals, _retained(latest.closed, closed), markets)
+        kept = _retained(latest.closed, closed) if closed else latest.closed
+        return _Summary(totals, kept, markets)
 
     def _closed_in(
         self, engines: Sequence[MatchingEngine], *, only_final: bool = False

@@ -154,8 +154,48 @@ def test_gap_without_a_placeholder_is_filled():
     assert len(market.handovers(GUEST)) == 6
 
 
-def test_served_chain_is_verified_only_once(monkeypatch):
-    known = Market().checkpoints(ANN)
-    chain = known.proven_chain()
+def test_chain_is_verified_not_at_a_start_but_when_it_is_first_served(monkeypatch):
+    market = Market()
+    market.leave(ANN)
+    with monkeypatch.context() as patch:
+        patch.delattr(CheckpointCertificate, "is_certified")
+        market.restart(ANN)
+    known = market.checkpoints(ANN)
+    assert known.verify(known.chain_since(0), until=known.number)
     monkeypatch.delattr(CheckpointCertificate, "is_certified")
-    assert known.proven_chain() == chain
+    assert known.verify(known.chain_since(0), until=known.number)
+
+
+def test_stored_handover_with_a_false_signature_is_not_served():
+    market = Market()
+    last, store = market.handovers(ANN)[-1], market.peers[ANN].store
+    market.leave(BOB)
+    market.leave(ANN)
+    votes = tuple(vote._replace(signature=bytes(64)) for vote in last.votes)
+    store.vouched.append(last._replace(votes=votes))
+    market.restart(ANN)
+    asked = market.intercept(OLD, GetHandovers)
+    market.restart(OLD)
+    market.run_for(10)
+    assert asked and market.bans(OLD) == 0
+    assert market.checkpoints(ANN).open_gap.end == last.number
+
+
+@pytest.mark.parametrize("cause", ["too long", "link lost"])
+def test_witness_continues_the_download_from_a_member(cause, monkeypatch):
+    monkeypatch.setattr(state_sync, "MAX_HANDOVER_BYTES", 700)
+    monkeypatch.setattr(earlier_handovers, "MIN_PAGE_BYTES", 200)
+    if cause == "too long":
+        monkeypatch.setattr(earlier_handovers, "MAX_CHAIN_BYTES", 700)
+    market = Market().with_gap()
+    market.intercept(GUEST, GetHandovers, lambda asked: cause == "too long" or asked.number == 0)
+    market.restart(BOB)
+    market.run_for(20)
+    market.leave(BOB)
+    assert market.checkpoints(GUEST).open_gap
+    asked = market.intercept(GUEST, GetHandovers)
+    market.restart(ANN)
+    market.run_for(30)
+    assert GetHandovers(0) not in asked and not market.checkpoints(GUEST).open_gap
+    fetched, served = ([step.number for step in market.handovers(at)] for at in (GUEST, ANN))
+    assert fetched == served
