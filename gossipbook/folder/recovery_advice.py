@@ -1,6 +1,7 @@
 """What a member is told whose folder cannot vouch for its store, so that its peer must recover."""
 
 from gossipbook.folder.resuming import Member
+from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.signing.first_state import FirstState, FolderState
 
@@ -15,6 +16,8 @@ ALL_MEMBERS = (
     "have ALL members resume their folders first: 20 s after the first has linked,",
     "a sole witness signs again: trades that only absent ones hold are lost, and its log may fork",
 )
+PAST_WITNESSES = "with the autopilot, its seals also wait for every member that has been a witness"
+IF_BACKUP = "if this is an old backup, stop now and move {store}* away: you may have handed over"
 IF_UNSENT = "if all have linked and it still waits, its last entries or seals reached nobody:"
 DELETE_WATERMARK = "stop it, and delete {watermark}"
 IF_UNUSED = "if nobody ever joined, or every store is lost, move {folder} away, and start again"
@@ -28,16 +31,19 @@ def recovery_advice(peer: Peer, member: Member) -> list[str]:
     """
     if peer.running.first_state is not FirstState.RECOVER:
         return []
-    lines = _after_loss(member) if peer.running.is_store_lost else _after_copy(member)
+    advise = _after_loss if peer.running.is_store_lost else _after_copy
+    lines = advise(member, is_volunteer=inspection.runs_autopilot(peer))
     folder = member.folder
     paths = {"folder": folder.path, "store": folder.store, "watermark": folder.watermark}
     first, *others = (line.format(**paths) for line in lines)
     return [f"recover  {first}", *(f"         {line}" for line in others)]
 
 
-def _after_loss(member: Member) -> list[str]:
+def _after_loss(member: Member, *, is_volunteer: bool) -> list[str]:
     """A lost store does not show the member's present role, so the advice suits each."""
     lines = [LOST, *ALL_MEMBERS]
+    if is_volunteer:
+        lines.append(PAST_WITNESSES)
     if member.evidence.log_length or member.evidence.seal_number:
         lines += [IF_UNSENT, DELETE_WATERMARK]
     if member.is_founder:
@@ -45,8 +51,10 @@ def _after_loss(member: Member) -> list[str]:
     return lines
 
 
-def _after_copy(member: Member) -> list[str]:
+def _after_copy(member: Member, *, is_volunteer: bool) -> list[str]:
     lines = [COPIED]
     if member.evidence.state is FolderState.UNMARKED:
         lines = [NO_WATERMARK] if member.is_founder else [NO_WATERMARK, AFTER_TAKEOVER]
+    if is_volunteer:
+        lines.append(IF_BACKUP)
     return [*lines, *ALL_MEMBERS, IF_LATEST, ONE_COPY]

@@ -4,7 +4,7 @@ Modules, in reading order::
 
     certification and pruning  checkpoints.py, checkpoint_recheck.py, handover.py, pruning.py
     installing a checkpoint    state_sync.py, chunk_download.py, retention.py
-    the handovers before it    earlier_handovers.py, missing_handovers.py
+    the handovers before it    earlier_handovers.py, missing_handovers.py, past_witnesses.py
     its missing trade totals   totals_download.py
     catching up                progress.py, freshness.py
     replicating the ledger     local_blocks.py, block_exchange.py, backfill.py, computed_trades.py
