@@ -27,7 +27,11 @@ from compatibility.released.surface import one_line_each, surface
 from compatibility.released.write import write_key, write_networks, write_stores
 from compatibility.released.write_continued import write_continued_stores
 from compatibility.released.write_exports import write_backups, write_cursors
-from compatibility.released.write_folders import write_handed_over_folders, write_member_folders
+from compatibility.released.write_folders import (
+    write_autopilot_folders,
+    write_handed_over_folders,
+    write_member_folders,
+)
 from compatibility.released.write_ledgers import write_ledger_stores
 from compatibility.released.write_levels import write_level_stores
 from compatibility.released.write_pickles import write_pickles
@@ -48,7 +52,7 @@ def freeze(folder: Path) -> None:
     write_networks(folder)  # also describes the network files of the continued stores
     write_key(folder)
     write_each(folder, write_cursors, write_backups)
-    write_each(folder, write_member_folders, write_handed_over_folders)
+    write_each(folder, write_member_folders, write_handed_over_folders, write_autopilot_folders)
     for describe in (surface, printed, http_api, metrics):
         (folder / f"{describe.__name__}.json").write_text(one_line_each(describe()))
 

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from campaigns.e2e.namespaces import PATH, Namespace
 from compatibility.released.stores import command
@@ -36,9 +37,16 @@ class Members(ExitStack):
         self._prefix: Sequence[str] = Namespace(self).prefix if isolated else ()
         self.callback(self._kill_all)
 
-    def run(self, name: str, *words: str, software: Path = IMPORTED) -> Member:
-        """Start `gossipbook WORDS --as NAME`, without waiting for its prompt."""
-        member = Member(name, self.directory, [*self._prefix, "env", f"PYTHONPATH={software}"])
+    def run(self, name: str, *words: str, software: Path = IMPORTED, prelude: str = "") -> Member:
+        """Start `gossipbook WORDS --as NAME`, without waiting for its prompt. The process first
+        runs the Python code ``prelude``.
+        """
+        path = str(software)
+        if prelude:
+            site = Path(self.enter_context(TemporaryDirectory()))
+            (site / "sitecustomize.py").write_text(prelude)
+            path += f":{site}"
+        member = Member(name, self.directory, [*self._prefix, "env", f"PYTHONPATH={path}"])
         member.run(*words)
         self.running[name] = member
         return member

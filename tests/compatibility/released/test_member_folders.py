@@ -6,16 +6,27 @@ copy; ``tests/compatibility/upgrade/`` resumes one that has stayed in place.
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
 
 import pytest
+import trio
+from campaigns.folders.machines import Machine, Process, without_sockets
 from compatibility.released.members import Members, can_isolate
 from compatibility.released.stores import HERE, named, read_json, unpack_tar
 from compatibility.released.write import LONG, clock_from
 from compatibility.released.write_folders import TERMS, witnesses_at
+from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+
+SHORT_WAIT = """
+from gossipbook.signing import recovery_wait
+
+recovery_wait.RECOVERY_WAIT_US = 1_000_000
+"""
+"""Every archive would otherwise cost a whole recovery wait, in real time."""
 
 
 def each_release(archive: str) -> pytest.MarkDecorator:
@@ -54,7 +65,7 @@ def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
     invitation = read_json(packed.with_name("folders.json"))["invitation"]
     keys = {file: file.read_bytes() for file in tmp_path.glob("*/me.key")}
     with Members(tmp_path, isolated=True) as members:
-        ann = members.run("ann", "start", *TERMS)
+        ann = members.run("ann", "start", *TERMS, prelude=SHORT_WAIT)
         assert not ann.ask("status")["can_sign"], "a copy waits for a member to confirm its log"
         for name in ("bob", "José"):
             members.run(name, "join", invitation)
@@ -76,7 +87,7 @@ def test_market_resumes_under_its_successor(packed: Path, tmp_path: Path) -> Non
     unpack_tar(packed, tmp_path)
     invitations = read_json(packed.with_name("handed_over.json"))
     with Members(tmp_path, isolated=True) as members:
-        bob = members.run("bob", "join", invitations["bob"])
+        bob = members.run("bob", "join", invitations["bob"], prelude=SHORT_WAIT)
         assert not bob.ask("status")["can_sign"], "a copy waits for a member to confirm its log"
         members.run("ann", "start", *TERMS)
         members.run("cat", "join", invitations["cat"])
@@ -84,3 +95,43 @@ def test_market_resumes_under_its_successor(packed: Path, tmp_path: Path) -> Non
         assert witnesses_at(bob) == {"bob"}
         members.stop(*members.running)
         assert members.positions("cat") == {"ann": -1, "bob": 1, "cat": 0}
+
+
+@pytest.mark.long
+@virtual_time
+@each_release("autopilot.tar.gz")
+async def test_volunteers_resume_after_two_handovers(packed: Path, tmp_path: Path) -> None:
+    """Cat's folder is a mere copy, so it seals again without the past witnesses."""
+    unpack_tar(packed, tmp_path)
+    network, clock = gb.MemoryNetwork(seed=1), clock_from(LONG.timestamp())
+    machines = {
+        name: Machine(name, tmp_path / name, f"127.0.0.1:{port}")
+        for port, name in enumerate(["ann", "bob", "cat", "dan"], 1)
+    }
+
+    async def resume(name: str) -> gb.Peer:
+        running = [machine.address for machine in machines.values() if machine.is_running]
+        options = {"bootstrap": running, "clock": clock, "autopilot": name != "dan"}
+        process = Process(machines[name], network)
+        await nursery.start(process.run, gb.open_folder(tmp_path / name, **options))
+        assert process.peer.damage == ()
+        return process.peer
+
+    with without_sockets(random.Random(1)), trio.fail_after(120):
+        async with trio.open_nursery() as nursery:
+            cat, dan = await resume("cat"), await resume("dan")
+            assert cat.membership.witnesses == (cat.peer_id,)
+            filled, unfilled = cat.running.checkpoints, dan.running.checkpoints
+            assert filled.has_skipped(1) and filled.open_gap is None and unfilled.open_gap
+            await cat.wait_until_caught_up()
+            ann, bob = await resume("ann"), await resume("bob")
+            await until(lambda: len(ann.membership.witnesses) == 3, "the seats fill")
+            await machines["cat"].process.stop()
+            for peer, side in (dan, "sell"), (ann, "buy"):
+                await peer.place(gb.LimitOrder("HONEY", side, price=100, quantity=1))
+            await trio.sleep(1)
+            for peer in ann, bob, dan:
+                assert len(await peer.ledger("HONEY")) == 4
+                assert peer.available("HONEY") == (10, 6_000)
+            assert unfilled.open_gap is None
+            nursery.cancel_scope.cancel()

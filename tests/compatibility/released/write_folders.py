@@ -18,6 +18,15 @@ Bob has sold 1 to Ann and 1 to José, each at 100, and still offers 2 at 150.
     cat    a guest whom Bob has invited
 
 Ann has sold 1 to Bob before the handover, and 1 to Cat after it.
+
+``autopilot.tar.gz`` has a market whose sole seat the autopilot has passed on twice:
+
+    ann    the founder, who handed over to Bob, and knows of nothing later
+    bob    a volunteer who handed over to Cat
+    cat    the sole witness, who began at Bob's checkpoint, and has filled the gap before it
+    dan    a plain member who began at Cat's checkpoint, and whose gap is still open
+
+Each has sold 1 to the next, while being the sole witness.
 """
 
 from __future__ import annotations
@@ -30,6 +39,13 @@ from compatibility.released.write import write_json, write_tar
 from bench.worlds._members import Member
 
 TERMS = "--market", "HONEY", "--funds", "10", "6000"
+
+LEAVE_GAPS_OPEN = """
+from gossipbook.sync.earlier_handovers import EarlierHandovers
+
+EarlierHandovers._begin = lambda self: None
+"""
+"""A kill would leave a gap open too, but would have to win a race against the fetch."""
 
 
 def write_member_folders(folder: Path, scratch: Path) -> None:
@@ -66,6 +82,25 @@ def write_handed_over_folders(folder: Path, scratch: Path) -> None:
         members.stop("cat", "ann", "bob")
     write_tar(folder / "handed_over.tar.gz", [scratch / name for name in ("ann", "bob", "cat")])
     write_json(folder / "handed_over.json", {"bob": first, "cat": second})
+
+
+def write_autopilot_folders(folder: Path, scratch: Path) -> None:
+    with Members(scratch, isolated=True) as members:
+        invitation, invitations = members.host("ann", *TERMS, "--autopilot"), {}
+        for count, (giver, name) in enumerate([("ann", "bob"), ("bob", "cat")], 1):
+            invitations[name] = invitation
+            taker = members.run(name, "join", invitation, "--autopilot")
+            members.trade(giver, name, final_count=count)
+            taker.ask("wait seconds 6")  # until it counts as a volunteer
+            members.stop(giver)
+            assert witnesses_at(taker) == {name}
+            invitation = taker.ask("invite")["invitation"]
+        members.run("dan", "join", invitation, prelude=LEAVE_GAPS_OPEN)
+        members.trade("cat", "dan", final_count=3)
+        members.stop("dan", "cat")
+    names = "ann", "bob", "cat", "dan"
+    write_tar(folder / "autopilot.tar.gz", [scratch / name for name in names])
+    write_json(folder / "autopilot.json", invitations | {"dan": invitation})
 
 
 def witnesses_at(member: Member) -> set[str]:

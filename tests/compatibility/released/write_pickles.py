@@ -181,6 +181,10 @@ def simulation() -> dict[str, Any]:
         "TCP link": gb.Link(latency=(0.01, 0.02), loss=0.1, tcp=True),
         "trade with a rival": testing.TradeWithProgram(1, 2, 50, rival_percent=30),
         "schedule with a seed": testing.Schedule(3, seed=7),
+        "schedule with a reaction time": testing.Schedule(3, reaction_ms=5_000),
+        "run until a submit": testing.RunFor(300, until="submit", program=1),
+        "race for new orders": testing.RaceProgram(1, 2, percent=50, new_orders=True),
+        "end with a catch-up": testing.End(0, catch_up=True),
         "program counts": ProgramCounts(fills=4, final_fills=3, rollbacks=2, lost_fills=1),
     }
 

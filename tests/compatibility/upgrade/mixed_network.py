@@ -76,7 +76,7 @@ def fills(trades: Iterable[Any]) -> list[Fill]:
 
 class MixedNetwork:
     """The peers ``NAMES``, each with a store file. The genesis lists the ``members``, of which the
-    first ``witnesses`` are witnesses.
+    first ``witnesses`` are witnesses, and has any further ``terms``.
 
     Every start uses the original network file.
     """
@@ -92,6 +92,7 @@ class MixedNetwork:
         latency_s: tuple[float, float] = (0.005, 0.02),
         loss: float = 0.0,
         checkpoint_every: int = CHECKPOINT_EVERY,
+        **terms: Any,
     ) -> None:
         self.old = old
         self.folder = folder
@@ -103,6 +104,7 @@ class MixedNetwork:
             {name: KEYS[name] for name in members},
             witnesses=[KEYS[name] for name in members[:witnesses]],
             checkpoint_every=checkpoint_every,
+            **terms,
         ).save(self.file)
         self.versions: dict[str, ModuleType] = {}
         self.events = defaultdict[str, list[Any]](list)
