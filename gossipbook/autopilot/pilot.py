@@ -134,11 +134,13 @@ class Autopilot(Component):
 
     def _review(self) -> None:
         self._follow_witnesses()
-        self.ranking.follow_membership()
+        self.ranking.follow_membership(was_volunteer=self._is_volunteer)
         self._follow_links()
         if self._may_volunteer != self._is_volunteer:
             self._is_volunteer = not self._is_volunteer
             self._peering.pings.announce(Capability.VOLUNTEER, self._is_volunteer, at_once=True)
+        if self._is_volunteer:
+            self.ranking.dial_back(self._presence.volunteers)
         self._seek_witnesses()
         if self._stopped_us is not None:
             self._review_at(self._lingers_until_us(self._stopped_us))

@@ -73,6 +73,8 @@ class View:
     """The best first."""
     proven: tuple[PeerId, ...] = ()
     """Those of the spares that have passed their probation."""
+    dialable: tuple[PeerId, ...] = ()
+    """Those of the proven spares that have an open port."""
     ranking: tuple[PeerId, ...]
     """The witnesses and the proven spares, the best first."""
     longer_seated_count: int = 0
@@ -212,9 +214,12 @@ def _resizing(view: View) -> list[Decision]:
     if size < MAX_SEATS and len(view.proven) >= vacancies:
         if view.turn < view.present.index(view.own_id):
             return []
-        # The first may have to vote on the second, and the newest has just written to its disk.
-        newest_first = view.proven[:vacancies][::-1]
-        return _promotions(newest_first, f"there are volunteers for {size + vacancies} witnesses")
+        chosen = view.proven[:vacancies]
+        if not view.dialable:
+            # The first must vote on the second. The older one has not seen the newer one arrive,
+            # and so has not probed its disk.
+            chosen = chosen[::-1]
+        return _promotions(chosen, f"there are volunteers for {size + vacancies} witnesses")
     return _second_seat(view) if size == 1 else _demotion_of_surplus(view)
 
 

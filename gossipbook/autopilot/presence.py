@@ -8,7 +8,7 @@ loses its seat unwillingly, as in BGP's route flap damping, so a flapping line s
 A dead link can look alive for seconds. So a *roll call* precedes each change of the witnesses.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -60,14 +60,24 @@ class Presence(Component):
     def follow_links(self) -> bool:
         """Record which links lead to volunteers, and return whether that has changed."""
         before, now_us = self._volunteers_us, self._outbox.now_us
+
+        def volunteers(
+            link: Link,
+        ) -> bool:  # a link that has replaced another has no flags at first
+            return link.has(Capability.VOLUNTEER) if link.has_pinged else link.peer_id in before
+
         self._volunteers_us = {
             key: before.get(key, now_us)
             for key, link in self._peering.by_peer.items()
-            if link.has(Capability.VOLUNTEER) and not link.is_stale
+            if volunteers(link) and not link.is_stale
         }
         self._past_volunteers_us |= self._volunteers_us
         drop_oldest(self._past_volunteers_us, MAX_REMEMBERED_KEYS)
         return self._volunteers_us != before
+
+    @property
+    def volunteers(self) -> Collection[PeerId]:
+        return self._volunteers_us.keys()
 
     @property
     def expects_volunteer(self) -> bool:
@@ -99,6 +109,7 @@ class Presence(Component):
             spares=spares,
             proven=proven,
             ranking=self._ranking.ordered([*ordered, *proven]),
+            dialable=tuple(filter(self._ranking.is_dialable, proven)),
             longer_seated_count=self._ranking.longer_seated_count,
             may_miss_spares=bool(missed),
         )

@@ -21,7 +21,7 @@ other was away. But a witness that is away loses its seat. So the one that has b
 longest has seen the most, and the policy lets it decide first.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 
 from gossipbook.autopilot.policy import GRACE_US
@@ -50,6 +50,7 @@ class _Tenure:
     unlinked_us: int | None = None
     dialled_from: set[str] = field(default_factory=set)
     """The scopes in which a dial to the peer has succeeded. It may return at another place."""
+    is_dialled_back: bool = False
 
 
 class Ranking(Component):
@@ -62,8 +63,8 @@ class Ranking(Component):
         self._tenures: dict[PeerId, _Tenure] = {}
         self._membership = self._replica.sealed.membership
         self._seated = list(self._membership.witnesses)  # in the order of their promotions
-        is_new = self._replica.sealed.number == 0 and not is_store_lost
-        self._founders = set(self._seated if is_new else ())  # that have never been away
+        has_past = is_store_lost or self._replica.sealed.number or peering.remembered_addresses()
+        self._founders = set(() if has_past else self._seated)  # that have never been away
         peering.link_lost_callbacks.append(self._on_link_lost)
         self._outbox.standstill_callbacks.append(self._on_standstill)
 
@@ -124,7 +125,6 @@ class Ranking(Component):
             tenure.dialled_from.add(up.scope)
         elif up.via is None:
             self._own.dialled_from.add(up.scope)
-            self._dial_back(up.peer_id, tenure)
 
     def _continued_tenure(self, up: LinkUp) -> _Tenure:
         now_us = self._outbox.now_us
@@ -136,15 +136,25 @@ class Ranking(Component):
             self._founders.discard(up.peer_id)
         return _Tenure(since_us=now_us, process=up.process)
 
-    def _dial_back(self, key: PeerId, tenure: _Tenure) -> None:
-        """Find out, for both ends, whether a peer that should rank above us can be dialled. A
-        server that always dials first would otherwise look like a laptop behind a router. As after
-        any simultaneous dial, one of the two connections stays.
+    def dial_back(self, volunteers: Collection[PeerId]) -> None:
+        """Find out, for both ends, whether the volunteers that have dialled us can be dialled. A
+        server that always dials first would otherwise look like a laptop behind a router.
+
+        The new connection may replace the link. So each is tried once in its tenure, and only if it
+        could outrank us, or if we are a witness that has to choose among a few.
         """
-        is_senior = tenure.since_us < self._own.since_us or key == self._sole_witness.key
-        address = self._peering.address_book.address_of(key)
-        if is_senior and address is not None and not tenure.dialled_from:
-            self._outbox.put(Dial(address, key))
+        has_choice = (
+            self._own_id in self._seated and 3 <= len(volunteers) <= self._config.link_target
+        )
+        for key in volunteers:
+            tenure = self._tenure_of(key)
+            if tenure.dialled_from or tenure.is_dialled_back:
+                continue
+            is_senior = tenure.since_us < self._own.since_us or key == self._sole_witness.key
+            address = self._peering.address_book.address_of(key)
+            if address is not None and (is_senior or has_choice):
+                tenure.is_dialled_back = True
+                self._outbox.put(Dial(address, key))
 
     def _on_link_lost(self, link: Link) -> None:
         if link.peer_id not in self._peering.by_peer:
@@ -153,7 +163,7 @@ class Ranking(Component):
 
     # ---------------------------------------------------------------- seats
 
-    def follow_membership(self) -> None:
+    def follow_membership(self, *, was_volunteer: bool) -> None:
         """Begin a new tenure for each peer that has lost its seat."""
         before, after = self._membership, self._replica.sealed.membership
         if after is before:
@@ -165,7 +175,8 @@ class Ranking(Component):
         if self._own_id not in before.witnesses:
             return  # these changes may be old ones, with which we are catching up
         if self._own_id not in after.witnesses:
-            self._own.since_us = self._latest_us
+            returned_us = self._outbox.now_us + WAKING_US
+            self._own.since_us = self._latest_us if was_volunteer else returned_us
             return
         for key in set(before.witnesses).difference(after.witnesses):
             self._tenure_of(key).since_us = self._latest_us

@@ -2,10 +2,11 @@
 
 import logging
 import re
-from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 import trio
+from support.club import GENESIS, ORDER, TEA, club, place_promptly, seated
 from support.levels import starting_at_level_1
 from support.protocol_driver import key
 from support.virtual_time import virtual_time
@@ -15,30 +16,6 @@ from gossipbook import testing
 from gossipbook.cli.prompt.status import answer_status
 
 pytestmark = [virtual_time, pytest.mark.long]
-
-TEA = gb.Market("TEA")
-GENESIS = gb.Genesis("club", [TEA], [key(1).peer_id], quorum="majority")
-ORDER = gb.LimitOrder("TEA", "buy", price=5, quantity=1)
-
-
-@asynccontextmanager
-async def club(size, *, witnesses=1, autopilot=True, **options):
-    opening = testing.open_cluster(
-        GENESIS, size, witnesses=witnesses, autopilot=autopilot, **options
-    )
-    async with opening as cluster:
-        await trio.sleep(10)
-        yield cluster
-
-
-def seated(cluster, at=0):
-    witnesses = cluster.peers[at].membership.witnesses
-    return [index for index, peer in enumerate(cluster.peers) if peer.peer_id in witnesses]
-
-
-async def place_promptly(peer):
-    with trio.fail_after(2):
-        await peer.place(ORDER)
 
 
 @pytest.mark.parametrize(("size", "seats"), [(2, 1), (3, 3), (4, 3), (6, 5)])
@@ -96,6 +73,59 @@ async def test_spares_that_stop_while_they_are_promoted_leave_a_quorum(delay_ms)
             nursery.start_soon(cluster.leave, 1)
             nursery.start_soon(cluster.leave, 2)
         await place_promptly(cluster.peers[0])
+
+
+async def test_stopping_spare_stays_for_a_promotion_that_is_still_pending():
+    async with club(4, witnesses=3) as cluster:
+        for index in 1, 2:
+            cluster.sleep(index, stops_clock=False)
+        await cluster.peers[0].approve(gb.Admit(cluster.peers[3].peer_id, witness=True))
+        began_s = trio.current_time()
+        await cluster.leave(3)
+        assert trio.current_time() - began_s > 5
+
+
+async def test_witness_in_a_minority_counts_nobody_as_absent():
+    async with club(3, witnesses=3) as cluster:
+        for index in 1, 2:
+            cluster.set_store_failing(index, True)
+        await cluster.peers[0].submit(ORDER)
+        await trio.sleep(20)
+        for index in 1, 2:
+            cluster.set_store_failing(index, False)
+            await trio.sleep(4)
+        assert cluster.peers[0].entry_count == 1
+
+
+async def test_joint_stop_reviews_the_seats_in_few_of_its_steps(monkeypatch):
+    async with club(5, witnesses=5) as cluster:
+        pilot = cluster.peers[1].running.autopilot
+        for name in "after_step", "_review":
+            monkeypatch.setattr(pilot, name, Mock(wraps=getattr(pilot, name)))
+        async with trio.open_nursery() as nursery:
+            for index in range(1, 5):
+                nursery.start_soon(cluster.leave, index)
+        assert seated(cluster) == [0]
+        assert pilot._review.call_count < pilot.after_step.call_count / 5
+
+
+@pytest.mark.parametrize("offsets_s", [(0, 5, 0), (0, -5, 0), (0, 6, 6, -3, -3)])
+async def test_even_number_of_witnesses_agree_on_the_time(offsets_s):
+    async with club(len(offsets_s), witnesses=len(offsets_s)) as cluster:
+        for index, offset_s in enumerate(offsets_s):
+            cluster.set_clock_offset(index, offset_s)
+        await trio.sleep(15)
+        await cluster.leave(0)
+        await trio.sleep(20)
+        assert len(seated(cluster, 1)) == len(offsets_s) - 2
+        await place_promptly(cluster.peers[1])
+
+
+async def test_fixed_witnesses_do_not_follow_one_fast_clock():
+    async with club(2, witnesses=2, autopilot=False) as cluster:
+        cluster.set_clock_offset(1, 20)
+        await trio.sleep(15)
+        assert cluster.peers[0].running._outbox.clock.correction_us == 500_000
 
 
 async def test_cancelled_witness_hands_over_and_the_last_one_says_that_it_is_needed(caplog):

@@ -1,0 +1,115 @@
+"""Who gets the last seat, and that it then stays there."""
+
+import pytest
+import trio
+from support.club import club, place_promptly, seated
+from support.virtual_time import virtual_time
+
+from gossipbook.framework.interface import PUBLIC
+
+pytestmark = [virtual_time, pytest.mark.long]
+
+LAPTOP, SERVER = 0, 1
+
+
+async def nap(cluster, index, seconds=30, **options):
+    cluster.sleep(index, **options)
+    await trio.sleep(seconds)
+    cluster.wake(index)
+
+
+async def pause(cluster, index):
+    await nap(cluster, index, stops_clock=False)
+
+
+async def reboot(cluster, index):
+    await cluster.crash(index)
+    await trio.sleep(30)
+    await cluster.restart(index)
+
+
+async def lose_wifi(cluster, index):
+    cluster.partition([index])
+    await trio.sleep(40)
+    cluster.heal()
+
+
+async def settled_seats(cluster):
+    await trio.sleep(40)
+    entry_count = cluster.peers[SERVER].entry_count
+    await trio.sleep(40)
+    assert cluster.peers[SERVER].entry_count == entry_count, "the seats oscillate"
+    return seated(cluster, SERVER)
+
+
+@pytest.mark.parametrize("be_away", [nap, pause, reboot])
+async def test_sole_witness_that_was_away_yields_to_the_one_that_stayed(be_away):
+    async with club(2) as cluster:
+        await be_away(cluster, LAPTOP)
+        assert await settled_seats(cluster) == [SERVER]
+
+
+@pytest.mark.parametrize("be_away", [nap, lose_wifi])
+async def test_last_seat_goes_to_the_witness_that_was_never_away(be_away):
+    async with club(3) as cluster:
+        await be_away(cluster, LAPTOP)
+        await trio.sleep(30)
+        assert seated(cluster) == [0, 1, 2]
+        await cluster.leave(2)
+        await trio.sleep(10)
+        cluster.sleep(LAPTOP)
+        await place_promptly(cluster.peers[SERVER])
+
+
+async def test_server_that_has_only_dialled_is_dialled_back(monkeypatch):
+    async with club(2) as cluster:
+        book = cluster.peers[LAPTOP].running.address_book
+        monkeypatch.setattr(book, "candidates", lambda *_: [])  # the server is always faster
+        await nap(cluster, LAPTOP)
+        assert await settled_seats(cluster) == [SERVER]
+
+
+async def test_open_port_outranks_a_longer_tenure():
+    async with club(2, dialable=[LAPTOP]) as cluster:
+        await cluster.leave(LAPTOP)
+        assert seated(cluster, SERVER) == [SERVER]
+        await cluster.restart(LAPTOP)
+        assert await settled_seats(cluster) == [LAPTOP]
+
+
+async def test_sole_witness_behind_a_router_lets_the_seats_fill_again():
+    async with club(3, dialable=[0]) as cluster:
+        for index in 2, 0:
+            await cluster.leave(index)
+        for index in 0, 2:
+            await cluster.restart(index)
+        assert await settled_seats(cluster) == [0, 1, 2]
+
+
+async def test_founder_behind_a_router_fills_the_seats_and_keeps_its_own():
+    async with club(3, dialable=[SERVER]) as cluster:
+        assert await settled_seats(cluster) == [0, 1, 2]
+        await cluster.leave(2)
+        assert await settled_seats(cluster) == [0]
+
+
+async def test_founder_keeps_its_seat_through_a_short_pause():
+    async with club(2) as cluster:
+        await nap(cluster, LAPTOP, 5, stops_clock=False)
+        assert await settled_seats(cluster) == [LAPTOP]
+
+
+async def test_guest_does_not_outrank_the_witness_that_has_just_woken_to_admit_it():
+    async with club(1) as cluster:
+        await nap(cluster, LAPTOP)
+        await cluster.join()
+        assert await settled_seats(cluster) == [LAPTOP]
+
+
+@pytest.mark.parametrize(("scope", "is_dialable"), [("private", True), (PUBLIC, False)])
+async def test_dial_in_a_private_network_counts_only_without_public_links(scope, is_dialable):
+    async with club(2) as cluster:
+        protocol = cluster.peers[0].running
+        [link], ranking = protocol.links, protocol.autopilot.ranking
+        link.scope, ranking._own.dialled_from = scope, {"private"}
+        assert ranking.is_dialable(protocol.own_id) == is_dialable
