@@ -12,7 +12,7 @@ from gossipbook.peer.event_log import print_if_unconfigured
 from gossipbook.peer.peer import Peer
 
 DIAGNOSIS_S = ONLINE_US / 1e6
-"""How long a stall that names nobody is held back: a witness that has left seems online so long."""
+"""How long an uncertain diagnosis is held back: a witness that has left seems online so long."""
 
 
 class Notices:
@@ -30,8 +30,10 @@ class Notices:
 
     def review(self) -> None:
         """Give the notices that are due. The driver calls this after each timer."""
-        if self._protocol.consensus.stalls.is_stalled:
+        if self._protocol.consensus.stalls.is_stalled or self._is_call_cut_off():
             self._review_stall()
+        else:
+            self._stalled_seal = None
         if self._may_lack_option and self._lacks_option():
             self._may_lack_option = False
             self._driver.log.autopilot_omitted()
@@ -42,12 +44,21 @@ class Notices:
             self._stalled_seal, self._stalled_s = seal, trio.current_time()
         if seal == self._printed_seal or not self._is_program_waiting():
             return
-        stall = peer.stall
-        assert stall is not None
-        is_explained = stall.cause not in ("unknown", "behind", "slow")
+        consensus = self._protocol.consensus
+        stall = consensus.witness_monitor.diagnose()
+        is_explained = consensus.is_stalled and stall.cause not in ("unknown", "behind", "slow")
         if is_explained or trio.current_time() >= self._stalled_s + DIAGNOSIS_S:
             self._printed_seal = seal
             print_if_unconfigured(stall.tell(lambda key: peer.all_names.get(key, short(key))))
+
+    def _is_call_cut_off(self) -> bool:
+        """Return whether a call waits while nobody is linked. Consensus sees no stall then if the
+        call cannot sign yet, as after a restart.
+        """
+        protocol = self._protocol
+        if not self._driver.submissions or protocol.is_linked:
+            return False
+        return protocol.replica.has_witnesses and not protocol.sole_witness.is_this_peer
 
     def _is_program_waiting(self) -> bool:
         """Return whether a command of this peer waits to be signed, or to become final."""

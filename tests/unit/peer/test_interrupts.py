@@ -85,3 +85,19 @@ def test_ctrl_c_with_a_real_store_and_transport_leaves_the_store_unlocked(tmp_pa
 
     paths = "peer/opening", "peer/driver", "transport/tls", "storage/sqlite/store"
     assert lines_that_fail(run, lines_of(run, *paths)[::-stride]) == {}
+
+
+@pytest.mark.long
+def test_ctrl_c_at_any_line_of_a_volunteers_shield_closes_its_store():
+    genesis = GENESIS.changed(witnesses=[keypair(1).peer_id], quorum="majority")
+    store = gb.MemoryStore()  # which refuses the next run if it is still open
+
+    async def main():
+        options = {"store": store, "transport": gb.MemoryNetwork().transport(), "alone": True}
+        async with gb.open_peer(genesis, keypair(1), autopilot=True, **options):
+            pass
+
+    def run():
+        trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+
+    assert lines_that_fail(run, lines_of(run, "util/shielding")) == {}

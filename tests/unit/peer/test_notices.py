@@ -5,7 +5,7 @@ import json
 import logging
 import shutil
 import subprocess
-from contextlib import asynccontextmanager, redirect_stderr
+from contextlib import asynccontextmanager, contextmanager, redirect_stderr
 from functools import partial
 from pathlib import Path
 from unittest.mock import patch
@@ -41,14 +41,20 @@ def users_transport():
     return partial(TaskTransport, gb.MemoryNetwork())
 
 
-@asynccontextmanager
-async def morning(transport, stderr=None, *, handlers=(), **options):
-    """Yield Bob, whose order has waited for a minute beside Ann. No witness has returned."""
+@contextmanager
+def program_with(stderr, handlers=()):
     with (
         redirect_stderr(stderr),
         patch.object(logging.root, "handlers", [*handlers]),
         patch.object(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()]),
     ):
+        yield
+
+
+@asynccontextmanager
+async def morning(transport, stderr=None, *, handlers=(), **options):
+    """Yield Bob, whose order has waited for a minute beside Ann. No witness has returned."""
+    with program_with(stderr, handlers):
         async with (
             member(transport, "ann", **options),
             member(transport, "bob", "ann", **options) as bob,
@@ -69,6 +75,17 @@ async def test_only_the_waiting_program_is_told_once_for_each_stall():
         await trio.sleep(60)
         first, second = stderr.getvalue().splitlines()
     assert "dan is away" in first and "dan is away" in second
+
+
+@virtual_time
+async def test_program_that_finds_nobody_and_cannot_sign_is_told_after_a_while():
+    transport, stderr = users_transport()("bob"), io.StringIO()
+    with program_with(stderr):
+        async with gb.open_peer(GENESIS, KEYS["bob"], transport=transport, alone=False) as bob:
+            for wait_s, line_count in [(10, 0), (60, 1)]:
+                with trio.move_on_after(wait_s):
+                    await bob.place(ORDER, client_id=1, retry=True)
+                assert stderr.getvalue().count("dan is away") == line_count
 
 
 @virtual_time
