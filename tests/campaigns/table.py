@@ -42,7 +42,7 @@ IN_PROCESS = SIMULATOR | {
     "folders-short": Campaign(
         "folders.campaign:play_short_story", "6,005 seeds: up to three steps"
     ),
-    "autopilot": Campaign("autopilot.campaign:play_story", "witnesses come and go"),
+    "autopilot": Campaign("autopilot.campaign:play_story", "volunteers come and go, for days"),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
 }
 CAMPAIGNS = IN_PROCESS | {

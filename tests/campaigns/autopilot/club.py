@@ -6,18 +6,23 @@ from enum import Enum, auto
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import trio
+from campaigns.blackbox.history import require
 from campaigns.folders.machines import Machine, Process, current_process
-from compatibility.upgrade.mixed_network import RELEASE_0_10, import_release
+from compatibility.upgrade.mixed_network import RELEASE_0_11, import_release
 
 import gossipbook as gb
-from gossipbook.folder import joining
+from gossipbook.folder import joining, resuming
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.peer.invitation import Invitation
 from gossipbook.testing.cluster import _PoweredNetwork
 from gossipbook.testing.determinism import with_descendants
 from gossipbook.testing.sleep import Suspension
+
+NOTICED_S = 30
+"""The time in which the others notice a sleep, and finish the changes of seats that follow."""
 
 _FOLDERS = ExitStack()  # whose finalizers run at exit
 
@@ -25,8 +30,8 @@ _FOLDERS = ExitStack()  # whose finalizers run at exit
 class Kind(Enum):
     VOLUNTEER = auto()
     PLAIN = auto()
-    RELEASED = auto()
-    """It runs the real code of 0.10."""
+    RELEASED_VOLUNTEER = auto()
+    RELEASED_PLAIN = auto()
 
 
 @dataclass(eq=False, repr=False, kw_only=True)
@@ -38,6 +43,12 @@ class Member(Machine):
     is_cut_off: bool = False
     is_stopping: bool = False
     has_left_for_good: bool = False
+    is_trader: bool = True
+    troubled_s: float = 0
+    """The end of the latest fault or stop that may have interrupted its volunteering."""
+    returned_s: float = 0
+    """The end of the latest absence that the others must have noticed."""
+    fell_asleep_s: float = 0
 
     def __repr__(self):
         return self.member
@@ -51,6 +62,19 @@ class Member(Machine):
         return self.peer.peer_id
 
     @property
+    def is_volunteer(self):
+        return self.kind in (Kind.VOLUNTEER, Kind.RELEASED_VOLUNTEER)
+
+    @property
+    def is_released(self):
+        """Whether it runs the real code of the previous release."""
+        return self.kind in (Kind.RELEASED_VOLUNTEER, Kind.RELEASED_PLAIN)
+
+    @property
+    def package(self):
+        return _previous_release() if self.is_released else gb
+
+    @property
     def is_up(self):
         return self.is_running and not (self.is_stopping or self.sleep)
 
@@ -60,14 +84,14 @@ class Member(Machine):
 
 
 class Club:
-    """The members, and their network. Behind NAT, only the first two have an open port."""
+    """The members, and their network."""
 
-    def __init__(self, folder, nursery, draw, *, has_nat, link):
+    def __init__(self, folder, nursery, draw, world):
         self.members = []
-        self.has_nat = has_nat
+        self.world = world
         self.log = []
         self._folder, self._nursery, self._draw = folder, nursery, draw
-        self._network = _PoweredNetwork(seed=draw.getrandbits(32), link=link)
+        self._network = _PoweredNetwork(seed=draw.getrandbits(32), link=world.link)
         self._machine_count = 0
 
     def note(self, text):
@@ -79,7 +103,7 @@ class Club:
 
     @property
     def volunteers(self):
-        return [member for member in self.healthy if member.kind is Kind.VOLUNTEER]
+        return [member for member in self.healthy if member.is_volunteer]
 
     def membership(self, among=None):
         """Return the latest membership that any of these members has seen."""
@@ -95,25 +119,28 @@ class Club:
         return [
             member
             for member in dialable
-            if member.is_healthy and member.key in member.peer.membership.witnesses
+            if member.is_healthy
+            and not member.is_released
+            and member.key in member.peer.membership.witnesses
         ]
 
     # ---------------------------------------------------------------- coming
 
     async def found(self, market):
         founder = self._new_member(Kind.VOLUNTEER)
+        self.note(f"{founder} founds, with a clock {founder.clock_offset_s:+.1f} s off")
         options = {"listen": founder.address, **self._options(founder)}
         await self._run(founder, gb.start_market(founder.folder, market, **options))
         self.members.append(founder)
 
     async def join(self, kind, invitation):
         guest = self._new_member(kind)
-        self.note(f"{guest} joins as {kind.name}")
-        if kind is Kind.RELEASED:
+        self.note(f"{guest} joins as {kind.name}, with a clock {guest.clock_offset_s:+.1f} s off")
+        if guest.is_released:
             current_process.set(Process(guest, self._network))
             parsed, folder = Invitation.parse(invitation), MemberFolder(guest.folder)
             await joining.join(parsed, folder, guest.member, alone=None, report=self.note)
-            await self._run(guest, self._open_released(guest, [str(parsed.address)]))
+            await self._run(guest, self._open(guest, bootstrap=[str(parsed.address)]))
             await guest.peer.wait_until_caught_up()
         else:
             await self._run(guest, gb.join_market(invitation, guest.folder, **self._options(guest)))
@@ -121,10 +148,7 @@ class Club:
 
     async def start(self, member):
         self.note(f"{member} starts")
-        if member.kind is Kind.RELEASED:
-            await self._run(member, self._open_released(member, []))
-        else:
-            await self._run(member, gb.open_folder(member.folder, **self._options(member)))
+        await self._run(member, self._open(member))
 
     def share_addresses(self):
         """Follow the advice to a member that knows only dead addresses."""
@@ -138,38 +162,39 @@ class Club:
     def _new_member(self, kind):
         self._machine_count += 1
         name, address = f"m{self._machine_count}", f"127.0.0.1:{7000 + self._machine_count}"
-        is_dialable = not self.has_nat or self._machine_count <= 2
+        is_dialable = not self.world.has_nat or self._machine_count <= 2
         self._network.set_dialable(address, is_dialable)
-        return Member(name, self._folder / name, address, kind=kind, is_dialable=is_dialable)
+        error_s = self._draw.uniform(-1, 1) * self.world.max_clock_error_s
+        return Member(
+            name, self._folder / name, address, error_s, kind=kind, is_dialable=is_dialable
+        )
 
     def _options(self, member):
-        return {"seed": self._draw.getrandbits(32), "autopilot": member.kind is Kind.VOLUNTEER}
+        return {
+            "seed": self._draw.getrandbits(32),
+            "autopilot": member.is_volunteer,
+            "clock": member.now_s,
+        }
 
-    def _open_released(self, member, bootstrap):
-        old = _release()
-        return old.open_peer(
-            old.Genesis.load(member.folder / "market.network"),
-            old.Keypair.load(member.folder / "me.key"),
-            store=member.folder / "me.db",
-            transport=self._network.transport(member.address),
-            bootstrap=bootstrap,
-            seed=self._draw.getrandbits(32),
-        )
+    def _open(self, member, **options):
+        return member.package.open_folder(member.folder, **self._options(member), **options)
 
     async def _run(self, member, opening):
         self._network.unpowered.discard(member.address.encode())
         member.is_stopping = member.is_disk_full = False
         await self._nursery.start(Process(member, self._network).run, opening)
+        member.troubled_s = member.returned_s = trio.current_time()
 
     # ---------------------------------------------------------------- going
 
     async def quit(self, member):
-        """Stop a member cleanly, and return how long that took."""
         self.note(f"{member} quits")
         member.is_stopping, began_s = True, trio.current_time()
         await member.process.stop()
         self.note(f"{member} has stopped")
-        return trio.current_time() - began_s
+        took_s = trio.current_time() - began_s
+        is_prompt = took_s <= 10 or member.is_released
+        require(is_prompt, "a stop takes at most 10 s", f"{member} took {took_s:.1f} s")
 
     async def crash(self, member):
         self.note(f"{member} crashes")
@@ -185,12 +210,17 @@ class Club:
         self._network.unpowered.add(member.address.encode())
         tasks = with_descendants(member.process._tasks.parent_task)
         member.sleep = Suspension(member.peer._driver, tasks, stops_clock=True)
+        member.fell_asleep_s = trio.current_time()
 
     def wake(self, member):
         if member.sleep is not None:
             self._network.unpowered.discard(member.address.encode())
             member.sleep.end()
             member.sleep = None
+            self.note(f"{member} wakes")
+            member.troubled_s = trio.current_time()
+            if member.troubled_s >= member.fell_asleep_s + NOTICED_S:
+                member.returned_s = member.troubled_s
 
     async def fill_disk(self, member):
         self.note(f"the disk of {member} is full")
@@ -211,17 +241,19 @@ class Club:
             self.wake(member)
             if member.is_running and member.is_disk_full:
                 self._set_writable(member, True)
+            if member.is_cut_off or member.is_disk_full:
+                member.troubled_s = trio.current_time()
             member.is_cut_off = member.is_disk_full = False
 
     def _set_writable(self, member, is_writable):
-        if member.kind is not Kind.RELEASED:
+        if not member.is_released:
             member.process._store.on_start(is_writable)
 
     # ---------------------------------------------------------------- trading
 
-    def order_of(self, member):
-        version = _release() if member.kind is Kind.RELEASED else gb
-        return version.LimitOrder("TEA", self._draw.choice(["buy", "sell"]), price=50, quantity=1)
+    def order_of(self, member, side=None):
+        side = side or self._draw.choice(["buy", "sell"])
+        return member.package.LimitOrder("TEA", side, price=50, quantity=1)
 
     def submit_somewhere(self):
         """Have a member submit an order, on either side of a partition."""
@@ -230,12 +262,18 @@ class Club:
             with suppress(*gb.RETRYABLE_ERRORS, gb.PeerClosed):
                 await member.peer.submit(self.order_of(member))
 
-        if traders := [member for member in self.members if member.is_up]:
+        if traders := [member for member in self.members if member.is_up and member.is_trader]:
             trader = self._draw.choice(traders)
             trader.process.start_soon(submit, trader)
 
 
+def previous_release_without_sockets():
+    """Return a context that extends ``without_sockets`` to the previous release's links."""
+    target = f"{_previous_release().__name__}.folder.resuming.Member.transport"
+    return patch(target, resuming.Member.transport)
+
+
 @cache
-def _release():
+def _previous_release():
     folder = Path(_FOLDERS.enter_context(TemporaryDirectory()))
-    return import_release(RELEASE_0_10, folder / RELEASE_0_10)
+    return import_release(RELEASE_0_11, folder / RELEASE_0_11)

@@ -3,7 +3,6 @@
 from contextlib import suppress
 
 import trio
-from campaigns.autopilot.club import Kind
 from campaigns.blackbox.history import require
 from campaigns.blackbox.scenes import until
 
@@ -17,6 +16,8 @@ SETTLING_S = 240
 """Longer than the probation of a volunteer that has lost three seats."""
 QUIET_S = 12
 """Longer than any wait of the policy, apart from probations."""
+SENIORITY_S = 10
+"""The lead by which a volunteer has outlasted another, whenever their links came up."""
 
 
 class Judge:
@@ -24,13 +25,17 @@ class Judge:
         self._club, self._counts = club, counts
         self._seals = {}
         self._witnesses = None
+        self._positions = {}  # at which each member was last checked
+        self._reads = {}  # each member's latest seal number, and the final rows that it read then
 
     def check_history(self):
         """Check what must hold at any time."""
         for member in self._club.members:
-            for seal, _ in member.peer.replica.seals:
-                is_same = self._seals.setdefault(seal.number, seal.id) == seal.id
-                require(is_same, "there is one final history", f"seal {seal.number} of {member}")
+            position = member.process, member.peer.replica.sealed.number, member.is_up
+            if position != self._positions.get(member):
+                self._positions[member] = position
+                self._check_seals(member)
+                self._check_reads(member)
             bans = member.peer.running.statistics.refused_messages
             require(not bans, "honest members ban nobody", f"{member} has")
         witnesses = self._club.witnesses()
@@ -38,18 +43,67 @@ class Judge:
             self._witnesses = witnesses
             self._counts["changes"] += 1
             self._club.note(f"the witnesses are {witnesses}")
-        others = [member for member in witnesses if member.kind is not Kind.VOLUNTEER]
+        others = [member for member in witnesses if not member.is_volunteer]
         require(not others, "only volunteers are promoted", f"{others}")
         require(len(witnesses) <= 5, "there are at most five witnesses", f"{witnesses}")
 
-    async def check_clean_stops(self, durations_s):
+    def _check_seals(self, member):
+        for seal, _ in member.peer.replica.seals:
+            is_same = self._seals.setdefault(seal.number, seal.id) == seal.id
+            require(is_same, "there is one final history", f"seal {seal.number} of {member}")
+
+    def _check_reads(self, member):
+        """No story has enough orders for pruning. But the previous release prunes at handovers."""
+        if self._club.world.is_mixed or not member.is_up:
+            return
+        peer = member.peer
+        number, earlier = self._reads.get(member, (0, set()))
+        if peer.finality.seal < number:  # a crash has cost it the latest seals
+            return
+        rows = {*peer.fills("TEA", final=True), *peer.trades("TEA", final=True)}
+        require(earlier <= rows, "old fills read the same", f"{member} lacks {earlier - rows}")
+        self._reads[member] = peer.finality.seal, rows
+
+    def forget_reads(self, member):
+        """Expect no earlier fills of a member that has lost its store."""
+        self._reads.pop(member, None)
+
+    async def check_trade(self, seller, buyer):
+        """Demand two final orders that cross."""
+        for member, side in (seller, "sell"), (buyer, "buy"):
+            is_final = await self._finalizes(member, PATIENCE_S, side)
+            require(is_final, "a quorum makes progress", f"{member} cannot {side}")
+
+    @property
+    def _prompt_s(self):
+        """When a fast clock leaves, seals wait until the slower ones have reached its time."""
+        offsets_s = [member.clock_offset_s for member in self._club.members]
+        return PROMPT_S + max(offsets_s) - min(offsets_s)
+
+    def rivals_of(self, server):
+        """Return the volunteers that the server has not clearly outlasted."""
+        others = [member for member in self._club.volunteers if member is not server]
+        return [member for member in others if member.returned_s < server.troubled_s + SENIORITY_S]
+
+    async def check_finality_beside(self, server):
+        """Demand a final order, whoever has the seats. The others must have left one at a time."""
+        assert server.is_dialable
+        assert not self.rivals_of(server)
+        rule = "trades are final beside the volunteer that stays"
+        require(
+            await self._finalizes(server, self._prompt_s),
+            rule,
+            f"{server} has waited {self._prompt_s:.0f} s",
+        )
+        self._counts["orders beside a server"] += 1
+
+    async def check_clean_stops(self):
         """Check stops on a healthy network. Behind NAT, it is healthy only with an open port."""
-        require(max(durations_s) <= 10, "a stop takes at most 10 s", f"{durations_s}")
         if any(member.is_dialable for member in self._club.volunteers):
             rule = "clean stops leave no volunteer without finality"
-            is_final = await self._finalizes(self._club.volunteers[-1], PROMPT_S)
-            require(is_final, rule, f"not within {PROMPT_S} s")
-            self._counts["judged clean stops"] += len(durations_s)
+            is_final = await self._finalizes(self._club.volunteers[-1], self._prompt_s)
+            require(is_final, rule, f"not within {self._prompt_s:.0f} s")
+            self._counts["judged clean stops"] += 1
         for member in self._club.witnesses():
             if not (member.is_running or member.process.is_crashed):
                 is_told = any("is closing as a witness" in line for line in member.process.warnings)
@@ -75,11 +129,11 @@ class Judge:
         voters = [member for member in self._club.witnesses(healthy) if member.is_healthy]
         return len(voters) >= self._club.membership(healthy).quorum
 
-    async def _finalizes(self, member, limit_s):
+    async def _finalizes(self, member, limit_s, side=None):
         with trio.move_on_after(limit_s):
             while True:
                 with suppress(*gb.RETRYABLE_ERRORS):
-                    await member.peer.place(self._club.order_of(member))
+                    await member.peer.place(self._club.order_of(member, side))
                     return True
                 await trio.sleep(0.5)
         return False
@@ -116,16 +170,22 @@ class Judge:
         rule = "the volunteers fill five, three or one seats"
         await until(lambda: self.is_settled, rule, within_s=SETTLING_S, poll_s=0.5)
 
-    async def check_end(self):
+    async def _settles_quietly(self):
         await self.wait_until_settled()
         await trio.sleep(2)  # for the roster, which follows a checkpoint
         await self.wait_until_settled()
-        peers = [member.peer for member in self._club.healthy]
-        roots = [peer.frontier_root for peer in peers]
+        roots = [member.peer.frontier_root for member in self._club.healthy]
         await trio.sleep(QUIET_S)
-        is_quiet = roots == [peer.frontier_root for peer in peers]
+        return roots == [member.peer.frontier_root for member in self._club.healthy]
+
+    async def check_end(self):
+        is_quiet = await self._settles_quietly()
+        if not is_quiet and len(self._club.volunteers) == 2:
+            # One seat looks settled already before it moves to the better of the two, once.
+            is_quiet = await self._settles_quietly()
         require(is_quiet, "changes end once the faults have", "an idle market has signed")
         self.check_history()
+        peers = [member.peer for member in self._club.healthy]
         ledgers = {tuple(trade.id for trade in await peer.ledger("TEA")) for peer in peers}
         require(len(ledgers) == 1, "there is one final history", f"{ledgers}")
         self._counts["final trades"] += len(ledgers.pop())

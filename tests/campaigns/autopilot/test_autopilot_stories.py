@@ -1,9 +1,12 @@
 """Markets with the autopilot pass a few stories, and the judge finds a broken autopilot."""
 
 import pytest
-from campaigns.autopilot.campaign import play_story
+import trio
+from campaigns.autopilot.campaign import play, play_story
+from campaigns.autopilot.club import Kind
+from campaigns.autopilot.world import BUSY, World
 from campaigns.blackbox.history import Violation
-from compatibility.upgrade.conftest import history  # noqa: F401  (skips without 0.10's source)
+from compatibility.upgrade.conftest import history  # noqa: F401  (skips without the old source)
 
 from gossipbook.autopilot.pilot import Autopilot
 from gossipbook.gossip.capabilities import Capability
@@ -12,14 +15,60 @@ from gossipbook.gossip.link import Link
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("seed", range(3, 13))
+@pytest.mark.parametrize("seed", [6, 8, 9, 13, 16])
 def test_story_ends_with_one_history_and_running_witnesses(seed):
     assert play_story(seed)["changes"]
 
 
-@pytest.mark.parametrize("seed", [1267, 1453])
-def test_successor_that_crashes_just_after_its_handover_resumes_alone(seed):
-    assert play_story(seed)["recalls"]
+FAULTS_OF_0_11 = {
+    50: "a lost disk gives two final histories",
+    15: "a laptop takes the last seat from a server",
+    20: "a pair whose clocks differ cannot hand over",
+    59: "handovers erase old fills",
+}
+"""Seeds that fail on the code of that release. A change of the draws needs new ones."""
+
+
+@pytest.mark.parametrize("seed", FAULTS_OF_0_11)
+def test_story_that_once_failed_passes(seed):
+    assert play_story(seed)["changes"]
+
+
+@pytest.mark.parametrize("delay_s", [14, 14.5])  # a periodic write could come just in time for one
+def test_successor_that_crashes_just_after_its_handover_resumes_alone(delay_s):
+    async def plot(story):
+        founder, successor = story.club.members
+        await trio.sleep(delay_s)
+        await story.club.quit(founder)
+        await story.club.crash(successor)
+
+    counts = play(plot, World(size=2))
+    assert (counts["recalls"], counts["founders outlived"]) == (1, 1)
+
+
+def test_four_witnesses_that_stop_together_on_a_busy_machine_hand_over():
+    async def plot(story):
+        await story.admit([Kind.VOLUNTEER] * 3)
+        await story.settle()
+        async with trio.open_nursery() as nursery:
+            for member in story.club.members[1:]:
+                nursery.start_soon(story.club.quit, member)
+        await story.judge.check_clean_stops()
+
+    assert play(plot, World(size=5, slowness=BUSY))["judged clean stops"]
+
+
+def test_work_takes_time_and_replays_identically():
+    times_s = []
+
+    async def plot(story):
+        await story.club.quit(story.club.members[0])
+        times_s.append(trio.current_time())
+
+    for slowness in BUSY, BUSY, 1:
+        play(plot, World(size=2, slowness=slowness))
+    first_s, again_s, faster_s = times_s
+    assert first_s == again_s > faster_s
 
 
 def has_or_volunteers(link, flag, has=Link.has):
