@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 from campaigns.folders.machines import Machine, Process, without_sockets
+from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -73,6 +74,12 @@ class Club:
         await self.stop(self.bob)
         self.bob.lose_folder()
         return await self.start(self.bob, **options)
+
+    async def restore_backup(self, saved):
+        await self.stop(self.bob)
+        self.bob.back_up(saved)
+        self.bob.restore_store(saved)
+        await self.start(self.bob)
 
     async def assert_bob_awaits(self, names):
         await trio.sleep(LONG_S)
@@ -154,10 +161,7 @@ async def test_join_market_returns_once_the_past_witness_has_no_later_seal(tmp_p
 async def test_one_start_without_the_autopilot_overrides_the_wait(tmp_path):
     """A backup is the hardest case, since it stays suspect until its key signs."""
     async with open_club(tmp_path) as club:
-        await club.stop(club.bob)
-        club.bob.back_up(tmp_path / "saved")
-        club.bob.restore_store(tmp_path / "saved")
-        await club.start(club.bob)
+        await club.restore_backup(tmp_path / "saved")
         await club.assert_bob_awaits("ann")
         for autopilot in False, True:
             await club.stop(club.bob)
@@ -190,7 +194,7 @@ async def test_past_witness_is_awaited_under_its_new_key(tmp_path):
         await club.assert_bob_awaits("ann")
 
 
-async def test_all_members_are_awaited_behind_a_trusted_checkpoint(tmp_path, monkeypatch):
+async def test_all_members_are_awaited_until_the_skipped_handovers_are_known(tmp_path, monkeypatch):
     monkeypatch.setattr(recovery_wait, "MAX_NAMES_IN_NOTICE", 1)
     monkeypatch.setattr(recovery_wait, "RECOVERY_WAIT_US", 5_000_000)  # for the state sync
     async with open_club(tmp_path) as club:
@@ -202,3 +206,9 @@ async def test_all_members_are_awaited_behind_a_trusted_checkpoint(tmp_path, mon
         assert "heard from dan;" in why_behind(club.bob.process.peer)
         await club.start(club.dan)
         await trade(club.cat, 20)
+
+        checkpoints = club.bob.process.peer.running.checkpoints
+        await until(lambda: checkpoints.open_gap is None, "the gap is filled")
+        await club.stop(club.dan)
+        await club.restore_backup(tmp_path / "saved")
+        await club.assert_bob_awaits("ann")
