@@ -113,7 +113,7 @@ async def _start_cpu_s(cluster: Cluster) -> float:
             file.append(simulated.store.as_write())
         began_s = process_time()
         async with open_peer(cluster.genesis, simulated.keypair, store=path, alone=True) as peer:
-            assert peer.finality.seal == simulated.finality.seal, "the store is incomplete"
+            assert peer.replica.sealed.id == simulated.replica.sealed.id, "the store is incomplete"
             return process_time() - began_s
 
 
