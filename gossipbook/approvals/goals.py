@@ -14,6 +14,7 @@ from gossipbook.replica.approval_payload import (
     Payload,
     SignedListing,
     Statements,
+    Withdrawal,
     decode_change,
     encode_change,
 )
@@ -77,6 +78,18 @@ def goal_of(payload: Payload | None, genesis: Genesis) -> Goal:
         return payload.rows[0]
     assert isinstance(payload, MemberChange | Upgrade)
     return payload
+
+
+def may_be_requested(payload: Payload | None) -> bool:
+    """Return whether a volunteer needs no seat for an approval (``autopilot/requests.py``). It
+    needs one to change the seats or the level, and to repeat the roster.
+    """
+    match payload:
+        case Admit(_, as_witness):
+            return not as_witness
+        case Statements([statement]):
+            return statement.kind is statement.kind.proposed
+    return isinstance(payload, Remove | Replace | SignedListing | Withdrawal)
 
 
 def is_in_effect(change: MemberChange | Name | ListMarket | Upgrade, replica: Replica) -> bool:

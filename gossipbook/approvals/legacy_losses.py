@@ -42,6 +42,12 @@ class LegacyLosses:
             self.markets[payload.market] = seq
         drop_oldest(self.markets, MAX_PENDING)
 
+    def forget_sealed(self) -> None:
+        """Stop tracking the sealed approvals of a key that is no witness, since they have ended."""
+        log = self._replica.logs.get(self._witness)
+        sealed = range(log.sealed_length if log else 0)
+        self.markets = {market: seq for market, seq in self.markets.items() if seq not in sealed}
+
     def dropped(self) -> list[Market]:
         """Return the markets that must be approved again. Also stop tracking each approval that has
         taken effect, or that checkpoints now preserve.

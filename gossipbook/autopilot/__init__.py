@@ -1,4 +1,4 @@
-"""The autopilot: witnesses that replace themselves, and second each other's proposals.
+"""The autopilot: witnesses that replace themselves, and second what any volunteer proposes.
 
 It signs the approvals that an operator could type, and changes no replicated rule. So a mistake
 here can stall finality, but cannot change a final trade.
@@ -9,5 +9,6 @@ Modules, in reading order::
     who is there, since when  presence.py
     who should have a seat    ranking.py
     who may volunteer         fitness.py
+    hosting without a seat    requests.py, intents.py
     the component             pilot.py
 """

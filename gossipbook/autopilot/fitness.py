@@ -52,15 +52,21 @@ class Fitness(Component):
 
     @property
     def is_fit(self) -> bool:
-        if not (self._freshness.is_caught_up or self._freshness.has_all_seals):
-            return False
-        if not (self._own.is_recovered and self._head_check.may_sign_unasked()):
-            return False
-        if self._head_check.obstacle() is not None:  # such as a failed write
+        if not (self.is_current and self.can_sign):
             return False
         if self._own_id in self._replica.sealed.membership.witnesses:
             return self._eligibility.standing is Standing.VOTES
         return self._has_usable_clock and self._trusts_promotion and not self._backfill.is_fetching
+
+    @property
+    def is_current(self) -> bool:
+        return self._freshness.is_caught_up or self._freshness.has_all_seals
+
+    @property
+    def can_sign(self) -> bool:
+        if not (self._own.is_recovered and self._head_check.may_sign_unasked()):
+            return False
+        return self._head_check.obstacle() is None  # such as a failed write
 
     @property
     def signs(self) -> object:

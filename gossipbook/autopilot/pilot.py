@@ -10,17 +10,21 @@ A peer that stops first withdraws its flag. The driver then keeps it running whi
     the sole witness            it has a successor, or no known volunteer has linked for a moment
     a spare                     no promotion of it is pending, or can still be on its way
 
-A peer without links stops at once, unless it is a witness that has lost them in its own pause.
+It first gives its user's open changes a moment. A peer without links stops at once, unless it is a
+witness that has lost them in its own pause.
 """
 
 from gossipbook.approvals.approval_requests import ApprovalRequests
 from gossipbook.approvals.own_approvals import OwnApprovals
 from gossipbook.autopilot.fitness import Fitness
+from gossipbook.autopilot.intents import Intent, Intents
 from gossipbook.autopilot.policy import MAX_SEATS, Seat, decide, relied_on
 from gossipbook.autopilot.presence import TURN_US, Presence
 from gossipbook.autopilot.ranking import Ranking
+from gossipbook.autopilot.requests import Requests
 from gossipbook.consensus.level_consent import LevelConsent
 from gossipbook.errors import UsageError
+from gossipbook.framework.apply_scheduler import ApplyScheduler
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Inform, Submit, Warn
 from gossipbook.genesis import Genesis
@@ -44,6 +48,14 @@ DISK_PROBE_US = 300_000
 
 SUCCESSOR_US = 2_000_000
 """How long a stopping sole witness waits for a volunteer that is still dialling or catching up."""
+
+RESIGNATION_US = 2_000_000
+"""How long a stopping witness keeps its seat for its user's open changes. Witnesses of release
+0.11 would not second them afterwards.
+"""
+
+PURSUIT_US = 250_000
+"""How often the user's changes are reviewed while they are open."""
 
 SEEK_AFTER_US = 2 * TURN_US
 """How long a seat stays vacant before spares dial the witnesses, which mostly know enough."""
@@ -77,7 +89,8 @@ class Autopilot(Component):
         peering: Peering,
         own: OwnLog,
         approvals: OwnApprovals,
-        requests: ApprovalRequests,
+        proposals: ApprovalRequests,
+        apply_scheduler: ApplyScheduler,
         freshness: Freshness,
         fitness: Fitness,
         ranking: Ranking,
@@ -87,7 +100,9 @@ class Autopilot(Component):
         self._peering = peering
         self._own = own
         self._approvals = approvals
-        self._requests = requests
+        self._proposals = proposals
+        self.requests = Requests(context, approvals=approvals, apply_scheduler=apply_scheduler)
+        self.intents = Intents(context, approvals=approvals, apply_scheduler=apply_scheduler)
         self._freshness = freshness
         self._fitness = fitness
         self.ranking = ranking
@@ -144,11 +159,14 @@ class Autopilot(Component):
         self._seek_witnesses()
         if self._stopped_us is not None:
             self._review_at(self._lingers_until_us(self._stopped_us))
+        self.requests.read_seals(is_skipping=not self._fitness.is_current)
+        self._pursue_intents()
         if not self._can_act:
             self._presence.suspend()
         elif not self._replica.sealed.checkpoint_is_due:  # which may revise a market
             self._second_listings()  # first, since a demotion ends its witness's proposals
             self._follow_policy()
+            self.requests.second(self._submit)
 
     # ---------------------------------------------------------------- volunteering
 
@@ -191,11 +209,25 @@ class Autopilot(Component):
 
     def _second_listings(self) -> None:
         genesis = self._replica.genesis
-        for listing in self._requests.listings_to_second():
-            self._submit(encode_listing(listing.applied_to(genesis), genesis))
+        for listing in self._proposals.listings_to_second():
+            market = listing.applied_to(genesis)
+            self._approvals.listings.expect_second(market)
+            self._submit(encode_listing(market, genesis))
+
+    def pursue(self, intent: Intent) -> None:
+        """Take over a change that the user has just signed."""
+        self.intents.open.append(intent)
+        self._request_review()
+
+    def _pursue_intents(self) -> None:
+        if not self.intents.open:
+            return
+        if self._fitness.is_current and not self._replica.sealed.checkpoint_is_due:
+            self.intents.pursue(self._submit if self._fitness.can_sign else None)
+        self._review_at(self._outbox.now_us + PURSUIT_US)
 
     def _follow_policy(self) -> None:
-        view = self._presence.observe(Seat.STAYS if self._stopped_us is None else Seat.STOPS)
+        view = self._presence.observe(Seat.STOPS if self._resigns else Seat.STAYS)
         self._review_at(self._presence.next_change_us(view))
         if self._has_unsealed_change:
             self._review_at(self._outbox.now_us + RETRY_US)
@@ -265,6 +297,12 @@ class Autopilot(Component):
         self._request_review()
 
     @property
+    def _resigns(self) -> bool:
+        if self._stopped_us is None:
+            return False
+        return not self.intents.open or self._outbox.now_us >= self._stopped_us + RESIGNATION_US
+
+    @property
     def is_needed(self) -> bool:
         """Whether this stopping peer should keep running, by the table above."""
         assert self._stopped_us is not None, "call step_down first"
@@ -272,6 +310,8 @@ class Autopilot(Component):
             return False
         if not self._peering.member_links():
             return self._approvals.is_witness and self._freshness.is_redialling
+        if self.intents.open and (self._has_linked_quorum or not self._approvals.is_witness):
+            return True
         is_lingering = self._outbox.now_us < self._lingers_until_us(self._stopped_us)
         if not self._approvals.is_witness:
             return is_lingering or self._may_be_promoted(self._stopped_us)

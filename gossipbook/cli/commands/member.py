@@ -72,7 +72,8 @@ async def greet(peer: gb.Peer, *, member: Member, joins: bool, is_service: bool)
     if peer.peer_id in witnesses:
         return invite(peer, member, is_service=is_service)
     if inspection.runs_autopilot(peer):
-        return Answer([Line(VOLUNTEER.format(peer.genesis.name))], {})
+        invited = invite(peer, member, is_service=is_service)
+        return Answer([Line(VOLUNTEER.format(peer.genesis.name)), *invited.lines], invited.fields)
     names = sorted(peer.all_names.get(key, key.hex()[:8]) for key in witnesses)
     return Answer([Line(PLAIN_MEMBER.format(peer.genesis.name, ", ".join(names) or "none"))], {})
 

@@ -2,7 +2,7 @@
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names
-from gossipbook.cli.prompt.members import approve, as_command
+from gossipbook.cli.prompt.members import approve, approve_briefly, as_command
 from gossipbook.cli.prompt.names import assign_name
 from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer import inspection
@@ -17,7 +17,7 @@ async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -
     """Approve an admission together with a name. If either is refused, neither is signed."""
     naming = gb.Name(change.key, name)
     inspection.require_can_approve(peer, change, force=force)
-    await peer.approve(naming)
+    await approve_briefly(peer, naming)
     lines, fields = await approve(peer, change, force=force)
     if fields["done"] and inspection.common_names(peer).get(change.key) != naming.name:
         text = f"the name needs more witnesses, who type `{as_command(naming, peer)}`"
@@ -26,12 +26,12 @@ async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -
 
 
 async def name_member(peer: gb.Peer, store: str, key: gb.PeerId, name: str) -> Answer:
-    """Name a member at this peer. A witness also approves the name for everybody."""
+    """Name a member at this peer. A witness or a volunteer also approves the name for everybody."""
     name = normalized_name(name)
     assign_name(peer, store, key, name)
     named, fields = f"{key.hex()} is {name}", {"peer_id": key.hex(), "name": name, "done": False}
     obstacle = peer.submit_obstacle
-    if peer.peer_id not in peer.membership.witnesses:
+    if not (peer.peer_id in peer.membership.witnesses or inspection.runs_autopilot(peer)):
         obstacle = "only witnesses name a member for everybody"
     if obstacle is None:
         try:

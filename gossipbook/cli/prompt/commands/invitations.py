@@ -57,8 +57,9 @@ async def revoke(session: SessionState, which: str | None) -> Answer:
 
     Guests that have used it stay members, or stay pending; `remove` ends a membership.
     """
-    inspection.require_can_invite(session.peer)
     still_open = inspection.open_invitations(session.peer)
+    if not still_open:  # those of a former witness would work again after a promotion
+        inspection.require_can_invite(session.peer)
     if which is None:
         lines = [Line(summarize(issued)) for issued in still_open]
         fields = {"invitations": [*map(invitation_fields, still_open)]}

@@ -1,0 +1,250 @@
+"""Intents: a volunteer pursues its user's changes, whether it has a seat or not.
+
+An approval ends with its witness's seat, and a request may meet witnesses that are just leaving.
+The user sees none of that. For example, Ann approves a halt and is demoted in the same second. If
+another witness has seconded it, it takes effect. If not, her peer asks again (``requests.py``).
+
+An *intent* is a change that the user has approved. The first row that applies decides::
+
+    situation                                          the intent
+    its goal is reached                                has succeeded
+    this peer has had a seat since it last signed      follows its own approval
+    our entry is unsealed, or a witness holds it       waits
+    another change has made it impossible              has failed
+    the witnesses are yet to answer                    waits
+    these witnesses have ignored few requests          asks again
+    the last request is still fresh                    waits
+    no seal has shown that nobody answered it          causes such a seal
+    otherwise                                          has failed
+
+So a failure is final: nobody holds an approval that could count, and nobody will sign one. Intents
+are not stored. A stopping peer waits for them for a moment, and names those that it must leave.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from gossipbook.approvals.approving import approval_of
+from gossipbook.approvals.goals import Goal, ListingGoal, is_reached, may_be_requested
+from gossipbook.approvals.open_change import OpenChange, merged
+from gossipbook.approvals.own_approvals import Outcome, OwnApprovals, approved_in
+from gossipbook.autopilot.requests import FRESH_MS
+from gossipbook.errors import UsageError
+from gossipbook.framework.apply_scheduler import ApplyScheduler
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import Warn
+from gossipbook.genesis import Market
+from gossipbook.identity import PeerId
+from gossipbook.replica.approval_payload import (
+    NO_OP_APPROVAL,
+    Payload,
+    SignedListing,
+    Withdrawal,
+    decode_approval,
+    encode_listing,
+)
+from gossipbook.replica.member_changes import MemberChange, new_key
+from gossipbook.replica.revisions.market_change import MarketChange
+from gossipbook.replica.statements import Statement
+
+ANSWER_US = 1_500_000
+"""The time that the witnesses get to sign a sealed request, and to seal that."""
+
+BLOCKED_US = 1_000_000
+"""How often a blocked listing is examined, which takes a snapshot of its market."""
+
+MAX_REQUESTS = 4
+"""How often the same witnesses are asked. That outlasts their catching up, or a clock's jump."""
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class Intent:
+    """A change that the user has approved, and what has become of it."""
+
+    description: str
+    goal: Goal
+    approval: bytes
+    payload: Payload
+    """What this peer has last signed for it."""
+    listing: OpenChange | None = None
+    outcome: Outcome = Outcome.OPEN
+    is_awaited: bool = False
+    """Whether a caller will report a failure."""
+    has_kept_seat: bool
+    is_overruled: bool = False
+    asked: tuple[PeerId, ...]
+    """The witnesses at the time of the latest request."""
+    attempts: int = 1
+    blocked_until_us: int = 0
+    unanswered_us: int | None = None
+    """Since when our latest entry has been sealed, without a witness holding the change."""
+
+    @contextmanager
+    def awaited(self) -> Iterator[None]:
+        self.is_awaited = True
+        try:
+            yield
+        finally:
+            self.is_awaited = False
+
+
+class Intents(Component):
+    """The open intents of this peer's user, oldest first."""
+
+    def __init__(
+        self, context: Context, *, approvals: OwnApprovals, apply_scheduler: ApplyScheduler
+    ) -> None:
+        super().__init__(context)
+        self._approvals = approvals
+        self._apply_scheduler = apply_scheduler
+        self.open: list[Intent] = []
+
+    def prepare(self, approval: bytes, goal: Goal, description: str) -> Intent | None:
+        """Return the intent of an approval that is about to be signed; None if it needs a seat.
+        Add it to ``open`` once it is signed.
+        """
+        payload = decode_approval(approval)
+        if payload is None or not may_be_requested(payload):
+            return None
+        return Intent(
+            description=description,
+            goal=goal,
+            approval=approval,
+            payload=payload,
+            listing=self._change_to(payload.market) if isinstance(payload, SignedListing) else None,
+            has_kept_seat=self._approvals.is_witness,
+            asked=self._replica.sealed.membership.witnesses,
+        )
+
+    def _change_to(self, market: Market) -> OpenChange:
+        genesis, symbol = self._replica.genesis, market.symbol
+        base = genesis.market(symbol) if genesis.lists(symbol) else None
+        earlier = self._approvals.listings.open_changes(symbol)
+        earlier += [intent.listing for intent in self.open if intent.listing is not None]
+        return OpenChange(
+            MarketChange.between(base or Market(symbol), market),
+            signed=market,
+            seq=self._replica.head(self._own_id).length,
+            base=base,
+            next_revision=len(genesis.revisions),
+            superseded=[own.change for own in earlier if own.signed.symbol == symbol],
+        )
+
+    def is_listing(self, symbol: str) -> bool:
+        """Return whether an open intent lists or changes this market."""
+        return any(
+            intent.listing and intent.listing.signed.symbol == symbol for intent in self.open
+        )
+
+    def withdraw(self, withdrawal: Withdrawal) -> None:
+        """Stop pursuing the changes that a signed withdrawal is about."""
+        for intent in list(self.open):
+            if any(map(withdrawal.ends, approved_in(intent.payload))):
+                intent.outcome = Outcome.UNDECIDED
+                self.open.remove(intent)
+
+    # ---------------------------------------------------------------- the table
+
+    def pursue(self, sign: Callable[[bytes], None] | None) -> None:
+        """Advance each intent. This peer must be current; ``sign`` is None if it cannot sign."""
+        for intent in list(self.open):
+            intent.outcome = self._advance(intent, sign)
+            if intent.outcome is Outcome.OPEN:
+                continue
+            self.open.remove(intent)
+            is_reported = intent.is_awaited or intent.has_kept_seat  # by ListingOverruled
+            if intent.outcome is not Outcome.REACHED and not is_reported:
+                self._outbox.put(Warn(intent.outcome.describe(intent.description), is_grave=True))
+
+    def _advance(self, intent: Intent, sign: Callable[[bytes], None] | None) -> Outcome:
+        if is_reached(intent.goal, self._replica):
+            return Outcome.REACHED
+        if self._replica.is_closed(self._own_id):
+            return Outcome.UNDECIDED
+        self._follow_revisions(intent)
+        if intent.has_kept_seat and self._approvals.is_witness:
+            return self._approvals.outcome(intent.goal)
+        intent.has_kept_seat = False
+        if self._is_unsealed(intent):
+            return Outcome.OPEN
+        if self._is_held(intent):
+            intent.attempts, intent.unanswered_us = 0, None
+            return Outcome.OPEN
+        if self._is_impossible(intent):
+            return Outcome.LOST
+        return Outcome.OPEN if sign is None else self._ask_again(intent, sign)
+
+    def _ask_again(self, intent: Intent, sign: Callable[[bytes], None]) -> Outcome:
+        witnesses, now_us = self._replica.sealed.membership.witnesses, self._outbox.now_us
+        if witnesses != intent.asked:
+            intent.asked, intent.attempts = witnesses, min(intent.attempts, 1)
+        if intent.unanswered_us is None:
+            intent.unanswered_us = now_us
+        patience_us = FRESH_MS * 1_000 if intent.attempts == MAX_REQUESTS else ANSWER_US
+        if intent.attempts and now_us < intent.unanswered_us + patience_us:
+            return Outcome.OPEN
+        if intent.attempts > MAX_REQUESTS:
+            return Outcome.IGNORED
+        sign(intent.approval if intent.attempts < MAX_REQUESTS else NO_OP_APPROVAL)
+        intent.attempts, intent.unanswered_us = intent.attempts + 1, None
+        return Outcome.OPEN
+
+    # ---------------------------------------------------------------- what the seals show
+
+    def _follow_revisions(self, intent: Intent) -> None:
+        """Base a listing on the market's latest revision, by the rules of a witness's renewals."""
+        listing, genesis = intent.listing, self._replica.genesis
+        if listing is None or intent.is_overruled:
+            return
+        revisions = genesis.revisions[listing.next_revision :]
+        listing.next_revision = len(genesis.revisions)
+        for revision in revisions:
+            if revision.symbol != listing.signed.symbol:
+                continue
+            conflicts = listing.follow(revision, self._replica.table.level)
+            intent.is_overruled = bool(conflicts) or not listing.change
+            try:
+                listing.signed = merged(listing.change, revision)
+            except UsageError:
+                intent.is_overruled = True
+            if intent.is_overruled:
+                return
+            intent.payload = SignedListing.of(listing.signed, genesis)
+            intent.approval, intent.attempts = encode_listing(listing.signed, genesis), 0
+
+    def _is_unsealed(self, intent: Intent) -> bool:
+        unsealed = self._approvals.unsealed()
+        return intent.payload in unsealed or decode_approval(NO_OP_APPROVAL) in unsealed
+
+    def _is_held(self, intent: Intent) -> bool:
+        """Return whether a witness's approval of the change counts, and needs no new request."""
+        membership = self._replica.sealed.membership
+        if intent.listing is None:
+            return any(change == intent.goal for change, _, _ in membership.proposals)
+        for market, _, missing in self._replica.table.pending(membership.quorum):
+            if market == intent.listing.signed and missing < membership.quorum:
+                return missing > 0 or self._is_blocked(intent, market)
+        return False
+
+    def _is_blocked(self, intent: Intent, market: Market) -> bool:
+        """Return whether an order blocks a listing. Afterwards, it needs a new request."""
+        if self._outbox.now_us < intent.blocked_until_us:
+            return True
+        self._apply_scheduler.apply_pending()
+        try:
+            approval_of(market, self._replica)
+        except UsageError:
+            intent.blocked_until_us = self._outbox.now_us + BLOCKED_US
+            return True
+        return False
+
+    def _is_impossible(self, intent: Intent) -> bool:
+        goal, replica = intent.goal, self._replica
+        if isinstance(goal, Statement):
+            return replica.roster.claim(goal.kind, goal.key) >= goal.claim
+        if not isinstance(goal, MemberChange):
+            return isinstance(goal, ListingGoal) and intent.is_overruled
+        if (new := new_key(goal)) is not None and replica.is_closed(new):
+            return True
+        return replica.sealed.membership.is_made(goal, replica.is_closed, replica.has_endowment)

@@ -1,0 +1,157 @@
+"""A volunteer's calls, without a seat and across the loss of one."""
+
+import pytest
+import trio
+from support.club import club, place_promptly, seated
+from support.protocol_driver import key
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.cli.prompt.listings import approve_listing
+from gossipbook.cli.prompt.naming import name_member
+
+pytestmark = [virtual_time, pytest.mark.long]
+
+HALT = gb.ListMarket(gb.Market("TEA", closes=gb.HALTED))
+
+
+def limit(count):
+    return gb.ListMarket(gb.Market("TEA", max_open_orders=count))
+
+
+def terms(peer):
+    market = peer.genesis.market("TEA")
+    return market.max_open_orders, market.closes
+
+
+@pytest.mark.parametrize("seats", [1, 3])
+async def test_volunteer_without_a_seat_hosts_and_each_call_returns_with_its_effect(seats):
+    async with club(seats + 1, witnesses=seats) as cluster:
+        spare, old, new = cluster.peers[-1], key(20).peer_id, key(21).peer_id
+        with trio.fail_after(8):
+            await spare.approve(gb.Admit(old, witness=False))
+            await spare.approve(gb.Name(old, "fay"))
+            await spare.approve(gb.Replace(old, new))
+            assert spare.all_names[new] == "fay"
+            await spare.approve(gb.Remove(new))
+            assert spare.replica.is_closed(new)
+            await spare.approve(gb.ListMarket(gb.Market("JAM"), if_absent=True))
+            await spare.approve(HALT)
+            assert terms(spare) == (None, gb.HALTED) and spare.genesis.lists("JAM")
+        assert seated(cluster) == [*range(seats)]
+
+
+async def test_seats_and_the_level_stay_with_the_witnesses():
+    async with club(2) as cluster:
+        ann, bob = cluster.peers
+        promotion = gb.Admit(bob.peer_id, witness=True)
+        for change in promotion, gb.Demote(ann.peer_id), gb.Upgrade(level=2):
+            with pytest.raises(gb.UsageError, match="is not a witness"):
+                await bob.approve(change)
+
+
+async def test_founder_hosts_from_the_first_line_after_a_restart():
+    async with club(2) as cluster:
+        await cluster.leave(0)
+        await cluster.peers[1].approve(limit(5), wait=True)
+        ann = await cluster.restart(0)
+        with trio.fail_after(5):
+            await ann.approve(limit(6))
+        assert terms(ann) == (6, None) and seated(cluster) == [1]
+
+
+async def test_ignored_request_names_the_witnesses_and_never_takes_effect():
+    async with club(2) as cluster:
+        ann, bob = cluster.peers
+        requests = ann.running.autopilot.requests
+        check, requests.check = requests.check, None
+        name = bob.all_names.get(ann.peer_id, ann.peer_id.hex()[:8])
+        with trio.fail_after(15), pytest.raises(gb.UsageError, match=f"has failed.*{name}"):
+            await bob.approve(HALT)
+        requests.check = check
+        await cluster.leave(0)
+        await place_promptly(bob)
+        await trio.sleep(10)
+        assert terms(bob) == (None, None)
+
+
+@pytest.mark.parametrize("delay_ms", range(0, 400, 80))
+async def test_rival_that_is_told_of_its_failure_does_not_win_later(delay_ms):
+    async with club(4, witnesses=3, seed=delay_ms) as cluster:
+        made = set()
+
+        async def call(index, after_ms):
+            await trio.sleep(after_ms / 1_000)
+            try:
+                await cluster.peers[index].approve(limit(index), wait=True)
+                made.add(index)
+            except gb.GossipbookError as error:
+                assert "overruled" in str(error)
+
+        await place_promptly(cluster.peers[0])
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(call, 3, 100)
+            nursery.start_soon(call, 1, delay_ms)
+        await trio.sleep(10)
+        revisions = cluster.peers[0].genesis.revisions[1:]
+        assert made and sorted(market.max_open_orders for market in revisions) == sorted(made)
+
+
+async def test_overlapping_changes_of_other_terms_all_take_effect():
+    async with club(2) as cluster, trio.open_nursery() as nursery:
+        ann, bob = cluster.peers
+        nursery.start_soon(ann.approve, limit(7))
+        await bob.approve(HALT)
+        assert terms(bob) == (7, gb.HALTED)
+
+
+async def test_witness_that_is_demoted_in_a_partition_completes_its_call_once():
+    async with club(4, witnesses=3) as cluster:
+        ann, _, cat, _ = cluster.peers
+        cluster.partition([2])
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lambda: cat.approve(limit(7), wait=True))
+            await trio.sleep(30)
+            cluster.heal()
+        assert terms(cat) == (7, None) and 2 not in seated(cluster)
+        await trio.sleep(1)
+        await ann.approve(limit(8), wait=True)
+        await cluster.leave(1)
+        await trio.sleep(15)
+        assert terms(ann) == (8, None) and 2 in seated(cluster)
+
+
+async def test_clean_stop_completes_the_approved_changes():
+    async with club(3) as cluster:
+        for change in limit(7), HALT:
+            await cluster.peers[0].approve(change)
+        await cluster.leave(0)
+        assert terms(cluster.peers[1]) == (7, gb.HALTED)
+
+
+async def test_stall_frees_the_prompt_and_a_stop_names_the_open_change(caplog):
+    async with club(2) as cluster:
+        await cluster.crash(0)
+        answer = await approve_listing(cluster.peers[1], HALT)
+        assert not answer.fields["done"]
+        await cluster.leave(1)
+        assert f"before its proposal to {HALT} has taken effect" in caplog.text
+
+
+async def test_withdrawal_ends_a_cancelled_call():
+    async with club(2) as cluster:
+        bob = cluster.peers[1]
+        cluster.partition([1])
+        with trio.move_on_after(1):
+            await bob.approve(HALT)
+        await bob.withdraw_approvals("TEA")
+        cluster.heal()
+        await trio.sleep(20)
+        assert terms(bob) == (None, None) and bob.finality.complete
+
+
+async def test_prompt_names_a_member_for_everybody_without_a_seat(tmp_path):
+    async with club(2) as cluster:
+        guest = key(20).peer_id
+        answer = await name_member(cluster.peers[1], str(tmp_path / "me.db"), guest, "fay")
+        assert answer.fields["done"] and cluster.peers[0].all_names[guest] == "fay"
