@@ -44,7 +44,9 @@ MAX_CHAIN_BYTES = 64 * MAX_HANDOVER_BYTES
 """Stolen keys can sign a chain without end. This suffices for 13,000 handovers of 5 witnesses."""
 
 WITNESS_CHAIN_FACTOR = 8
-"""A current witness may send a chain that is this many times as long."""
+"""Under a majority quorum, a witness is trusted to send a chain that is this many times as long.
+Only the autopilot makes so many handovers.
+"""
 
 MIN_PAGE_BYTES = MAX_HANDOVER_BYTES // 2
 """All pages but the last are full. A liar could otherwise spend a timeout on every handover."""
@@ -201,8 +203,8 @@ class EarlierHandovers(Component):
         last, size_before = self._last_of(fetch), fetch.size_bytes
         if fetch.is_resumed and page[0]._replace(votes=()) != last._replace(votes=()):
             return _Outcome.INVALID
-        limit_bytes = MAX_CHAIN_BYTES
-        if fetch.link.peer_id in self._replica.sealed.membership.witnesses:
+        limit_bytes, membership = MAX_CHAIN_BYTES, self._replica.sealed.membership
+        if membership.is_majority and fetch.link.peer_id in membership.witnesses:
             limit_bytes *= WITNESS_CHAIN_FACTOR
         for step in page:
             if last.number < step.number < fetch.gap.end and step.witnesses != last.witnesses:

@@ -16,8 +16,8 @@ ANN, BOB, OLD, GUEST, LATE = range(5)
 class Market(gb.sim.Cluster):
     """Ann hands over to Bob, and he back to her. The old member leaves during his term."""
 
-    def __init__(self):
-        genesis = gb.Genesis("shop", [gb.Market("TEA")], checkpoint_every=8)
+    def __init__(self, quorum="two-thirds"):
+        genesis = gb.Genesis("shop", [gb.Market("TEA")], checkpoint_every=8, quorum=quorum)
         super().__init__(genesis, peers=5, witnesses=1)
         self.crash(GUEST)
         self.crash(LATE)

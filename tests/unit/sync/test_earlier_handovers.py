@@ -187,7 +187,7 @@ def test_witness_continues_the_download_from_a_member(cause, monkeypatch):
     monkeypatch.setattr(earlier_handovers, "MIN_PAGE_BYTES", 200)
     if cause == "too long":
         monkeypatch.setattr(earlier_handovers, "MAX_CHAIN_BYTES", 700)
-    market = Market().with_gap()
+    market = Market("majority").with_gap()
     market.intercept(GUEST, GetHandovers, lambda asked: cause == "too long" or asked.number == 0)
     market.restart(BOB)
     market.run_for(20)
