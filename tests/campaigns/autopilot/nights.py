@@ -8,7 +8,7 @@ from campaigns.autopilot.judge import SENIORITY_S
 from campaigns.autopilot.world import weighted
 
 NIGHT_S = 12 * 3_600
-SERVER_NIGHTS_S = {120: 35, 4_000: 4, NIGHT_S: 1}
+SERVER_NIGHTS_S = {120: 90, 4_000: 9, NIGHT_S: 1}
 """Lengths with their weights. A night costs CPU time if a peer runs through it."""
 RECOVERY_S = 45
 """More than twice the countdown of a recovering sole witness."""

@@ -2,6 +2,7 @@
 
 import pytest
 import trio
+from campaigns.autopilot import episodes
 from campaigns.autopilot.campaign import play, play_story
 from campaigns.autopilot.club import Kind
 from campaigns.autopilot.world import BUSY, World
@@ -85,11 +86,15 @@ SABOTAGES = {
 @pytest.mark.soak
 @pytest.mark.parametrize("rule", SABOTAGES)
 def test_sabotage_is_found(rule, monkeypatch):
+    async def plot(story):
+        await story.admit([Kind.VOLUNTEER, Kind.PLAIN, Kind.PLAIN])
+        await episodes.listing(story)
+        async with trio.open_nursery() as nursery:
+            for member in story.club.witnesses()[:2]:
+                nursery.start_soon(story.club.quit, member)
+        await story.judge.check_clean_stops()
+
+    play(plot, World(size=5))
     monkeypatch.setattr(*SABOTAGES[rule])
-    for seed in range(40):
-        try:
-            play_story(seed, size=3)
-        except Violation as violation:
-            if violation.rule.startswith(rule):
-                return
-    pytest.fail("no story has broken the rule")
+    with pytest.raises(Violation, match=f"^{rule}"):
+        play(plot, World(size=5))
