@@ -8,10 +8,12 @@ down there if it depends on timing.
 import random
 from collections import Counter
 from contextlib import nullcontext
+from dataclasses import replace
 
 import trio
 from campaigns.autopilot import episodes, nights
 from campaigns.autopilot.club import Club, previous_release_without_sockets
+from campaigns.autopilot.hosting import Hosting
 from campaigns.autopilot.processor import charging_work
 from campaigns.autopilot.story import Story
 from campaigns.autopilot.world import draw_world, weighted
@@ -38,9 +40,9 @@ MAX_NIGHT_SIZE = 6
 LIMIT_S = 10 * nights.NIGHT_S
 
 
-def play_story(seed, *, size=None):
+def play_story(seed, *, size=None, has_hosts=True):
     """Play the seed's story, with ``size`` first members if that is given. Raises Violation."""
-    world = draw_world(random.Random(f"world {seed}"), size)
+    world = replace(draw_world(random.Random(f"world {seed}"), size), has_hosts=has_hosts)
     traits = {
         f"stories of {world.size:2} members": True,
         "stories behind NAT": world.has_nat,
@@ -58,7 +60,8 @@ def play(plot, world, seed=0):
     async def main():
         async with trio.open_nursery() as nursery:
             club = Club(folder, nursery, draw, world)
-            story = Story(club, draw, counts)
+            hosting = Hosting(club, random.Random(f"hosting {seed}"), counts)
+            story = Story(club, hosting, draw, counts)
             try:
                 with unwrapping_groups():
                     await story.play(plot)

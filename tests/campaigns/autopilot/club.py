@@ -115,6 +115,8 @@ class Club:
         return [member for member in self.members if member.key in keys]
 
     def inviters(self):
+        if self.world.has_hosts and not self.world.is_mixed:
+            return [member for member in self.volunteers if member.is_dialable]
         dialable = [member for member in self.witnesses() if member.is_dialable]
         return [
             member

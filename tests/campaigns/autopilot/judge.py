@@ -178,7 +178,7 @@ class Judge:
         await trio.sleep(QUIET_S)
         return roots == [member.peer.frontier_root for member in self._club.healthy]
 
-    async def check_end(self):
+    async def check_end(self, hosting):
         is_quiet = await self._settles_quietly()
         if not is_quiet and len(self._club.volunteers) == 2:
             # One seat looks settled already before it moves to the better of the two, once.
@@ -191,7 +191,11 @@ class Judge:
         self._counts["final trades"] += len(ledgers.pop())
         names = {member.key: member.member for member in self._club.members}
         for peer in peers:
-            require(peer.all_names == names, "all members have names", f"{peer.all_names}")
+            known = {key: peer.all_names[key] for key in peer.all_names.keys() - hosting.named_keys}
+            require(known == names, "all members have names", f"{known}")
+        for member in self._club.healthy:
+            if not member.is_released:
+                hosting.check_answers(member.peer)
 
     def describe(self):
         lines = [""]

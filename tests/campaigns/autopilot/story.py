@@ -16,8 +16,9 @@ MIXED_KINDS = {Kind.VOLUNTEER: 2, Kind.RELEASED_VOLUNTEER: 5, Kind.RELEASED_PLAI
 
 
 class Story:
-    def __init__(self, club, draw, counts):
+    def __init__(self, club, hosting, draw, counts):
         self.club, self.draw, self.counts = club, draw, counts
+        self.hosting = hosting
         self.judge = Judge(club, counts)
         self._is_trading = True
         self._morning_s = 0
@@ -29,21 +30,24 @@ class Story:
         await self.admit([Kind.VOLUNTEER])  # which has the second open port
         await self.judge.check_trade(*club.members)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._trade_and_watch)
+            nursery.start_soon(self._trade_and_watch, nursery)
             await plot(self)
             await self.end_faults()
             self._is_trading = False
-            await self.judge.check_end()
+            await self.hosting.finish()
+            await self.judge.check_end(self.hosting)
             nursery.cancel_scope.cancel()
         gone = [member for member in club.members if not member.is_running]
         self.counts["members gone for good"] += len(gone)
         self.counts["founders outlived"] += club.members[0] in gone
 
-    async def _trade_and_watch(self):
+    async def _trade_and_watch(self, nursery):
         while True:
             self.judge.check_history()
             if self._is_trading and self.draw.random() < 0.04:
                 self.club.submit_somewhere()
+            if self._is_trading and self.club.world.has_hosts:
+                self.hosting.perhaps_begin(nursery)
             await trio.sleep_until(max(trio.current_time() + 0.25, self._morning_s))
 
     async def until_change(self):
@@ -86,7 +90,7 @@ class Story:
                 for kind in kinds:
                     self.counts[f"joins as {kind.name.lower()}"] += 1
                     nursery.start_soon(self.club.join, kind, invitation)
-        require(not limit.cancelled_caught, "any witness can invite", f"{kinds}")
+        require(not limit.cancelled_caught, "a guest can join", f"{kinds}")
 
     async def settle(self):
         await self.end_faults()

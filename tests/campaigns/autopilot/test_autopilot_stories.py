@@ -5,11 +5,16 @@ import trio
 from campaigns.autopilot import episodes
 from campaigns.autopilot.campaign import play, play_story
 from campaigns.autopilot.club import Kind
+from campaigns.autopilot.hosting import TRUE_FAILURE, TRUE_SUCCESS
 from campaigns.autopilot.world import BUSY, World
 from campaigns.blackbox.history import Violation
 from compatibility.upgrade.conftest import history  # noqa: F401  (skips without the old source)
 
+from gossipbook.approvals.goals import ListingGoal
+from gossipbook.approvals.own_approvals import Outcome
+from gossipbook.autopilot.intents import Intents
 from gossipbook.autopilot.pilot import Autopilot
+from gossipbook.autopilot.requests import Requests
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.link import Link
 
@@ -32,7 +37,7 @@ FAULTS_OF_0_11 = {
 
 @pytest.mark.parametrize("seed", FAULTS_OF_0_11)
 def test_story_that_once_failed_passes(seed):
-    assert play_story(seed)["changes"]
+    assert play_story(seed, has_hosts=False)["changes"]
 
 
 @pytest.mark.parametrize("delay_s", [14, 14.5])  # a periodic write could come just in time for one
@@ -98,3 +103,34 @@ def test_sabotage_is_found(rule, monkeypatch):
     monkeypatch.setattr(*SABOTAGES[rule])
     with pytest.raises(Violation, match=f"^{rule}"):
         play(plot, World(size=5))
+
+
+def misreporting(outcome, advance=Intents._advance):
+    """Return a sabotage by which a volunteer without a seat reports this outcome at once."""
+
+    def sabotaged(intents, intent, sign):
+        is_request = isinstance(intent.goal, ListingGoal) and not intent.has_kept_seat
+        return outcome if is_request else advance(intents, intent, sign)
+
+    return Intents, "_advance", sabotaged
+
+
+HOSTING_SABOTAGES = {
+    "any volunteer hosts": (Requests, "second", lambda *_: None),
+    TRUE_SUCCESS: misreporting(Outcome.REACHED),
+    TRUE_FAILURE: misreporting(Outcome.LOST),
+}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("rule", HOSTING_SABOTAGES)
+def test_sabotage_of_hosting_is_found(rule, monkeypatch):
+    async def plot(story):
+        for _ in range(6):
+            await story.hosting.run_market()
+
+    world = World(size=2, is_mixed=rule == TRUE_FAILURE)  # which allows a call to fail
+    play(plot, world)
+    monkeypatch.setattr(*HOSTING_SABOTAGES[rule])
+    with pytest.raises(Violation, match=f"^{rule}"):
+        play(plot, world)

@@ -27,6 +27,8 @@ class World:
     """The factor on the prices of ``processor.py``."""
     is_mixed: bool = False
     """Whether some members run the previous release. Only its guarantees hold then."""
+    has_hosts: bool = False
+    """Whether any volunteer invites, and makes the calls of ``hosting.py``."""
 
 
 def draw_world(draw, size=None):
