@@ -3,9 +3,11 @@
 import pytest
 import trio
 from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_11, mixed_network
+from support.guests import final_reply, invite
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.transport.join_frames import Refusal, Welcome
 
 pytestmark = [pytest.mark.long, virtual_time]
 
@@ -65,3 +67,22 @@ async def test_seats_settle_although_the_versions_rank_volunteers_differently(
             assert network["bob"].replica.sealed.number == seal_number
             assert len(network["bob"].membership.witnesses) == seat_count
         await network.trade("alice", "bob")
+
+
+async def test_call_and_guest_fail_for_good_with_the_name_of_a_released_witness(old, tmp_path):
+    async with autopilot_market(old, tmp_path, NAMES[:2]) as network:
+        await network.start(old, "alice", autopilot=True)
+        await network.start(gb, "bob", autopilot=True)
+        bob = network["bob"]
+        with trio.fail_after(20), pytest.raises(gb.UsageError, match=r"has failed.*: alice$"):
+            await bob.approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
+        invitation = invite(bob)
+        with trio.fail_after(20):
+            refusal = await final_reply(bob, invitation, KEYS["carol"], "carol")
+        assert isinstance(refusal, Refusal) and "approve it: alice" in str(refusal)
+
+        await network.stop("alice")
+        await until_seated(network, "bob")
+        await trio.sleep(10)
+        assert bob.genesis.market("TEA").closes is None and len(bob.membership.members) == 2
+        assert isinstance(await final_reply(bob, invitation, KEYS["carol"], "carol"), Welcome)

@@ -3,12 +3,14 @@
 import pytest
 import trio
 from support.club import club, place_promptly, seated
+from support.guests import final_reply, invite
 from support.protocol_driver import key
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.listings import approve_listing
 from gossipbook.cli.prompt.naming import name_member
+from gossipbook.transport.join_frames import Welcome
 
 pytestmark = [virtual_time, pytest.mark.long]
 
@@ -155,3 +157,26 @@ async def test_prompt_names_a_member_for_everybody_without_a_seat(tmp_path):
         guest = key(20).peer_id
         answer = await name_member(cluster.peers[1], str(tmp_path / "me.db"), guest, "fay")
         assert answer.fields["done"] and cluster.peers[0].all_names[guest] == "fay"
+
+
+@pytest.mark.parametrize("lost_key", [False, True])
+@pytest.mark.parametrize("arrival_s", [0, 31], ids=["before", "after"])
+async def test_invitation_survives_the_demotion_of_its_inviter(lost_key, arrival_s):
+    async def arrive():
+        await trio.sleep(arrival_s)
+        assert isinstance(await final_reply(cat, invitation, new, "fay"), Welcome)
+
+    async with club(4, witnesses=3) as cluster:
+        (ann, _, cat, _), old, new = cluster.peers, key(20).peer_id, key(21).peer_id
+        await final_reply(cat, invite(cat), old, "fay" if lost_key else "eve")
+        await trio.sleep(1)
+        invitation = invite(cat, name="fay", lost_key=lost_key)
+        cluster.partition([2])
+        with trio.fail_after(60):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(arrive)
+                await trio.sleep(30)
+                cluster.heal()
+        await trio.sleep(1)
+        assert ann.all_names[new] == "fay" and new in ann.membership.members
+        assert ann.replica.is_closed(old) == lost_key and 2 not in seated(cluster)
