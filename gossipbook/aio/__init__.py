@@ -34,6 +34,7 @@ from gossipbook.peer import peer as on_trio
 from gossipbook.peer.open_peers import open_peers as open_trio_peers
 from gossipbook.peer.opening import open_peer as open_trio_peer
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
+from gossipbook.transport.moving import on_move
 from gossipbook.util.contexts import single_use_context
 
 try:
@@ -278,6 +279,7 @@ class Peer:
         self._starting: deque[_Call] = deque()
         self.peer_id = peer.peer_id
         """The public key that identifies this peer and verifies its orders."""
+        on_move(peer._runner.endpoint, lambda moved: setattr(self, "address", moved))
         self.address = peer.address
         """The address at which other peers can dial this one; None without a transport."""
 

@@ -33,7 +33,7 @@ class FallbackTransport(TlsTransport):
     @asynccontextmanager
     async def open(self, genesis: Genesis, keypair: Keypair) -> AsyncIterator[TlsEndpoint]:
         async with AsyncExitStack() as stack:
-            for address in await self._preferred_addresses():
+            for address in self._preferred:
                 self.listen = address
                 with suppress(UsageError):
                     endpoint = await stack.enter_async_context(super().open(genesis, keypair))
@@ -42,6 +42,3 @@ class FallbackTransport(TlsTransport):
                 self.listen = self._fallback
                 endpoint = await stack.enter_async_context(super().open(genesis, keypair))
             yield endpoint
-
-    async def _preferred_addresses(self) -> Sequence[HostPort]:
-        return self._preferred

@@ -4,17 +4,23 @@ The file ``address`` has a listening address that was chosen, followed by the ad
 there is one. Without that file, ``guest-address`` has the one that a ``RouteTransport`` has found.
 """
 
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from enum import Enum, auto
 from pathlib import Path
 from typing import Literal
 
+import trio
+
 from gossipbook.errors import UsageError
 from gossipbook.folder.fallback_transport import FallbackTransport
-from gossipbook.folder.member_folder import MemberFolder, write_atomically
+from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
 from gossipbook.folder.route_transport import RouteTransport
+from gossipbook.peer.peer import Peer
 from gossipbook.transport.address import HostPort, parse
+from gossipbook.transport.moving import on_move
 from gossipbook.transport.tls import TlsTransport
+from gossipbook.util.contexts import background_tasks
 
 DEFAULTS = [HostPort("0.0.0.0", port) for port in range(7000, 7020)]  # macOS itself uses the first
 
@@ -63,6 +69,28 @@ def choose_transport(
     if found is not None:
         return TlsTransport(str(found), advertise=advertise)
     return FallbackTransport(str(DEFAULTS[0]), advertise=advertise, preferred=DEFAULTS)
+
+
+@asynccontextmanager
+async def keep_address(
+    folder: MemberFolder, transport: TlsTransport, peer: Peer
+) -> AsyncIterator[None]:
+    """Record the peer's address now, and again after each move."""
+    has_moved = trio.Event()
+
+    @trio.lowlevel.enable_ki_protection
+    async def keep_saving() -> None:
+        nonlocal has_moved
+        while True:
+            await has_moved.wait()
+            has_moved = trio.Event()
+            await in_thread(save_address, folder, transport, peer.address)
+
+    on_move(peer._driver.endpoint, lambda _: has_moved.set())
+    await in_thread(save_address, folder, transport, peer.address)
+    async with background_tasks() as nursery:
+        nursery.start_soon(keep_saving)
+        yield
 
 
 def save_address(folder: MemberFolder, transport: TlsTransport, peer_address: str | None) -> None:

@@ -9,6 +9,7 @@ Modules, in reading order::
     how a task waits            waiting.py
     what the calls wait for     conditions.py, approving.py
     notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py
+    private addresses           address_advice.py
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py

@@ -5,16 +5,15 @@ The code is base32 for the first bytes of the inviter's key (the pin), followed 
 
 import re
 import shlex
-import socket
 from base64 import b32decode, b32encode
 from contextlib import suppress
 from dataclasses import dataclass, field
-from ipaddress import ip_address
 from unicodedata import category
 
 from gossipbook.errors import UsageError
 from gossipbook.transport.address import HostPort, parse
 from gossipbook.transport.join_frames import PIN_BYTES, SECRET_BYTES
+from gossipbook.transport.local_hosts import lan_host
 
 CODE_LENGTH = (PIN_BYTES + SECRET_BYTES) * 8 // 5
 ANY_NAME = "NAME"
@@ -25,7 +24,6 @@ _BEFORE_ADDRESS = re.compile(
     rf"^(.*gossipbook join ?)?(https?://|[{_PUNCTUATION}])*", re.IGNORECASE
 )
 _LOOK_ALIKES = str.maketrans("018", "olb")  # base32 lacks these digits, so they are misreadings
-_ELSEWHERE = ("192.0.2.1", 9)  # reserved for documentation, so it has no route of its own
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +77,13 @@ class Invitation:
 
 def address_for_guests(advertised: HostPort) -> HostPort:
     """Return the advertised address, with this machine's LAN address in place of a wildcard."""
-    return HostPort(_lan_host(), advertised.port) if advertised.is_wildcard else advertised
+    host = lan_host() if advertised.is_wildcard else advertised.host
+    if host is None:
+        raise UsageError(
+            "this machine has no default route, so the address that guests should dial is unknown; "
+            'listen at a specific address, or pass advertise="HOST:PORT"'
+        )
+    return HostPort(host, advertised.port)
 
 
 def _without_strays(text: str) -> str:
@@ -88,24 +92,6 @@ def _without_strays(text: str) -> str:
     line = "".join(part.strip().lstrip("> ") for part in visible.splitlines())
     spaced = " ".join(line.split()).partition(" --as ")[0]
     return _BEFORE_ADDRESS.sub("", spaced).rstrip(f"{_PUNCTUATION}/")
-
-
-def _lan_host() -> str:
-    """Return the IPv4 address of the interface with the default route, or else of any other."""
-    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.connect(_ELSEWHERE)  # only looks up the route; nothing is sent
-        return str(probe.getsockname()[0])
-    try:
-        import ifaddr  # optional: only a LAN without a router needs it
-    except ImportError:
-        raise UsageError(
-            "this machine has no default route, so the address that guests should dial is unknown; "
-            'listen at a specific address, or pass advertise="HOST:PORT"'
-        ) from None
-    hosts = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
-    addresses = [ip_address(host) for host in hosts if isinstance(host, str)]
-    ranked = sorted(addresses, key=lambda address: (address.is_loopback, address.is_link_local))
-    return str(ranked[0]) if ranked else "127.0.0.1"
 
 
 def lost_key_request(name: str) -> str:

@@ -1,6 +1,8 @@
 """What the person behind a program must learn although no call fails: for whom a stalled market
-waits, and that a sole witness lacks the autopilot of its market.
+waits, that a sole witness lacks the autopilot of its market, and that discovery may find its peers.
 """
+
+import math
 
 import trio
 
@@ -8,15 +10,19 @@ from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.identity import short
+from gossipbook.peer.address_advice import lan_advice
 from gossipbook.peer.event_log import print_if_unconfigured
 from gossipbook.peer.peer import Peer
 
 DIAGNOSIS_S = ONLINE_US / 1e6
 """How long an uncertain diagnosis is held back: a witness that has left seems online so long."""
 
+CUT_OFF_S = 10.0
+"""How long a peer has no link before it suspects new addresses. That outlasts a restart."""
+
 
 class Notices:
-    """Gives each notice once: one for each stall, and one for each run without the option."""
+    """Gives each notice once: for each stall, each outage, and each run without the option."""
 
     def __init__(self, peer: Peer, *, has_folder: bool) -> None:
         self._peer = peer
@@ -27,6 +33,7 @@ class Notices:
         self._stalled_seal: int | None = None  # the latest seal identifies a stall
         self._stalled_s = 0.0
         self._printed_seal: int | None = None
+        self._advice_due_s: float | None = None  # None while linked; infinite once it is given
 
     def review(self) -> None:
         """Give the notices that are due. The driver calls this after each timer."""
@@ -37,6 +44,20 @@ class Notices:
         if self._may_lack_option and self._lacks_option():
             self._may_lack_option = False
             self._driver.log.autopilot_omitted()
+        if self._protocol.is_linked:
+            self._advice_due_s = None
+        else:
+            self._review_outage()
+
+    def _review_outage(self) -> None:
+        now_s = trio.current_time()
+        if self._advice_due_s is None:
+            self._advice_due_s = now_s + CUT_OFF_S
+        elif now_s >= self._advice_due_s and not self._driver.closing:
+            self._advice_due_s = math.inf
+            is_alone_by_design = self._protocol.sole_witness.expects_no_links
+            if not is_alone_by_design and (advice := lan_advice(self._driver)):
+                self._driver.log.cut_off(advice)
 
     def _review_stall(self) -> None:
         peer, seal = self._peer, self._protocol.replica.sealed.number

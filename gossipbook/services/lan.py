@@ -11,6 +11,9 @@ zeroconf runs its own threads, which pass each address to trio's thread::
 
     multicast --> zeroconf's thread: decode, check --run_sync_soon--> trio: peer.join(address)
 
+zeroconf's sockets and records belong to the addresses of its start. So discovery starts anew
+whenever the machine's addresses or the peer's change.
+
 An announcement has the type ``_gossipbook._tcp.local.``, the peer's port and listening addresses,
 and a TXT record with ``network`` (the first 16 bytes of the network id, in hex), ``peer`` (the peer
 id, in hex), and ``address`` if the peer advertises a specific address. An IPv6 link-local
@@ -22,9 +25,9 @@ Needs the extra ``lan`` (zeroconf).
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from functools import partial
+from contextvars import copy_context
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from typing import NamedTuple
 
@@ -33,6 +36,7 @@ import trio
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
+from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.transport.address import (
     HostPort,
@@ -44,6 +48,7 @@ from gossipbook.transport.address import (
     parse_ip,
     zone_of,
 )
+from gossipbook.util.limits import drop_oldest
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
@@ -64,6 +69,19 @@ Interface = IPv4Interface | IPv6Interface
 SERVICE_TYPE = "_gossipbook._tcp.local."
 ANSWER_MS = 3_000
 
+CHECK_S = 2.0
+"""The interval between checks of the interfaces, and between offers of a discovered address."""
+
+OFFER_S = 60.0
+"""How long a discovered address is offered to the peer. The peer takes it only once the link and
+the address that it replaces have failed, and a silent link takes a while to fail.
+"""
+
+MAX_OFFERS = 256
+"""Beyond this, the oldest address is not offered again. Anybody can send announcements."""
+
+_NO_MULTICAST = OSError, RuntimeError, ZeroconfError  # RuntimeError: no IPv4 interface
+
 log = logging.getLogger("gossipbook.lan")
 
 
@@ -82,7 +100,8 @@ async def announce_and_find(
     """Announce the peer on the LAN and dial discovered peers, during an ``async with`` block.
 
     ``interfaces`` are the addresses of the network interfaces to use; by default, all. A peer that
-    cannot be dialled is not announced, but still discovers others.
+    cannot be dialled is not announced, but still discovers others. Discovery follows the interfaces
+    to their new addresses, so peers find each other again after a change of networks.
 
     Raises UsageError if the peer has no transport, if this machine lacks one of the interfaces, or
     if multicast is not available.
@@ -91,19 +110,137 @@ async def announce_and_find(
     _check_interfaces(interfaces)
     if not peer.can_dial:
         raise UsageError("this peer has no transport to dial others with; pass transport=")
-    start = partial(_Discovery, peer, genesis, trio.lowlevel.current_trio_token(), interfaces)
+    follower = _Follower(peer, genesis, interfaces)
     try:
-        discovery = await trio.to_thread.run_sync(start)
-    except (OSError, RuntimeError, ZeroconfError) as error:  # RuntimeError: no IPv4 interface
+        await follower.refresh()
+    except _NO_MULTICAST as error:
         raise UsageError(
             f"multicast is not available on this machine ({error or type(error).__name__}); give "
             "the other peers' addresses instead"
         ) from None
+    # Unlike a nursery, this lets a program enter the block in one task and leave it in another.
+    trio.lowlevel.spawn_system_task(follower.run, context=copy_context())
     try:
-        yield
+        with inspection.discovering(peer):
+            yield
     finally:
+        await follower.aclose()
+
+
+class _Follower:
+    """Keeps a ``_Discovery`` running at the present addresses, and gives its finds to the peer."""
+
+    def __init__(self, peer: Peer, genesis: Genesis, interfaces: Sequence[str] | None) -> None:
+        self._peer = peer
+        self._genesis = genesis
+        self._token = trio.lowlevel.current_trio_token()
+        self._adapters = None if interfaces is None else adapters_of(interfaces)
+        self._discovery: _Discovery | None = None
+        self._addresses: object = None  # for which discovery was started
+        self._offers: dict[PeerId, tuple[Found, float]] = {}  # each with its end
+        self._scope = trio.CancelScope()
+        self._has_stopped = trio.Event()
+
+    async def run(self) -> None:
+        """Follow the addresses until ``aclose``."""
+        try:
+            with self._scope:
+                await self._keep_following()
+        finally:
+            self._has_stopped.set()
+
+    async def aclose(self) -> None:
+        self._scope.cancel()
         with trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(discovery.close)
+            await self._has_stopped.wait()
+        await self._stop_discovery()
+
+    async def _keep_following(self) -> None:
+        has_warned = False
+        while True:
+            await trio.sleep(CHECK_S)
+            try:
+                await self.refresh()
+                has_warned = False
+            except _NO_MULTICAST as error:
+                if not has_warned:
+                    log.warning("discovery on the local network has failed (%r); retrying", error)
+                has_warned = True
+            self._repeat_offers()
+
+    async def refresh(self) -> None:
+        """Start discovery, unless it runs at the present addresses."""
+        selected = None if self._adapters is None else present_addresses(self._adapters)
+        addresses = self._peer.address, set(own_interfaces()), selected
+        if addresses == self._addresses:
+            return
+        await self._stop_discovery()
+        if selected or not self._adapters:  # otherwise no selected interface has an address
+            self._discovery = await trio.to_thread.run_sync(
+                _Discovery, self._peer, self._genesis, self._report, selected
+            )
+        self._addresses = addresses
+
+    async def _stop_discovery(self) -> None:
+        discovery, self._discovery, self._addresses = self._discovery, None, None
+        if discovery is not None:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(discovery.close)
+
+    def _report(self, found: Found) -> None:
+        """Pass a discovered peer from zeroconf's thread to trio's."""
+        with suppress(trio.RunFinishedError):  # trio has just exited
+            self._token.run_sync_soon(self._on_found, found)
+
+    def _on_found(self, found: Found) -> None:
+        """Dial a discovered peer. An exception that escapes here would crash the trio run."""
+        self._offers[found.peer_id] = found, trio.current_time() + OFFER_S
+        drop_oldest(self._offers, MAX_OFFERS)
+        if found.peer_id not in self._peer.peers():
+            log.info(
+                "found %s on the local network (%s)",
+                *(short(found.peer_id), found.address),
+                extra={"peer": short(found.peer_id), "address": found.address},
+            )
+            self._offer(found)
+
+    def _repeat_offers(self) -> None:
+        linked = set(self._peer.peers())
+        for found, end_s in list(self._offers.values()):
+            if trio.current_time() >= end_s:
+                del self._offers[found.peer_id]
+            elif found.peer_id not in linked:
+                self._offer(found)
+
+    def _offer(self, found: Found) -> None:
+        with suppress(UsageError):  # closed meanwhile
+            self._peer.join(found.address, peer_id=found.peer_id)
+
+
+def adapters_of(interfaces: Sequence[str]) -> dict[str, str]:
+    """Return the name of the adapter that has each of these local addresses."""
+    return {
+        address: adapter.name
+        for address in interfaces
+        for adapter in ifaddr.get_adapters()
+        if any(_selects([address], _host_of(ip)) for ip in adapter.ips)
+    }
+
+
+def present_addresses(adapters: dict[str, str]) -> list[str]:
+    """Return the addresses that were given to ``adapters_of``. One that is lost gives way to
+    another of its adapter and its kind, if there is one.
+    """
+
+    def kind(host: str) -> tuple[bool, bool]:
+        return ":" in host, needs_zone(host)
+
+    hosts = {adapter.name: [*map(_host_of, adapter.ips)] for adapter in ifaddr.get_adapters()}
+    present = []
+    for address, name in adapters.items():
+        alike = [host for host in hosts.get(name, ()) if kind(host) == kind(address)]
+        present += [address] if any(_selects([address], host) for host in alike) else alike[:1]
+    return list(dict.fromkeys(present))
 
 
 def _check_interfaces(interfaces: Sequence[str] | None) -> None:
@@ -130,12 +267,12 @@ class _Discovery(ServiceListener):
         self,
         peer: Peer,
         genesis: Genesis,
-        token: trio.lowlevel.TrioToken,
+        report: Callable[[Found], None],
         interfaces: Sequence[str] | None,
     ) -> None:
         self._peer = peer
         self._network = network_label(genesis)
-        self._token = token
+        self._report = report
         self._interfaces = interfaces
         self._allows_loopback = any(is_loopback(address) for address in interfaces or ())
         self._zeroconf = Zeroconf(InterfaceChoice.All if interfaces is None else list(interfaces))
@@ -176,7 +313,7 @@ class _Discovery(ServiceListener):
     # ---------------------------------------------------------------- on zeroconf's thread
 
     def add_service(self, zc: Zeroconf, type_: str, name: str) -> None:
-        """Decode an announcement, and schedule a dial in trio's thread."""
+        """Decode an announcement, and report its peer."""
         info = zc.get_service_info(type_, name, ANSWER_MS)
         found = None if info is None else decode(info, self._network, own_interfaces())
         if found is None or found.peer_id == self._peer.peer_id:
@@ -190,8 +327,7 @@ class _Discovery(ServiceListener):
                 *(short(found.peer_id), found.address),
             )
         elif self._is_usable(address):
-            with suppress(trio.RunFinishedError):  # trio has just exited
-                self._token.run_sync_soon(self._dial, Found(found.peer_id, address))
+            self._report(Found(found.peer_id, address))
 
     def update_service(self, zc: Zeroconf, type_: str, name: str) -> None:
         """Handle a changed announcement like a new one."""
@@ -199,20 +335,6 @@ class _Discovery(ServiceListener):
 
     def remove_service(self, zc: Zeroconf, type_: str, name: str) -> None:
         """Ignore a withdrawn announcement: the link's failure detector notices a missing peer."""
-
-    # ---------------------------------------------------------------- on trio's thread
-
-    def _dial(self, found: Found) -> None:
-        """Dial a discovered peer. An exception that escapes here would crash the trio run."""
-        if found.peer_id in self._peer.peers():
-            return
-        log.info(
-            "found %s on the local network (%s)",
-            *(short(found.peer_id), found.address),
-            extra={"peer": short(found.peer_id), "address": found.address},
-        )
-        with suppress(UsageError):  # closed meanwhile
-            self._peer.join(found.address, peer_id=found.peer_id)
 
 
 # ---------------------------------------------------------------- announcement format

@@ -97,6 +97,16 @@ class Internet(ExitStack):
         return laptop
 
 
+def readdress(machine, ip, *, gateway=None):
+    """Replace the address of a server or a router, as DHCP does. None leaves it without one."""
+    machine.public_ip = ip
+    machine.run("ip -4 address flush dev wan")
+    if ip:
+        machine.run(f"ip address add {ip}/24 dev wan")
+    if gateway:
+        machine.run(f"ip route add default via {gateway}")
+
+
 def forward_port(laptop, port):
     rule = f"iifname wan tcp dport {port} dnat to {LAPTOP_IP}"
     laptop.router.run(f"nft add rule ip router arriving {rule}")

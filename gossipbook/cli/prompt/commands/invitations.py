@@ -79,15 +79,19 @@ def describe_invitation(peer: gb.Peer, issued: Issued, invitation: Invitation) -
     advice = f"keep it secret; `revoke {issued.number}` ends it"
     if issued.name is None:
         advice = f"each replaces {ANY_NAME}; {advice}"
-    option = " --autopilot" if inspection.runs_autopilot(peer) else ""
+    options = " --autopilot" if inspection.runs_autopilot(peer) else ""
+    if inspection.is_discovering(peer):
+        options += " --lan"
     lines = [
-        Line(f"invite   {invitation.command(issued.name)}{option}"),
+        Line(f"invite   {invitation.command(issued.name)}{options}"),
         Line(f"         {summarize(issued)}", "dim"),
         Line(f"         {advice}", "dim"),
     ]
     if is_loopback(invitation.address.host):
         text = "only this machine can dial that address; for others, use --listen or --advertise"
         lines.append(Line(f"         {text}", "dim"))
+    if warning := inspection.invitation_advice(peer, invitation):
+        lines.append(Line(f"         {warning}", "bad"))
     return Answer(lines, {"invitation": invitation.text(), **invitation_fields(issued)})
 
 

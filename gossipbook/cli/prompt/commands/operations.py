@@ -7,6 +7,7 @@ from gossipbook.cli.common.output import Answer, Line, table
 from gossipbook.cli.prompt.arguments import Command
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.cli.prompt.status import answer_status
+from gossipbook.peer import inspection
 from gossipbook.peer.invitation import Invitation
 from gossipbook.services.health import problems, warnings
 from gossipbook.services.json_fields import link_fields, peer_fields
@@ -42,6 +43,8 @@ async def peers(session: SessionState) -> Answer:
         rows.append((*cells, trip, clock, link.entries_ahead, link.entries_behind))
         fields.append(link_fields(session.peer, link))
     none = [Line("no links; `join HOST:PORT` dials a peer")]
+    if advice := inspection.lan_advice(session.peer):
+        none.append(Line(advice, "dim"))
     return Answer(table(heads, rows) if rows else none, {"peers": fields})
 
 
