@@ -4,6 +4,7 @@ Every machine is a network namespace without a route out.
 """
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -247,20 +248,21 @@ def test_guest_joins_five_homes_through_the_only_open_port_whose_owner_has_no_se
     for name in NAMES[1:5]:
         market.join(name)
     market.until_seated(*NAMES[:5])
-    market.join("fay")
 
     market.stop("ann")
-    market.run("ann", "start")  # without the option it only relays, so its seat passes to fay
-    market.until_seated(*NAMES[1:])
-    market.stop("ann")
-    market.start()  # as a volunteer again, for which no seat is free
+    market.run("ann", "start")  # without the option it only relays, so four volunteers remain
+    market.until(lambda name: len(market.witnesses(name)) == 3, "three have seats")
+    seated = market.witnesses("ann")
+    (spare,) = set(NAMES[1:5]) - seated
+    market.stop(spare, "ann")
+    market.start()  # ann takes the spare's place as the fourth volunteer, which gets no seat
+    market.run(spare, "join", market.invitation)
     assert market.invitation.startswith(f"{public}/")
 
-    market.machines["gus"] = market.internet.laptop(KBIT_PER_S)
-    assert "ann" not in market.witnesses("ann")
-    market.join("gus")
+    market.run("fay", "join", market.invitation)
     market.finalize_orders()
-    assert market.witnesses("gus") == market.witnesses("ann") == set(NAMES[1:])
+    assert market.witnesses("fay") == market.witnesses("ann") == seated
+    assert set(re.findall(r"number of witnesses is (\d)", market.running["ann"].logged())) == {"3"}
 
 
 # ---------------------------------------------------------------- a VPN

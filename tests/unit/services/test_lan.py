@@ -6,9 +6,14 @@ The tests with sockets run over the loopback interface, in real time: zeroconf h
 from __future__ import annotations
 
 import socket
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from datetime import timedelta
 from functools import partial
 from ipaddress import ip_interface
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 from uuid import uuid4
 
 import pytest
@@ -19,7 +24,10 @@ from support.trio_peers import keypair, until
 from support.virtual_time import real_time
 
 import gossipbook as gb
+from gossipbook.cli.prompt.commands.invitations import describe_invitation
+from gossipbook.folder.member_folder import in_thread
 from gossipbook.identity import short
+from gossipbook.peer import inspection
 
 lan = pytest.importorskip("gossipbook.services.lan", reason="needs gossipbook[lan]")
 
@@ -190,6 +198,82 @@ async def test_loopback_address_is_announced_only_on_the_loopback_interface(
             ask = partial(asker.get_service_info, lan.SERVICE_TYPE, label(alice), 300)
             assert await trio.to_thread.run_sync(ask) is None
     assert f"others cannot dial {address}; listen at [::]:7001" in caplog.text
+
+
+# ------------------------------------------------------------------ changing addresses
+
+
+@pytest.fixture
+def reporters(monkeypatch: pytest.MonkeyPatch) -> list[Callable[[lan.Found], None]]:
+    """Replace zeroconf and its threads. Return how each running discovery reports a peer."""
+    running: list[Callable[[lan.Found], None]] = []
+
+    def start(peer: object, genesis: object, report: Any, interfaces: object) -> object:
+        if not lan.own_interfaces():
+            raise OSError("no such device")
+        running.append(report)
+        return SimpleNamespace(close=running.pop)
+
+    monkeypatch.setattr(lan, "_Discovery", start)
+    monkeypatch.setattr(lan, "own_interfaces", lambda: OWN)
+    monkeypatch.setattr(trio.to_thread, "run_sync", in_thread)  # inline, under virtual time
+    return running
+
+
+@pytest.mark.trio
+async def test_address_announced_during_the_old_link_is_dialled_after_it(
+    autojump_clock: object, reporters: list[Any]
+) -> None:
+    network = gb.MemoryNetwork()
+    async with opened(GENESIS, 1, network) as alice, lan.announce_and_find(alice, GENESIS):
+        async with gb.open_peer(GENESIS, keypair(2), transport=network.transport("old")) as bob:
+            alice.join("old")
+            await trio.sleep(1)
+            assert alice.peers() == [bob.peer_id]
+            reporters[0](lan.Found(bob.peer_id, "new"))
+            await trio.sleep(5)
+        async with gb.open_peer(GENESIS, keypair(2), transport=network.transport("new")):
+            await trio.sleep(5)
+            assert [link.address for link in alice.links()] == ["new"]
+
+
+@pytest.mark.trio
+async def test_discovery_resumes_after_a_time_without_interfaces(
+    autojump_clock: object,
+    reporters: list[Any],
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with opened(GENESIS, 1, gb.MemoryNetwork()) as alice:
+        async with lan.announce_and_find(alice, GENESIS):
+            for interfaces, running_count in ([], 0), (OWN, 1):
+                monkeypatch.setattr(lan, "own_interfaces", partial(list, interfaces))
+                await trio.sleep(7)
+                assert len(reporters) == running_count
+        await trio.sleep(7)
+        assert not reporters and caplog.text.count("no such device") == 1
+
+
+@pytest.mark.trio
+async def test_block_may_end_in_another_task(autojump_clock: object, reporters: list[Any]) -> None:
+    async with opened(GENESIS, 1, gb.MemoryNetwork()) as alice, AsyncExitStack() as stack:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(stack.enter_async_context, lan.announce_and_find(alice, GENESIS))
+        assert reporters
+    assert not reporters
+
+
+@pytest.mark.trio
+async def test_printed_command_has_lan_while_discovery_runs(
+    autojump_clock: object, reporters: list[Any], tmp_path: Path
+) -> None:
+    def command() -> str:
+        return describe_invitation(ann, *inspection.invite(ann, timedelta(hours=1))).lines[0].text
+
+    async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0") as ann:
+        async with lan.announce_and_find(ann, ann.genesis):
+            assert command().endswith("--as NAME --lan")
+        assert command().endswith("--as NAME")
 
 
 # ------------------------------------------------------------------ announcement format
