@@ -11,6 +11,7 @@ And it must not be fetching the ledger, of which its predecessor may hold the on
 
 from gossipbook.consensus.eligibility import Eligibility, Standing
 from gossipbook.framework.component import Component, Context
+from gossipbook.framework.interface import Warn
 from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.log.clock import MAX_CORRECTION_US
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
@@ -45,6 +46,7 @@ class Fitness(Component):
         self._write_queue = write_queue
         self._backfill = backfill
         self._started_us = 0
+        self._has_warned = False
 
     def start(self) -> None:
         """Record that this process has begun to run."""
@@ -54,7 +56,7 @@ class Fitness(Component):
     def is_fit(self) -> bool:
         if not (self.is_current and self.can_sign):
             return False
-        if self._own_id in self._replica.sealed.membership.witnesses:
+        if self._is_witness:
             return self._eligibility.standing is Standing.VOTES
         return self._has_usable_clock and self._trusts_promotion and not self._backfill.is_fetching
 
@@ -76,6 +78,22 @@ class Fitness(Component):
     def probe_disk(self) -> None:
         """Make a write, without which an idle peer does not notice that its disk is full."""
         self._write_queue.save(is_probe=True)
+
+    def warn_of_clock(self) -> None:
+        """Warn once of a clock that is good enough to trade, since nothing else would."""
+        if self._has_warned or self._has_usable_clock or self._is_witness:
+            return
+        self._has_warned = True
+        skew_s = abs(self._outbox.clock.skew_us) / 1e6
+        text = (
+            f"this machine's clock differs from the market's by {skew_s:.0f} s, so the autopilot "
+            "gives this peer no seat; set the wrong one of the clocks (NTP)"
+        )
+        self._outbox.put(Warn(text, is_grave=True))
+
+    @property
+    def _is_witness(self) -> bool:
+        return self._own_id in self._replica.sealed.membership.witnesses
 
     @property
     def _has_usable_clock(self) -> bool:

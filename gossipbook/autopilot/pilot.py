@@ -35,6 +35,7 @@ from gossipbook.identity import PeerId, short
 from gossipbook.replica.approval_payload import Withdrawal, encode_change, encode_listing, level_of
 from gossipbook.replica.member_changes import Admit, Demote, MemberChange
 from gossipbook.signing.own_log import OwnLog
+from gossipbook.sync.block_exchange import BlockExchange
 from gossipbook.sync.freshness import Freshness
 
 RETRY_US = 1_000_000
@@ -92,6 +93,7 @@ class Autopilot(Component):
         proposals: ApprovalRequests,
         apply_scheduler: ApplyScheduler,
         freshness: Freshness,
+        blocks: BlockExchange,
         fitness: Fitness,
         ranking: Ranking,
         consent: LevelConsent,
@@ -104,6 +106,7 @@ class Autopilot(Component):
         self.requests = Requests(context, approvals=approvals, apply_scheduler=apply_scheduler)
         self.intents = Intents(context, approvals=approvals, apply_scheduler=apply_scheduler)
         self._freshness = freshness
+        self._blocks = blocks
         self._fitness = fitness
         self.ranking = ranking
         self._consent = consent
@@ -119,6 +122,7 @@ class Autopilot(Component):
         peering.link_lost_callbacks.append(lambda _: self._request_review())
         peering.pings.liveness.stale_callbacks.append(self._request_review)
         peering.pings.ping_round_callbacks.append(self.follow_volunteers)
+        peering.pings.ping_round_callbacks.append(fitness.warn_of_clock)
 
     def start(self) -> None:
         """Record that this process has begun to run."""
@@ -149,7 +153,7 @@ class Autopilot(Component):
 
     def _review(self) -> None:
         self._follow_witnesses()
-        self.ranking.follow_membership(was_volunteer=self._is_volunteer)
+        self.ranking.follow_membership()
         self._follow_links()
         if self._may_volunteer != self._is_volunteer:
             self._is_volunteer = not self._is_volunteer
@@ -322,7 +326,8 @@ class Autopilot(Component):
     def _lingers_until_us(self, stopped_us: int) -> int:
         trips_us = 2 * slowest_round_trip_us(self._peering.links.values())
         if self._approvals.is_witness:
-            return max(stopped_us, self._witnesses_us) + SUCCESSOR_US + trips_us
+            served_us = self._blocks.served_us  # whoever fetches the ledger may volunteer next
+            return max(stopped_us, self._witnesses_us, served_us) + SUCCESSOR_US + trips_us
         return stopped_us + PROMOTION_US + trips_us
 
     def _may_be_promoted(self, stopped_us: int) -> bool:

@@ -13,8 +13,8 @@ The best rank goes to:
 2. then a peer that can be dialled;
 3. among equals, the one with the longest *tenure*.
 
-A tenure ends with a restart, a sleep or a lost link that outlasts the grace period, or the loss of
-a seat. So whoever is demoted ranks below its equals at every witness, and no seat moves back.
+A tenure ends with a restart, or with a sleep or a lost link that outlasts the grace period. When
+two seats shrink to one, whoever keeps it counts as the senior, so that the seat never moves back.
 
 Nothing here is stored or sent, and peers can disagree: after a partition, each side holds that the
 other was away. But a witness that is away loses its seat. So the one that has been seated for the
@@ -95,12 +95,7 @@ class Ranking(Component):
     def _tenure_of(self, key: PeerId) -> _Tenure:
         if key == self._own_id:
             return self._own
-        return self._tenures.get(key) or _Tenure(since_us=self._latest_us)
-
-    @property
-    def _latest_us(self) -> int:
-        """A time after the beginning of every tenure, although ours may be dated ahead."""
-        return max(self._outbox.now_us, self._own.since_us) + 1
+        return self._tenures.get(key) or _Tenure(since_us=self._outbox.now_us)
 
     # ---------------------------------------------------------------- this peer
 
@@ -163,8 +158,8 @@ class Ranking(Component):
 
     # ---------------------------------------------------------------- seats
 
-    def follow_membership(self, *, was_volunteer: bool) -> None:
-        """Begin a new tenure for each peer that has lost its seat."""
+    def follow_membership(self) -> None:
+        """Follow a change of the witnesses or members, and what it shows about the tenures."""
         before, after = self._membership, self._replica.sealed.membership
         if after is before:
             return
@@ -174,11 +169,16 @@ class Ranking(Component):
         self._founders &= set(after.witnesses)
         if self._own_id not in before.witnesses:
             return  # these changes may be old ones, with which we are catching up
-        if self._own_id not in after.witnesses:
-            returned_us = self._outbox.now_us + WAKING_US
-            self._own.since_us = self._latest_us if was_volunteer else returned_us
-            return
-        for key in set(before.witnesses).difference(after.witnesses):
-            self._tenure_of(key).since_us = self._latest_us
-        if after.members != before.members:  # a guest is not among those that were here before us
-            self._own.since_us = min(self._own.since_us, self._outbox.now_us - 1)
+        now_us = self._outbox.now_us
+        if self._own_id not in after.witnesses and all(map(self._seems_away, after.witnesses)):
+            self._own.since_us = now_us + WAKING_US  # it was this peer that was away
+        elif after.members != before.members:  # a guest was not here before us
+            self._own.since_us = min(self._own.since_us, now_us - 1)
+        if len(before.witnesses) == 2 and len(after.witnesses) == 1:
+            earliest_us = min(self._tenure_of(key).since_us for key in before.witnesses)
+            self._tenure_of(after.witnesses[0]).since_us = earliest_us - 1
+
+    def _seems_away(self, key: PeerId) -> bool:
+        """Return whether a peer has no link to us, or has just returned from an absence."""
+        tenure = self._tenure_of(key)
+        return tenure.unlinked_us is not None or tenure.since_us > self._outbox.now_us - GRACE_US

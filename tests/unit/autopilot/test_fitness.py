@@ -47,11 +47,12 @@ async def test_idle_spare_writes_nothing(monkeypatch):
 
 
 @pytest.mark.parametrize(("offset_s", "fit"), [(25, [1]), (45, []), (3_600, [])])
-async def test_spare_volunteers_only_with_a_usable_clock(offset_s, fit):
+async def test_spare_volunteers_only_with_a_usable_clock(offset_s, fit, caplog):
     async with club(2) as cluster:
         cluster.set_clock_offset(1, offset_s)
         await trio.sleep(20)
         assert volunteers(cluster) == fit
+        assert caplog.text.count("gives this peer no seat") == 1 - len(fit)
 
 
 async def test_spare_that_may_not_sign_unasked_does_not_volunteer(monkeypatch):
@@ -93,9 +94,11 @@ async def join_after_pruned_trades(cluster):
     return bob.running.backfill
 
 
-def open_founder():
+def open_founder(latency_s=0.2):
     genesis = GENESIS.changed(checkpoint_every=1_024)
-    return testing.open_cluster(genesis, 1, witnesses=1, autopilot=True, link=gb.Link((0.2, 0.2)))
+    return testing.open_cluster(
+        genesis, 1, witnesses=1, autopilot=True, link=gb.Link((latency_s, latency_s))
+    )
 
 
 async def test_newcomer_volunteers_once_it_has_the_ledger():
@@ -107,6 +110,18 @@ async def test_newcomer_volunteers_once_it_has_the_ledger():
             await trio.sleep(0.1)
         await trio.sleep(3)
         assert volunteers(cluster) == [1]
+
+
+async def test_stopping_sole_witness_waits_for_a_newcomer_that_fetches_the_ledger(monkeypatch):
+    monkeypatch.setattr("gossipbook.sync.block_exchange.PACE_US", 900_000)
+    async with open_founder(latency_s=0.02) as cluster:
+        backfill = await join_after_pruned_trades(cluster)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.leave, 0)
+            await trio.sleep(2.2)
+            assert backfill.is_fetching
+            monkeypatch.undo()
+        assert seated(cluster, 1) == [1]
 
 
 async def test_gap_that_nobody_can_fill_excludes_nobody(monkeypatch):

@@ -121,6 +121,17 @@ async def test_even_number_of_witnesses_agree_on_the_time(offsets_s):
         await place_promptly(cluster.peers[1])
 
 
+async def test_spare_that_ties_the_clocks_does_not_move_the_time_of_most_witnesses():
+    async with club(4, witnesses=3) as cluster:
+        for index in 2, 3:
+            cluster.set_clock_offset(index, 20)
+        await trio.sleep(20)
+        await place_promptly(cluster.peers[3])
+        await cluster.leave(3)
+        await trio.sleep(1)
+        await place_promptly(cluster.peers[0])
+
+
 async def test_fixed_witnesses_do_not_follow_one_fast_clock():
     async with club(2, witnesses=2, autopilot=False) as cluster:
         cluster.set_clock_offset(1, 20)

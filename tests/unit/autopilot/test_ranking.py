@@ -61,12 +61,33 @@ async def test_last_seat_goes_to_the_witness_that_was_never_away(be_away):
         await place_promptly(cluster.peers[SERVER])
 
 
+async def test_witness_that_was_surplus_keeps_its_tenure():
+    async with club(5) as cluster:
+        await cluster.leave(LAPTOP)
+        await cluster.restart(LAPTOP)
+        with trio.fail_after(10):
+            while len(seated(cluster, SERVER)) > 3:
+                await trio.sleep(0.05)
+        kept = seated(cluster, SERVER)[0]
+        await trio.sleep(20)
+        await cluster.leave(kept)
+        await trio.sleep(10)
+        assert LAPTOP not in seated(cluster)
+
+
 async def test_server_that_has_only_dialled_is_dialled_back(monkeypatch):
     async with club(2) as cluster:
         book = cluster.peers[LAPTOP].running.address_book
         monkeypatch.setattr(book, "candidates", lambda *_: [])  # the server is always faster
         await nap(cluster, LAPTOP)
         assert await settled_seats(cluster) == [SERVER]
+
+
+async def test_two_that_each_take_the_other_for_the_senior_do_not_oscillate():
+    async with club(2) as cluster, trio.open_nursery() as nursery:
+        nursery.start_soon(reboot, cluster, SERVER)
+        await reboot(cluster, LAPTOP)
+        assert len(await settled_seats(cluster)) == 1
 
 
 async def test_open_port_outranks_a_longer_tenure():
