@@ -151,11 +151,12 @@ def test_members_that_move_in_turn_stay_linked_without_discovery(market):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("has_router", [True, False])
-def test_members_with_lan_find_each_other_in_another_subnet(market, has_router):
+@pytest.mark.parametrize(("has_router", "idle_s"), [(True, 0), (False, 0), (True, 22)])
+def test_members_with_lan_find_each_other_in_another_subnet(market, has_router, idle_s):
     market.share_wifi()
     market.seat_three("--lan")
     assert "--as NAME --autopilot --lan\n" in market.shown("bob", "invite")
+    time.sleep(idle_s)  # idle peers notice a dead link later
     for number, name in enumerate(market.running, 1):
         market.move(name, f"10.7.0.{number}", has_router=has_router)
     moved_s = time.monotonic()
