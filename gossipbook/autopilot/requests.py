@@ -148,13 +148,14 @@ class Requests(Component):
         return may_lose_quorum or len(pending) >= MAX_WAITING
 
     def _is_being_decided(self, symbol: str) -> bool:
-        """Return whether a listing of a symbol is gathering approvals. One that has its quorum but
-        is blocked by an order does not count, so that it cannot delay a halt.
+        """Return whether a listing of a symbol has our approval, and is gathering others. One that
+        an order blocks, or that we have withdrawn, does not count, so that it cannot delay a halt.
         """
         quorum = self._replica.sealed.membership.quorum
         pending = self._replica.table.pending(quorum)
-        markets = [listing.market for listing in pending if 0 < listing.missing < quorum]
-        markets += [listing.market for listing in self._approvals.unsealed_listings()]
+        markets = {listing.market for listing in pending if 0 < listing.missing < quorum}
+        markets &= self._approvals.pending_markets()
+        markets.update(listing.market for listing in self._approvals.unsealed_listings())
         return any(market.symbol == symbol for market in markets)
 
     def _passes(self, request: _Request) -> bool:

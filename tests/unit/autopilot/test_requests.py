@@ -196,3 +196,22 @@ async def test_blocked_listing_follows_the_cancel_unless_it_is_withdrawn(seats, 
         assert (market.closes == gb.HALTED) == (meanwhile == "halt")
         assert bool(market.funds) == (error is None) == (meanwhile != "withdrawal")
         assert not ann.running.own_approvals.pending_markets()
+
+
+@pytest.mark.parametrize("has_seat", [False, True])
+@pytest.mark.parametrize("pause_s", [0, 1], ids=["in one seal", "in two"])
+async def test_listing_that_most_have_withdrawn_neither_returns_nor_delays_a_halt(
+    has_seat, pause_s
+):
+    async with club(4, witnesses=3) as cluster:
+        ann, bob, cat, spare = cluster.peers
+        await ann.place(gb.LimitOrder("TEA", "buy", price=5, quantity=1))
+        for witness in ann, bob, cat:  # the order blocks the listing
+            await request(witness, LOW_FUNDS)
+        await trio.sleep(pause_s)
+        for witness in bob, cat:
+            await request(witness, Withdrawal("TEA"))
+        await trio.sleep(2)
+        assert not bob.running.own_approvals.pending_markets()
+        with trio.fail_after(5):
+            await (bob if has_seat else spare).approve(gb.ListMarket(HALTED), wait=True)
