@@ -44,9 +44,11 @@ from gossipbook.replica.approval_payload import (
     decode_approval,
     encode_listing,
 )
-from gossipbook.replica.member_changes import MemberChange, new_key
+from gossipbook.replica.member_changes import MemberChange, Replace, new_key
+from gossipbook.replica.names.roster import NO_SUCCESSOR
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.revisions.market_change import MarketChange
-from gossipbook.replica.statements import Statement
+from gossipbook.replica.statements import Kind, Statement
 
 ANSWER_US = 1_500_000
 """The time that the witnesses get to sign a sealed request, and to seal that."""
@@ -68,6 +70,8 @@ class Intent:
     payload: Payload
     """What this peer has last signed for it."""
     listing: OpenChange | None = None
+    newcomer: PeerId | None = None
+    """The key that a replacement is to make a member."""
     outcome: Outcome = Outcome.OPEN
     is_awaited: bool = False
     """Whether a caller will report a failure."""
@@ -79,6 +83,18 @@ class Intent:
     blocked_until_us: int = 0
     unanswered_us: int | None = None
     """Since when our latest entry has been sealed, without a witness holding the change."""
+
+    def is_reached(self, replica: Replica) -> bool:
+        """Return whether the change has been made. If rivals retire one key in the same seal, the
+        roster may name a successor that was not admitted, so the membership decides.
+        """
+        goal, new = self.goal, self.newcomer
+        if new is None or not isinstance(goal, Replace):
+            return is_reached(goal, replica)
+        is_admitted = replica.may_write(new) or replica.is_retired(new)
+        has_successor = replica.roster.claim(Kind.SUCCESSOR, goal.old) != NO_SUCCESSOR
+        has_left = replica.is_retired(goal.old) and not replica.has_endowment(goal.old)
+        return is_admitted and has_successor and has_left
 
     @contextmanager
     def awaited(self) -> Iterator[None]:
@@ -113,9 +129,16 @@ class Intents(Component):
             approval=approval,
             payload=payload,
             listing=self._change_to(payload.market) if isinstance(payload, SignedListing) else None,
+            newcomer=self._newcomer_of(goal),
             has_kept_seat=self._approvals.is_witness,
             asked=self._replica.sealed.membership.witnesses,
         )
+
+    def _newcomer_of(self, goal: Goal) -> PeerId | None:
+        may_write = self._replica.may_write
+        if isinstance(goal, Replace) and may_write(goal.old) and not may_write(goal.new):
+            return goal.new
+        return None
 
     def _change_to(self, market: Market) -> OpenChange:
         genesis, symbol = self._replica.genesis, market.symbol
@@ -158,8 +181,10 @@ class Intents(Component):
                 self._outbox.put(Warn(intent.outcome.describe(intent.description), is_grave=True))
 
     def _advance(self, intent: Intent, sign: Callable[[bytes], None] | None) -> Outcome:
-        if is_reached(intent.goal, self._replica):
+        if intent.is_reached(self._replica):
             return Outcome.REACHED
+        if is_reached(intent.goal, self._replica):  # only in the roster
+            return Outcome.LOST
         if self._replica.is_closed(self._own_id):
             return Outcome.UNDECIDED
         self._follow_revisions(intent)

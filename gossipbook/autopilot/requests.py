@@ -38,6 +38,7 @@ from gossipbook.replica.approval_payload import (
     Statements,
     Withdrawal,
     decode_approvals,
+    subjects_of,
 )
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.member_changes import MemberChange
@@ -145,7 +146,8 @@ class Requests(Component):
 
         pending = approvals.member_changes()
         may_lose_quorum = changes_seats(payload) and any(map(changes_seats, pending))
-        return may_lose_quorum or len(pending) >= MAX_WAITING
+        has_rival = any({*subjects_of(change)} & {*subjects_of(payload)} for change in pending)
+        return may_lose_quorum or has_rival or len(pending) >= MAX_WAITING
 
     def _is_being_decided(self, symbol: str) -> bool:
         """Return whether a listing of a symbol has our approval, and is gathering others. One that

@@ -1,8 +1,10 @@
 """A volunteer's calls, without a seat and across the loss of one."""
 
+from contextlib import suppress
+
 import pytest
 import trio
-from support.club import club, place_promptly, seated
+from support.club import ORDER, club, place_promptly, seated
 from support.guests import final_reply, invite
 from support.protocol_driver import key
 from support.virtual_time import virtual_time
@@ -180,3 +182,37 @@ async def test_invitation_survives_the_demotion_of_its_inviter(lost_key, arrival
         await trio.sleep(1)
         assert ann.all_names[new] == "fay" and new in ann.membership.members
         assert ann.replica.is_closed(old) == lost_key and 2 not in seated(cluster)
+
+
+@pytest.mark.parametrize("hosts", [[0, 1, 2], [3]], ids=["with a seat", "without"])
+@pytest.mark.parametrize("successors", [(None, 21), (21, 22), (22, 21)], ids=str)
+async def test_replacement_beside_a_rival_succeeds_only_if_its_key_is_admitted(hosts, successors):
+    old, made = key(20).peer_id, set()
+
+    async def call(peer, number):
+        if number is None:
+            return await peer.approve(gb.Remove(old))
+        with suppress(gb.GossipbookError):
+            await peer.approve(gb.Replace(old, key(number).peer_id), wait=True)
+            made.add(key(number).peer_id)
+
+    async with club(4, witnesses=3) as cluster:
+        ann = cluster.peers[0]
+        founders = set(ann.membership.members)
+        await ann.approve(gb.Admit(old, witness=False), wait=True)
+        await trio.sleep(1)
+        async with trio.open_nursery() as nursery:
+            cluster.partition([0], [1], [2], [3])
+            for peer in cluster.peers:  # the seal after these orders has both rivals
+                await peer.submit(ORDER)
+            await trio.sleep(0.2)
+            for number in successors:
+                for index in hosts:
+                    nursery.start_soon(call, cluster.peers[index], number)
+                await trio.sleep(0.001)
+            await trio.sleep(0.1)
+            cluster.heal()
+        await trio.sleep(5)
+        assert set(ann.membership.members) - founders == made
+        if hosts != seated(cluster):
+            assert set(ann.keys_of(old)) == {old, *made}
