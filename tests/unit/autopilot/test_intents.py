@@ -191,7 +191,8 @@ async def test_replacement_beside_a_rival_succeeds_only_if_its_key_is_admitted(h
 
     async def call(peer, number):
         if number is None:
-            return await peer.approve(gb.Remove(old))
+            await peer.approve(gb.Remove(old))
+            return
         with suppress(gb.GossipbookError):
             await peer.approve(gb.Replace(old, key(number).peer_id), wait=True)
             made.add(key(number).peer_id)

@@ -81,7 +81,7 @@ async def test_promotion_and_what_an_operator_could_not_approve_are_not_signed()
         ann, bob = (peer.peer_id for peer in cluster.peers)
         await cluster.peers[0].place(gb.LimitOrder("TEA", "buy", price=5, quantity=1))
         changes = gb.Admit(bob, witness=True), gb.Remove(ann), gb.Replace(ann, FAY), LOW_FUNDS
-        assert await seconded(cluster, *changes, Withdrawal("TEA"), Withdrawal(FAY)) == []
+        assert await seconded(cluster, Withdrawal("TEA"), Withdrawal(FAY), *changes) == []
 
 
 async def test_first_of_two_rival_listings_is_signed():
