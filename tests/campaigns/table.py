@@ -44,7 +44,7 @@ IN_PROCESS = SIMULATOR | {
     ),
     "autopilot": Campaign("autopilot.campaign:play_story", "volunteers come and go, for days"),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
-    "requests": Campaign("byzantine.requester:play_requests", "a member floods the autopilot"),
+    "requests": Campaign("byzantine.requester:play_seed", "a member floods the autopilot"),
 }
 CAMPAIGNS = IN_PROCESS | {
     "measures": Campaign("measures.campaign:play_seed", "the measures of a study are recounted"),

@@ -152,7 +152,7 @@ class Hosting:
             is_unknown = isinstance(error, gb.WriteUndecided | gb.PeerClosed)
             if not (is_unknown or "may still take effect" in str(error)):
                 call.answer = Answer.FAILED
-                call.is_refused = not isinstance(error, gb.RETRYABLE_ERRORS)
+                call.is_refused = not _is_outage(error, host.peer)
         finally:
             call.ended_s = trio.current_time()
             self._club.note(f"{host} has called to {call}")
@@ -177,6 +177,13 @@ class Hosting:
                 rivals[subject].append(call)
         for calls in rivals.values():
             _check_rivals(calls, _values(calls[0].change, peer))
+
+
+def _is_outage(error, peer):
+    """A witness without a linked quorum refuses a change of the members, unless it is forced."""
+    if "finality would stall" in str(error):
+        return not peer.running.autopilot._has_linked_quorum
+    return isinstance(error, gb.RETRYABLE_ERRORS)
 
 
 def _position(peer):

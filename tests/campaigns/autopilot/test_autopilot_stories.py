@@ -6,7 +6,7 @@ from campaigns.autopilot import episodes
 from campaigns.autopilot.campaign import play, play_story
 from campaigns.autopilot.club import Kind
 from campaigns.autopilot.hosting import TRUE_FAILURE, TRUE_SUCCESS
-from campaigns.autopilot.world import BUSY, World
+from campaigns.autopilot.world import BUSY, LINKS, World
 from campaigns.blackbox.history import Violation
 from compatibility.upgrade.conftest import history  # noqa: F401  (skips without the old source)
 
@@ -99,10 +99,11 @@ def test_sabotage_is_found(rule, monkeypatch):
                 nursery.start_soon(story.club.quit, member)
         await story.judge.check_clean_stops()
 
-    play(plot, World(size=5))
+    world = World(size=5, link=LINKS[2])  # on fast links, a stop may hand over without waiting
+    play(plot, world)
     monkeypatch.setattr(*SABOTAGES[rule])
     with pytest.raises(Violation, match=f"^{rule}"):
-        play(plot, World(size=5))
+        play(plot, world)
 
 
 def misreporting(outcome, advance=Intents._advance):

@@ -36,6 +36,10 @@ MAX_WAITING = 32
 FLOOD = 3 * MAX_WAITING
 
 
+def play_seed(seed):
+    return play_requests(seed)
+
+
 def play_requests(seed, *, seats=None, acts=None):
     """Play the seed's acts, or these. Raises Violation."""
     draw, counts = random.Random(seed), Counter()
