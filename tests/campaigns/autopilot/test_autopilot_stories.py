@@ -6,7 +6,7 @@ from campaigns.autopilot import episodes
 from campaigns.autopilot.campaign import play, play_story
 from campaigns.autopilot.club import Kind
 from campaigns.autopilot.hosting import TRUE_FAILURE, TRUE_SUCCESS
-from campaigns.autopilot.world import BUSY, LINKS, World
+from campaigns.autopilot.world import BUSY, World
 from campaigns.blackbox.history import Violation
 from compatibility.upgrade.conftest import history  # noqa: F401  (skips without the old source)
 
@@ -94,16 +94,15 @@ def test_sabotage_is_found(rule, monkeypatch):
     async def plot(story):
         await story.admit([Kind.VOLUNTEER, Kind.PLAIN, Kind.PLAIN])
         await episodes.listing(story)
-        async with trio.open_nursery() as nursery:
-            for member in story.club.witnesses()[:2]:
-                nursery.start_soon(story.club.quit, member)
-        await story.judge.check_clean_stops()
+        for _ in range(2):  # the second is a sole witness, which must wait for its successor
+            await story.settle()
+            await story.club.quit(story.club.witnesses()[0])
+            await story.judge.check_clean_stops()
 
-    world = World(size=5, link=LINKS[2])  # on fast links, a stop may hand over without waiting
-    play(plot, world)
+    play(plot, World(size=5))
     monkeypatch.setattr(*SABOTAGES[rule])
     with pytest.raises(Violation, match=f"^{rule}"):
-        play(plot, world)
+        play(plot, World(size=5))
 
 
 def misreporting(outcome, advance=Intents._advance):
