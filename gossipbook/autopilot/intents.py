@@ -12,7 +12,9 @@ An *intent* is a change that the user has approved. The first row that applies d
     our entry is unsealed, or a witness holds it       waits
     another change has made it impossible              has failed
     the witnesses are yet to answer                    waits
-    these witnesses have ignored few requests          asks again
+    an order blocks its listing                        waits
+    these witnesses have ignored few requests,         asks again
+    and the user has not superseded it
     the last request is still fresh                    waits
     no seal has shown that nobody answered it          causes such a seal
     otherwise                                          has failed
@@ -80,6 +82,9 @@ class Intent:
     asked: tuple[PeerId, ...]
     """The witnesses at the time of the latest request."""
     attempts: int = 1
+    is_superseded: bool = False
+    obstacle: str | None = None
+    """Why its listing is blocked, as of the latest examination."""
     blocked_until_us: int = 0
     unanswered_us: int | None = None
     """Since when our latest entry has been sealed, without a witness holding the change."""
@@ -118,7 +123,7 @@ class Intents(Component):
 
     def prepare(self, approval: bytes, goal: Goal, description: str) -> Intent | None:
         """Return the intent of an approval that is about to be signed; None if it needs a seat.
-        Add it to ``open`` once it is signed.
+        Pass it to ``add`` once it is signed.
         """
         payload = decode_approval(approval)
         if payload is None or not may_be_requested(payload):
@@ -144,20 +149,37 @@ class Intents(Component):
         genesis, symbol = self._replica.genesis, market.symbol
         base = genesis.market(symbol) if genesis.lists(symbol) else None
         earlier = self._approvals.listings.open_changes(symbol)
-        earlier += [intent.listing for intent in self.open if intent.listing is not None]
         return OpenChange(
             MarketChange.between(base or Market(symbol), market),
             signed=market,
             seq=self._replica.head(self._own_id).length,
             base=base,
             next_revision=len(genesis.revisions),
-            superseded=[own.change for own in earlier if own.signed.symbol == symbol],
+            superseded=[own.change for own in earlier],
         )
 
+    def add(self, intent: Intent) -> None:
+        """Pursue a signed change. The user's earlier listings give way to it, term by term."""
+        later = intent.listing
+        for earlier in self.open:
+            if later and earlier.listing and earlier.listing.signed.symbol == later.signed.symbol:
+                later.superseded.append(earlier.listing.change)
+                kept, given_up = earlier.listing.change.split_by(later.change)
+                if kept:
+                    earlier.listing.change = kept
+                elif given_up:
+                    earlier.is_superseded = True
+        self.open.append(intent)
+
+    @property
+    def unblocked(self) -> list[Intent]:
+        """The open intents that need only the witnesses, and so are worth waiting for."""
+        return [intent for intent in self.open if intent.obstacle is None]
+
     def is_listing(self, symbol: str) -> bool:
-        """Return whether an open intent lists or changes this market."""
+        """Return whether an unblocked intent lists or changes this market."""
         return any(
-            intent.listing and intent.listing.signed.symbol == symbol for intent in self.open
+            intent.listing and intent.listing.signed.symbol == symbol for intent in self.unblocked
         )
 
     def withdraw(self, withdrawal: Withdrawal) -> None:
@@ -177,7 +199,7 @@ class Intents(Component):
                 continue
             self.open.remove(intent)
             is_reported = intent.is_awaited or intent.has_kept_seat  # by ListingOverruled
-            if intent.outcome is not Outcome.REACHED and not is_reported:
+            if not (intent.outcome is Outcome.REACHED or is_reported or intent.is_superseded):
                 self._outbox.put(Warn(intent.outcome.describe(intent.description), is_grave=True))
 
     def _advance(self, intent: Intent, sign: Callable[[bytes], None] | None) -> Outcome:
@@ -188,12 +210,13 @@ class Intents(Component):
         if self._replica.is_closed(self._own_id):
             return Outcome.UNDECIDED
         self._follow_revisions(intent)
+        is_held = self._is_held(intent)
         if intent.has_kept_seat and self._approvals.is_witness:
             return self._approvals.outcome(intent.goal)
         intent.has_kept_seat = False
         if self._is_unsealed(intent):
             return Outcome.OPEN
-        if self._is_held(intent):
+        if is_held:
             intent.attempts, intent.unanswered_us = 0, None
             return Outcome.OPEN
         if self._is_impossible(intent):
@@ -204,13 +227,19 @@ class Intents(Component):
         witnesses, now_us = self._replica.sealed.membership.witnesses, self._outbox.now_us
         if witnesses != intent.asked:
             intent.asked, intent.attempts = witnesses, min(intent.attempts, 1)
+        if intent.is_superseded:
+            intent.attempts = max(intent.attempts, MAX_REQUESTS)
         if intent.unanswered_us is None:
             intent.unanswered_us = now_us
         patience_us = FRESH_MS * 1_000 if intent.attempts == MAX_REQUESTS else ANSWER_US
         if intent.attempts and now_us < intent.unanswered_us + patience_us:
             return Outcome.OPEN
         if intent.attempts > MAX_REQUESTS:
-            return Outcome.IGNORED
+            return Outcome.LOST if intent.is_superseded else Outcome.IGNORED
+        listing = None if intent.is_superseded else intent.listing
+        if listing is not None and self._is_blocked(intent, listing.signed):
+            intent.attempts = 0
+            return Outcome.OPEN
         sign(intent.approval if intent.attempts < MAX_REQUESTS else NO_OP_APPROVAL)
         intent.attempts, intent.unanswered_us = intent.attempts + 1, None
         return Outcome.OPEN
@@ -259,9 +288,11 @@ class Intents(Component):
         self._apply_scheduler.apply_pending()
         try:
             approval_of(market, self._replica)
-        except UsageError:
+        except UsageError as error:
+            intent.obstacle = str(error)
             intent.blocked_until_us = self._outbox.now_us + BLOCKED_US
             return True
+        intent.obstacle = None
         return False
 
     def _is_impossible(self, intent: Intent) -> bool:

@@ -220,7 +220,7 @@ class Autopilot(Component):
 
     def pursue(self, intent: Intent) -> None:
         """Take over a change that the user has just signed."""
-        self.intents.open.append(intent)
+        self.intents.add(intent)
         self._request_review()
 
     def _pursue_intents(self) -> None:
@@ -304,7 +304,9 @@ class Autopilot(Component):
     def _resigns(self) -> bool:
         if self._stopped_us is None:
             return False
-        return not self.intents.open or self._outbox.now_us >= self._stopped_us + RESIGNATION_US
+        return (
+            not self.intents.unblocked or self._outbox.now_us >= self._stopped_us + RESIGNATION_US
+        )
 
     @property
     def is_needed(self) -> bool:
@@ -314,7 +316,7 @@ class Autopilot(Component):
             return False
         if not self._peering.member_links():
             return self._approvals.is_witness and self._freshness.is_redialling
-        if self.intents.open and (self._has_linked_quorum or not self._approvals.is_witness):
+        if self.intents.unblocked and (self._has_linked_quorum or not self._approvals.is_witness):
             return True
         is_lingering = self._outbox.now_us < self._lingers_until_us(self._stopped_us)
         if not self._approvals.is_witness:

@@ -125,6 +125,61 @@ async def test_witness_that_is_demoted_in_a_partition_completes_its_call_once():
         assert terms(ann) == (8, None) and 2 in seated(cluster)
 
 
+async def test_concurrent_listings_without_a_seat_keep_their_order_and_wait_for_room():
+    async with club(2) as cluster:
+        bob = cluster.peers[1]
+        rounds = [gb.ListMarket(gb.Market(f"R{number}")) for number in range(70)]
+        async with trio.open_nursery() as nursery:
+            for change in limit(5), limit(6), limit(7), *rounds:
+                nursery.start_soon(bob.approve, change)
+                await trio.sleep(0.0001)
+        assert terms(bob) == (7, None) and len(bob.genesis.markets) == 71
+
+
+async def test_latest_listing_prevails_after_a_demotion():
+    async with club(4, witnesses=3) as cluster:
+        await place_promptly(cluster.peers[2])
+        cluster.partition([2])
+        for count in 5, 6, 5:
+            await cluster.peers[2].approve(limit(count))
+        await trio.sleep(30)
+        cluster.heal()
+        await trio.sleep(20)
+        assert terms(cluster.peers[0]) == (5, None)
+
+
+@pytest.mark.parametrize("stops", [False, True])
+async def test_listing_that_an_order_overtakes_waits_for_it_but_delays_no_stop(stops, caplog):
+    def cash(amount):
+        return gb.ListMarket(gb.Market("TEA", funds=gb.Funds(10, amount)))
+
+    async with club(2) as cluster:
+        ann, bob = cluster.peers
+        await bob.approve(cash(1_000))
+        await ann.submit(gb.LimitOrder("TEA", "buy", price=100, quantity=5))
+        with trio.move_on_after(20):
+            await bob.approve(cash(10))
+        assert "overdraw" in caplog.text
+        began_s = trio.current_time()
+        if stops:
+            await cluster.leave(1)
+            assert trio.current_time() - began_s < 2
+        else:
+            await ann.cancel_orders("TEA")
+            await trio.sleep(3)
+            assert ann.available("TEA").cash == 10
+
+
+async def test_guests_that_ask_two_inviters_for_one_name_both_get_one():
+    async with club(2) as cluster:
+        async with trio.open_nursery() as nursery:
+            for index, peer in enumerate(cluster.peers):
+                nursery.start_soon(final_reply, peer, invite(peer), key(20 + index).peer_id, "fay")
+        await trio.sleep(2)
+        names = cluster.peers[0].all_names.values()
+        assert len({name for name in names if name.startswith("fay")}) == 2
+
+
 async def test_clean_stop_completes_the_approved_changes():
     async with club(3) as cluster:
         for change in limit(7), HALT:

@@ -30,7 +30,7 @@ from gossipbook.util.plurals import plural
 async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key: bool) -> Answer:
     """Print a command with which guests join.
 
-    This witness approves whoever runs it, as a member that is not a witness. Keep it secret. It
+    This peer approves whoever runs it, as a member that is not a witness. Keep it secret. It
     ends when it is used up, expires or is revoked, and when this peer stops.
 
     \b
