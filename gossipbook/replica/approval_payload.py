@@ -161,7 +161,8 @@ def _read(tag: int, fields: list[Item], data: bytes) -> Payload | None:
 
 
 def _is_key(data: bytes) -> bool:
-    return len(data) == PEER_ID_SIZE_BYTES and _is_valid_key(data)  # which bounds the cache
+    has_size = type(data) is bytes and len(data) == PEER_ID_SIZE_BYTES  # which bounds the cache
+    return has_size and _is_valid_key(data)
 
 
 _is_valid_key = lru_cache(maxsize=256)(is_valid_peer_id)  # slow, and handovers repeat their keys
