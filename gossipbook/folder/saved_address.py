@@ -7,6 +7,7 @@ there is one. Without that file, ``guest-address`` has the one that a ``RouteTra
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from enum import Enum, auto
+from math import inf
 from pathlib import Path
 from typing import Literal
 
@@ -75,8 +76,18 @@ def choose_transport(
 async def keep_address(
     folder: MemberFolder, transport: TlsTransport, peer: Peer
 ) -> AsyncIterator[None]:
-    """Record the peer's address now, and again after each move."""
-    has_moved = trio.Event()
+    """Record the peer's address now, and again once a link has opened after a move. The next start
+    prefers the recorded address, so that must not be a dead end, such as a container bridge's.
+    """
+    driver, has_moved, moved_us = peer._driver, trio.Event(), 0
+
+    def note_move(_: str) -> None:
+        nonlocal moved_us
+        moved_us = driver.now().monotonic_us
+        has_moved.set()
+
+    def has_linked_since() -> bool:
+        return any(link.opened_us >= moved_us for link in driver.protocol.links)
 
     @trio.lowlevel.enable_ki_protection
     async def keep_saving() -> None:
@@ -84,9 +95,10 @@ async def keep_address(
         while True:
             await has_moved.wait()
             has_moved = trio.Event()
-            await in_thread(save_address, folder, transport, peer.address)
+            if await driver.waits.at_most(inf, has_linked_since):
+                await in_thread(save_address, folder, transport, peer.address)
 
-    on_move(peer._driver.endpoint, lambda _: has_moved.set())
+    on_move(driver.endpoint, note_move)
     await in_thread(save_address, folder, transport, peer.address)
     async with background_tasks() as nursery:
         nursery.start_soon(keep_saving)

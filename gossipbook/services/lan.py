@@ -77,6 +77,11 @@ OFFER_S = 60.0
 the address that it replaces have failed, and a silent link takes a while to fail.
 """
 
+SEARCH_S = 20.0
+"""How often a peer that is cut off or stalled searches anew. zeroconf queries only for its first
+seconds, in which a Wi-Fi behind a login page carries nothing.
+"""
+
 MAX_OFFERS = 256
 """Beyond this, the oldest address is not offered again. Anybody can send announcements."""
 
@@ -138,6 +143,7 @@ class _Follower:
         self._discovery: _Discovery | None = None
         self._addresses: object = None  # for which discovery was started
         self._offers: dict[PeerId, tuple[Found, float]] = {}  # each with its end
+        self._searched_s = trio.current_time()
         self._scope = trio.CancelScope()
         self._has_stopped = trio.Event()
 
@@ -161,6 +167,7 @@ class _Follower:
             await trio.sleep(CHECK_S)
             try:
                 await self.refresh()
+                await self._search_if_due()
                 has_warned = False
             except _NO_MULTICAST as error:
                 if not has_warned:
@@ -180,6 +187,13 @@ class _Follower:
                 _Discovery, self._peer, self._genesis, self._report, selected
             )
         self._addresses = addresses
+
+    async def _search_if_due(self) -> None:
+        if self._discovery is None or trio.current_time() < self._searched_s + SEARCH_S:
+            return
+        self._searched_s = trio.current_time()
+        if not self._peer.peers() or self._peer.stall is not None:
+            await trio.to_thread.run_sync(self._discovery.search_again)
 
     async def _stop_discovery(self) -> None:
         discovery, self._discovery, self._addresses = self._discovery, None, None
@@ -298,6 +312,12 @@ class _Discovery(ServiceListener):
             return
         self._zeroconf.register_service(info, allow_name_change=True)
         log.info("announced on the local network as %s", info.name, extra={"address": address})
+
+    def search_again(self) -> None:
+        """Repeat the queries of a start. This call blocks, too."""
+        earlier = self._browser
+        self._browser = ServiceBrowser(self._zeroconf, SERVICE_TYPE, listener=self)
+        earlier.cancel()
 
     def close(self) -> None:
         """Withdraw the announcement, and stop listening."""

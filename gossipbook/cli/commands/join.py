@@ -1,6 +1,7 @@
 """`gossipbook join`: joins a market by an invitation, or returns to it."""
 
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,11 @@ from gossipbook.folder import joining
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.saved_address import Default
 from gossipbook.peer.invitation import Invitation
+
+NO_DISCOVERY = (
+    "--lan needs zeroconf, so this peer joins without discovery; to get it, run this in a checkout "
+    "of gossipbook: pip install '.[lan]'"
+)
 
 
 @click.command()
@@ -29,6 +35,9 @@ def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
     valid any more. Without --listen, the peer listens at the address that leads to the inviter.
     A member who has become the sole witness resumes as with `start`.
     """
+    if others["lan"] and find_spec("zeroconf") is None:  # the inviter has chosen the option
+        click.echo(NO_DISCOVERY, err=True)
+        others["lan"] = False
     options = PeerOptions(**others)
     if no_listen and options.listen is not None:
         raise click.UsageError("--no-listen contradicts --listen; give only one of them")

@@ -21,10 +21,17 @@ async def guest_follows_and_founder_keeps_its_choice():
         gb.start_market("ann", listen="10.1.0.1:7000", autopilot=True) as ann,
         gb.join_market(ann.invite(), "bob", autopilot=True) as bob,
     ):
+        async with gb.join_market(ann.invite(), "cat", listen=False) as cat:
+            await until(lambda: cat.peer_id in bob.membership.members)
         port = parse(bob.address).port
         set_addresses("10.2.0.1")
         moved = f"10.2.0.1:{port}"
-        await until(lambda: Path("bob/guest-address").read_text() == f"{moved}\n")
+        await until(lambda: bob.address == moved)
+        await trio.sleep(0.2)
+        saved = Path("bob/guest-address").read_text
+        assert saved() == f"10.1.0.1:{port}\n", "no link has shown that the new one leads anywhere"
+        async with gb.open_folder("cat", listen=False, bootstrap=[moved]):
+            await until(lambda: saved() == f"{moved}\n")
         assert bob.address == bob.reachability.address == bob.invite().partition("/")[0] == moved
         assert answers("10.2.0.1", port) and not answers("127.0.0.1", port)
         assert ann.address == "10.1.0.1:7000" and not answers("10.2.0.1", 7000)

@@ -324,3 +324,21 @@ def start_wireguard(market, machine, ip):
     )
     show = *machine.prefix, "wg", "show", device, "public-key"
     return subprocess.check_output(show, text=True).strip()
+
+
+@pytest.mark.soak
+def test_members_find_each_other_once_a_login_page_lets_them_through(market):
+    market.share_wifi()
+    market.start("--lan")
+    market.join("bob", "--lan")
+    for number, name in enumerate(market.running, 1):
+        market.machines[name].run(
+            "nft add table ip portal",
+            "nft 'add chain ip portal input { type filter hook input priority 0; }'",
+            "nft add rule ip portal input iifname wan drop",
+        )
+        market.move(name, f"10.7.0.{number}")
+    time.sleep(20)  # beyond the queries of zeroconf's start
+    for name in market.running:
+        market.machines[name].run("nft delete table ip portal")
+    market.until_linked_at_present_addresses()

@@ -24,6 +24,7 @@ from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
+from gossipbook.cli.commands.join import join
 from gossipbook.cli.commands.peer import metrics_at, page_at, peer, run_peer
 from gossipbook.cli.common.bot import trade_randomly
 from gossipbook.cli.demo.processes import PeerProcess
@@ -101,6 +102,12 @@ def test_invalid_option_exits_with_2_and_remedy(
     result = files.run(*arguments)
     assert result.exit_code == 2, result.output
     assert message in " ".join(result.stderr.split())
+
+
+def test_join_warns_of_a_passed_on_option_whose_package_is_missing(monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "zeroconf", None)
+    result = CliRunner().invoke(join, ["nonsense", "--as", "bob", "--lan"])
+    assert "joins without discovery" in result.stderr and "invitation" in result.stderr
 
 
 def test_error_for_missing_package_mentions_the_pip_extra(
