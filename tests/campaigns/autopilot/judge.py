@@ -27,6 +27,7 @@ class Judge:
         self._witnesses = None
         self._positions = {}  # at which each member was last checked
         self._reads = {}  # each member's latest seal number, and the final rows that it read then
+        self._skipped = set()  # the ids of the trades that some member has only in its ledger
 
     def check_history(self):
         """Check what must hold at any time."""
@@ -53,13 +54,21 @@ class Judge:
             require(is_same, "there is one final history", f"seal {seal.number} of {member}")
 
     def _check_reads(self, member):
-        """No story has enough orders for pruning. But the previous release prunes at handovers."""
+        """No story has enough orders for pruning. But the previous release prunes at handovers.
+
+        A member that returns beside a newcomer has to skip to the newcomer's checkpoint, by state
+        sync. It must then find its earlier trades in the ledger.
+        """
         if self._club.world.is_mixed or not member.is_up:
             return
         peer = member.peer
         number, earlier = self._reads.get(member, (0, set()))
         if peer.finality.seal < number:  # a crash has cost it the latest seals
             return
+        if peer.replica.checkpoints[0].number > number and earlier:
+            self._skipped |= {row.id for row in earlier if isinstance(row, gb.Trade)}
+            self._counts["histories that a state sync has skipped"] += 1
+            earlier = set()
         rows = {*peer.fills("TEA", final=True), *peer.trades("TEA", final=True)}
         require(earlier <= rows, "old fills read the same", f"{member} lacks {earlier - rows}")
         self._reads[member] = peer.finality.seal, rows
@@ -188,7 +197,10 @@ class Judge:
         peers = [member.peer for member in self._club.healthy]
         ledgers = {tuple(trade.id for trade in await peer.ledger("TEA")) for peer in peers}
         require(len(ledgers) == 1, "there is one final history", f"{ledgers}")
-        self._counts["final trades"] += len(ledgers.pop())
+        [ledger] = ledgers
+        lost = self._skipped.difference(ledger)
+        require(not lost, "old fills read the same", f"the ledger lacks {lost}")
+        self._counts["final trades"] += len(ledger)
         names = {member.key: member.member for member in self._club.members}
         for peer in peers:
             known = {key: peer.all_names[key] for key in peer.all_names.keys() - hosting.named_keys}

@@ -40,6 +40,10 @@ def test_story_that_once_failed_passes(seed):
     assert play_story(seed, has_hosts=False)["changes"]
 
 
+def test_member_that_returns_beside_a_new_store_finds_its_trades_in_the_ledger():
+    assert play_story(998295480378)["histories that a state sync has skipped"]
+
+
 @pytest.mark.parametrize("delay_s", [14, 14.5])  # a periodic write could come just in time for one
 def test_successor_that_crashes_just_after_its_handover_resumes_alone(delay_s):
     async def plot(story):
