@@ -181,6 +181,9 @@ class Judge:
 
     async def _settles_quietly(self):
         await self.wait_until_settled()
+        peers = [member.peer for member in self._club.healthy]
+        rule = "every member can sign again"  # entries are queued while the time has stepped back
+        await until(lambda: all(peer.can_submit for peer in peers), rule, poll_s=0.5)
         await trio.sleep(2)  # for the roster, which follows a checkpoint
         await self.wait_until_settled()
         roots = [member.peer.frontier_root for member in self._club.healthy]
