@@ -21,7 +21,7 @@ from gossipbook.gossip.link import Link
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("seed", [6, 8, 9, 13, 16, 1019216333956])
+@pytest.mark.parametrize("seed", [6, 8, 9, 13, 16, 1019216333956, 1079168756522])
 def test_story_ends_with_one_history_and_running_witnesses(seed):
     assert play_story(seed)["changes"]
 
