@@ -93,7 +93,7 @@ class Run:
     def play(self, seed: int, count: int | None, minutes: float | None) -> Counter[str]:
         offered = vars(self.options) | {"seed": seed, "count": count, "minutes": minutes}
         names = signature(self.campaign.play).parameters
-        given = {name: offered[name] for name in names if offered.get(name) is not None}
+        given = {name: offered[name] for name in names if offered[name] is not None}
         try:
             return self.campaign.play(**given) + Counter(seeds=1)
         except Exception as error:

@@ -40,8 +40,12 @@ MAX_NIGHT_SIZE = 6
 LIMIT_S = 10 * nights.NIGHT_S
 
 
-def play_story(seed, *, size=None, has_hosts=True):
+def play_story(seed, *, size=None):
     """Play the seed's story, with ``size`` first members if that is given. Raises Violation."""
+    return play_drawn(seed, size=size, has_hosts=True)
+
+
+def play_drawn(seed, *, size=None, has_hosts):
     world = replace(draw_world(random.Random(f"world {seed}"), size), has_hosts=has_hosts)
     traits = {
         f"stories of {world.size:2} members": True,

@@ -3,7 +3,7 @@
 import pytest
 import trio
 from campaigns.autopilot import episodes
-from campaigns.autopilot.campaign import play, play_story
+from campaigns.autopilot.campaign import play, play_drawn, play_story
 from campaigns.autopilot.club import Kind
 from campaigns.autopilot.hosting import TRUE_FAILURE, TRUE_SUCCESS
 from campaigns.autopilot.world import BUSY, World
@@ -37,7 +37,7 @@ FAULTS_OF_0_11 = {
 
 @pytest.mark.parametrize("seed", FAULTS_OF_0_11)
 def test_story_that_once_failed_passes(seed):
-    assert play_story(seed, has_hosts=False)["changes"]
+    assert play_drawn(seed, has_hosts=False)["changes"]
 
 
 def test_member_that_returns_beside_a_new_store_finds_its_trades_in_the_ledger():
