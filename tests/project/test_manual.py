@@ -103,7 +103,7 @@ def test_fragments_pass_the_type_checker(tmp_path: Path) -> None:
 def test_attributes_in_inline_code_exist() -> None:
     owners = {"gb": gb, "aio": aio, "testing": testing, "cluster": testing.LiveCluster}
     known = {name: dir(owner) for name, owner in owners.items()}
-    known["peer"] = [*dir(gb.Peer), *dir(aio.Peer), "damage"]
+    known["peer"] = [*dir(gb.Peer), *dir(aio.Peer), "address", "damage"]
     for page in PAGES:
         code = " ".join(re.findall(r"`([^`]+)`", FENCED.sub("", page.read_text())))
         for owner, name in re.findall(rf"\b({'|'.join(known)})\.(\w+)", code):
