@@ -249,6 +249,8 @@ def test_guest_joins_five_homes_through_the_only_open_port_whose_owner_has_no_se
     for name in NAMES[1:5]:
         market.join(name)
     market.until_seated(*NAMES[:5])
+    # A stop would otherwise cost the witnesses that have no tunnels yet their seats.
+    market.until(lambda name: len(market.ask(name, "peers")["peers"]) == 4, "all are linked")
 
     market.stop("ann")
     market.run("ann", "start")  # without the option it only relays, so four volunteers remain
