@@ -126,6 +126,11 @@ def multiples_of(size: Decimal) -> Callable[[int], Decimal]:
     return partial(_EXACT.multiply, size)
 
 
+def exact_sum(first: Decimal, second: Decimal) -> Decimal:
+    """Add two amounts, whatever the precision of the caller's decimal context."""
+    return _EXACT.add(first, second)
+
+
 def count_of(size: Decimal, value: object) -> int:
     """Return `value` in units of `size` if it is a Decimal of 1 to 2^63-1 whole units, and
     otherwise 0. This is a shortcut for `Unit.whole_units`, which decides all other cases.

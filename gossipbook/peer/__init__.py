@@ -3,7 +3,7 @@
 Modules, in reading order::
 
     the public API              opening.py, peer.py, open_peers.py
-    inputs in, outputs out      driver.py, submissions.py, stop_budget.py
+    inputs in, outputs out      driver.py, submissions.py, held_calls.py, stop_budget.py
     the driver's network tasks  dialer.py, connections.py, forwarder.py
     the driver's disk tasks     writer.py, ledger_io.py
     how a task waits            waiting.py

@@ -6,6 +6,10 @@
                  ^--------------------------------------------'
 
 A call that is queued or paused can be cancelled. One that is being written waits for the store.
+
+A retry must not place anything twice. Every refusal proves that nothing was placed, except that of
+a call in a write whose outcome is unknown. Such a call is repeated only if it has a client id, by
+which the log recognizes it.
 """
 
 from collections.abc import Callable
@@ -65,6 +69,10 @@ class Submissions:
 
     def __len__(self) -> int:
         return len(self._calls)
+
+    def paused(self) -> list[Submit]:
+        """Return the requests that wait to be repeated, and so are in no queue of the protocol."""
+        return [call.request for call in self._calls.values() if call.paused_by is not None]
 
     @trio.lowlevel.enable_ki_protection
     async def submit(self, request: Submit, *, retry: bool) -> Submitted:
@@ -126,7 +134,10 @@ class Submissions:
         if call is None:
             return
         if isinstance(error, WriteUndecided):
-            call.undecided = error
+            if call.request.client_id:  # the write may be that of another call with this id
+                call.undecided = error
+            elif self._own.may_be_stored(token):
+                call.retries = False
         if isinstance(error, OwnHeadUnconfirmed) and self._own.guard.is_key_shared:
             self._event_log.needs_restart(error, trio.current_time())
         if call.retries and self._is_temporary(error):

@@ -59,6 +59,20 @@ async def test_calls_outlast_a_fault_and_are_placed_once_in_their_order(begin_fa
     assert caplog.text.count("keeps retrying a call") == 1
 
 
+@pytest.mark.parametrize("begin_fault", repeated([fill_disk, set_clock_back, restart_offline]))
+async def test_equal_calls_without_ids_outlast_a_fault_and_are_each_placed_once(begin_fault):
+    async with testing.open_cluster(GENESIS, 3, witnesses=1) as cluster:
+        end_fault = await begin_fault(cluster)
+        peer = cluster.peers[2]
+        async with trio.open_nursery() as nursery:
+            for call in peer.submit, peer.place:
+                nursery.start_soon(partial(call, limit(), retry=True))
+            await trio.sleep(6)
+            assert not peer.commands("ONE")
+            end_fault()
+        assert len(peer.commands("ONE")) == 2
+
+
 @pytest.mark.long
 async def test_retry_waits_for_an_admission_and_ends_at_a_removal():
     network, key = gb.MemoryNetwork(), keypair(2).peer_id
@@ -83,11 +97,8 @@ async def test_retry_waits_for_an_admission_and_ends_at_a_removal():
 
 
 @pytest.mark.long
-async def test_retry_needs_a_client_id_and_takes_no_pruned_one_for_success():
+async def test_retry_takes_no_pruned_client_id_for_success():
     async with gb.open_peer(SEALED, keypair(1)) as peer:
-        for call in peer.submit, peer.place:
-            with pytest.raises(gb.UsageError, match="retry=True needs a client_id"):
-                await call(limit(), retry=True)
         for client_id in range(2, 30):
             await peer.place(gb.MarketOrder("ONE", "buy", quantity=1), client_id=client_id)
             await trio.sleep(2)
@@ -120,6 +131,34 @@ async def test_retry_resolves_an_undecided_write(is_written):
     async with gb.open_peer(GENESIS, keypair(1), store=store) as peer:
         receipt = await peer.submit(limit(), client_id=1, retry=True)
         assert [order.order_id for order in peer.orders()] == [receipt.order_id]
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+async def test_retry_without_an_id_repeats_only_the_calls_outside_an_undecided_write(is_written):
+    store = UndecidedOnce()
+    store.is_written = is_written
+    async with gb.open_peer(GENESIS, keypair(1), store=store) as peer:
+        with pytest.raises(gb.WriteUndecided):
+            await peer.submit(limit(price=1), retry=True)
+        with trio.move_on_after(0.1) as timeout:
+            await peer.submit(limit(price=2), retry=True)
+        assert timeout.cancelled_caught
+        await peer.submit(limit(price=3), retry=True)
+        await trio.sleep(5)
+        assert [order.price for order in peer.orders()] == ([3, 1] if is_written else [3])
+
+
+async def test_undecided_write_that_is_being_retried_is_exposed_once():
+    store = UndecidedOnce()
+    async with (
+        gb.open_peer(SEALED, keypair(1), store=store) as peer,
+        trio.open_nursery() as nursery,
+    ):
+        await peer.wait_until_caught_up()
+        nursery.start_soon(partial(peer.submit, limit("buy", quantity=2), client_id=1, retry=True))
+        for _ in range(30):
+            await trio.sleep(0.1)
+            assert peer.exposure("ONE")["buy"] == 2
 
 
 async def test_retry_that_is_cancelled_after_an_undecided_write_says_so():
