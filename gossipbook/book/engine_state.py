@@ -321,12 +321,17 @@ class EngineState(Reports):
         return len(history) - position + len(history.codes) - history.starts[position]
 
     def resting(self, author: PeerId) -> list[Key]:
-        """Return the keys of the author's resting orders, best prices first."""
-        return [order.key for order in self._book.orders_of(author)]
+        """Return the keys of the author's resting orders, best prices first. The cost is
+        proportional to the result, and to what has changed since the previous call.
+        """
+        return [order.key for order in self._resting_orders(author)]
 
     def open_keys(self, author: PeerId, now_ms: int) -> list[Key]:
         """Like `resting`, without the orders that have expired by `now_ms`."""
-        return self._expired_orders().open_keys(author, now_ms)
+        return self._expired_orders().open_keys(author, now_ms, self._resting_orders)
+
+    def _resting_orders(self, author: PeerId) -> list[RestingOrder]:
+        return self.accounts.resting_orders(author, self._states)
 
     def closing(self, author: PeerId, market: int = 0) -> tuple[tuple[Key, Cancellation], ...]:
         """Return a (command key, cancellation) pair for each of the author's resting orders.
@@ -335,12 +340,14 @@ class EngineState(Reports):
         synthetic, outside the range that entries use. ``market`` is the market number to put in the
         cancellations.
         """
+        # The result is replicated, so it comes from the book, which digests cover, not an index.
+        keys = sorted(order.key for order in self._book.orders_of(author))
         return tuple(
             (
                 (author, MAX_INTEGER - place // MAX_COMMANDS, place % MAX_COMMANDS),
                 Cancellation(market, seq, index),
             )
-            for place, (_, seq, index) in enumerate(sorted(self.resting(author)))
+            for place, (_, seq, index) in enumerate(keys)
         )
 
     def book(self) -> Book:

@@ -137,12 +137,14 @@ class ExpiredOrders:
                 del empty_ranks[bisect_left(empty_ranks, level.rank)]
         self._hidden_count = count
 
-    def open_keys(self, author: PeerId, now_ms: int) -> list[Key]:
-        """Return the keys of the author's orders that are open at `now_ms`, best prices first."""
+    def open_keys(
+        self, author: PeerId, now_ms: int, resting_of: Callable[[PeerId], list[RestingOrder]]
+    ) -> list[Key]:
+        """Return the keys of those orders in `resting_of(author)` that are open at `now_ms`."""
         count = self.count(now_ms)
         cached_count, orders = self._open.get(author, (0, None))
         if orders is None or cached_count > count:  # the clock may have stepped back
-            orders = self._book.orders_of(author)
+            orders = resting_of(author)
         orders = [order for order in orders if not 0 < order.expires_ms <= now_ms]
         self._open[author] = count, orders
         return [order.key for order in orders]

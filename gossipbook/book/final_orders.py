@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple, final
 
-from gossipbook.book.level import Key, RestingOrder
+from gossipbook.book.level import Key, RestingOrder, book_sort_key
 from gossipbook.book.outcomes import History
 
 FinalState = Callable[[Key], RestingOrder | int | None]
@@ -30,10 +30,17 @@ class FinalOrders:
     def __init__(self, history: History) -> None:
         self._history = history
         self._covered = 0  # the commands before this position are counted
+        self._resting: dict[Key, tuple[int, int, int]] = {}  # with their `book_sort_key`
         self._open: dict[Key, _Open] = {}
         self._expiries: list[tuple[int, Key]] = []  # a heap, which may hold stale items
         self.lots = [0, 0]
         """The remaining lots of the open orders, by side."""
+
+    def resting(self) -> list[Key]:
+        """Return the keys of the orders in the final book, best prices first. These are the open
+        orders, and the expired ones that no final command has removed yet.
+        """
+        return sorted(self._resting, key=self._resting.__getitem__)
 
     def side_of(self, key: Key) -> int | None:
         """Return the side of an open order; None for any other key."""
@@ -47,7 +54,7 @@ class FinalOrders:
         history, start, end = self._history, self._covered, self._history.final
         placed = positions[bisect_left(positions, start) : bisect_left(positions, end)]
         recorded = history.keys[history.first_record(start) : history.first_record(end)]
-        keys = dict.fromkeys(key for key in recorded if key in self._open)
+        keys = dict.fromkeys(key for key in recorded if key in self._resting)
         keys |= dict.fromkeys(history.command_keys[position] for position in placed)
         for key in keys:
             self._set(key, state_of(key))
@@ -57,7 +64,9 @@ class FinalOrders:
     def _set(self, key: Key, state: RestingOrder | int | None) -> None:
         earlier = self._remove(key)
         if not isinstance(state, RestingOrder):
+            self._resting.pop(key, None)
             return
+        self._resting[key] = book_sort_key(state)
         order = self._open[key] = _Open(state.level.side, state.remaining, state.expires_ms)
         self.lots[order.side] += order.lots
         if order.expires_ms and (earlier is None or earlier.expires_ms != order.expires_ms):

@@ -112,3 +112,8 @@ class Level:
         """Change an order's remaining lots without moving it in the queue."""
         order.remaining += change
         self.volume += change
+
+
+def book_sort_key(order: RestingOrder) -> tuple[int, int, int]:
+    """Return a key that sorts orders as a book lists them: bids first, then by price and time."""
+    return order.level.side, -order.level.rank, order.ticket

@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from reference.matching import random_commands
 
-from gossipbook.book.commands import SIDES
+from gossipbook.book.commands import SIDES, key_of
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.genesis import Market
@@ -57,6 +57,15 @@ def test_final_orders_equal_a_scan_across_rollbacks_expiries_and_checkpoints(
         for keys in by_author.values():
             if random.below(3):
                 assert_equals_scan(engine, keys, START_MS + final_count)
+        if not random.below(3):
+            indexed = {
+                author: engine.final_orders(author, START_MS + final_count).resting()
+                for author in by_author
+            }
+            engine.rewind(engine.final_position)
+            in_book = [key_of(order.order_id) for order in engine.book().orders]
+            for author, keys in indexed.items():
+                assert keys == [key for key in in_book if key[0] == author]
         if not random.below(15):
             engine.rewind(engine.final_position)
             _, engine = engine.rotate()

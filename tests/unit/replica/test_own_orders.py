@@ -1,11 +1,13 @@
-"""``exposure``: what a peer's orders can still fill beyond its final position."""
+"""A peer's own orders: which of them may rest, and what they can still fill (``exposure``)."""
 
 from datetime import timedelta
 from decimal import Decimal
 from random import Random
 
 import pytest
+import trio
 from support.repetition import repeated
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.book.commands import SIDES, key_of
@@ -166,6 +168,32 @@ def test_exposure_visits_only_the_orders_that_have_changed(monkeypatch):
     assert visited == [bid[1:]]
 
 
+@virtual_time
+async def test_requoting_in_an_outage_neither_replays_nor_scans_the_book(monkeypatch):
+    network = gb.MemoryNetwork()
+    async with gb.open_peers(GENESIS, 3, witnesses=1, network=network) as (witness, maker, taker):
+        low, high = await maker.submit([tea("buy", 1, price=9), tea("buy", 1)])
+        await maker.wait_until_final(high)
+        network.partition([witness])
+        await taker.submit(tea("sell", 3, price=9))
+        await trio.sleep(1)
+        bid = await maker.submit(tea("buy", 1, price=5))
+        assert len(maker.trades("TEA")) == 2
+        undone_count = maker.replica.undone_count
+        with monkeypatch.context() as patch:
+            patch.delattr(OrderBook, "orders")
+            assert [order.order_id for order in maker.orders()] == [bid.order_id]
+            assert [receipt.order_id for receipt in await maker.cancel_orders()] == [bid.order_id]
+        cancels = [record.command for record in maker.commands("TEA")[4:]]
+        assert cancels == [gb.CancelOrder(order.order_id) for order in (bid, high, low)]
+        assert maker.replica.undone_count == undone_count
+
+
+def own_keys_in_book(peer, *, final):
+    order_ids = [order.order_id for order in peer.book("TEA", final=final).orders]
+    return [key_of(order_id) for order_id in order_ids if order_id.author == peer.peer_id]
+
+
 def naive_exposure(peer):
     """Compute the exposure from the whole final book and the tentative commands."""
     now = time_at(peer.replica.sealed.not_before_ms)
@@ -226,7 +254,7 @@ def random_command(random, order_ids):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
-def test_exposure_equals_the_model_across_partitions_revisions_and_checkpoints(seed):
+def test_own_orders_equal_the_model_across_partitions_revisions_checkpoints_and_repairs(seed):
     cluster, random, order_ids = new_cluster(seed), Random(seed), {MAKER: [], TAKER: []}
     for step in range(100):
         if step % 20 == 10:
@@ -242,7 +270,12 @@ def test_exposure_equals_the_model_across_partitions_revisions_and_checkpoints(s
         cluster.run_for(random.choice([0.01, 0.3]))
         for peer in cluster.peers[1:]:
             assert peer.exposure("TEA") == naive_exposure(peer), step
-            final_orders = peer.replica.market("TEA").final_open_orders(peer.peer_id)
+            market = peer.replica.market("TEA")
+            if step % 17 == 16:
+                market.rebuild(watched=False)
+            assert market.engine.resting(peer.peer_id) == own_keys_in_book(peer, final=False), step
+            final_orders = market.final_open_orders(peer.peer_id)
+            assert final_orders.resting() == own_keys_in_book(peer, final=True), step
             assert final_orders.lots == scanned_final_lots(peer), step
     assert cluster.peers[MAKER].genesis.market("TEA").lot_size == Decimal("0.01")
     assert cluster.peers[MAKER].checkpoint
