@@ -322,30 +322,51 @@ class Checker:
                 )
 
     def _check_exposures(self) -> None:
-        """Check that each exposure covered what its orders went on to fill."""
+        """Check that each exposure covered what the calls before it went on to fill, wherever they
+        waited. So a program that orders only what its limit leaves stays within that limit.
+        """
+        called_s = self._call_times_s()
         for sample in self._history.samples:
-            signed = [
+            called = [
                 command
                 for command in self.reference.commands[sample.author]
-                if self._tap.signed_s[command.entry.id] < sample.time_s
+                if called_s[command.command_id] < sample.time_s
             ]
             is_complete = not any(
-                self._may_have_lost_entry(command, sample.time_s) for command in signed
+                self._may_have_lost_entry(command, sample.time_s) for command in called
             )
             for market, exposure in sample.exposures.items() if is_complete else ():
-                fills = self._later_fills(sample, market, signed)
+                fills = self._later_fills(sample, market, called)
                 for side, shown in exposure.items():
                     filled = sum(fill.quantity for fill in fills if fill.side == side)
                     detail = f"{exposure} in {market} at {sample.time_s:.3f} s, but then {fills}"
                     require(filled <= shown, "exposure covers all later fills", detail)
 
-    def _later_fills(self, sample: Sample, market: str, signed: list[Logged]) -> list[gb.Fill]:
-        """Return the fills of the ``signed`` orders after the sample's seal, without the orders
+    def _call_times_s(self) -> dict[gb.CommandId, float]:
+        """Return when each command was submitted: when the attempt that signed it began, or else
+        when it was signed.
+        """
+        times_s = {
+            command.command_id: self._tap.signed_s[command.entry.id]
+            for commands in self.reference.commands.values()
+            for command in commands
+        }
+        for intent in self._history.intents:
+            for command in self._logged(intent):
+                signed_s = times_s[command.command_id]
+                starts_s = [call.began_s for call in intent.attempts if call.began_s <= signed_s]
+                times_s[command.command_id] = max(starts_s, default=signed_s)
+        return times_s
+
+    def _later_fills(self, sample: Sample, market: str, called: list[Logged]) -> list[gb.Fill]:
+        """Return the fills of the ``called`` orders after the sample's seal, without the orders
         that got a new quantity after the sample.
         """
-        order_ids = {command.command_id for command in signed}
-        for command_id, command, *_ in self.reference.commands[sample.author][len(signed) :]:
-            if isinstance(command, Replacement) and command.quantity:
+        called_ids = {command.command_id for command in called}
+        order_ids = set(called_ids)
+        for command_id, command, *_ in self.reference.commands[sample.author]:
+            is_later = command_id not in called_ids
+            if is_later and isinstance(command, Replacement) and command.quantity:
                 target = {"seq": command.target_seq, "index": command.target_index}
                 order_ids.discard(command_id._replace(**target))
         since = self.reference.seals[sample.seal].command_counts[market]

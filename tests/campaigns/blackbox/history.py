@@ -36,6 +36,7 @@ class Attempt:
 
     retries: bool
     outcome: Outcome = "unknown"
+    began_s: float = field(default_factory=trio.current_time)
     ended_s: float | None = None
     receipt: gb.Receipt | None = None
     result: gb.OrderResult | None = None

@@ -220,7 +220,7 @@ class Trader:
 
     @contextmanager
     def _attempt(self, intent: Intent) -> Iterator[Attempt]:
-        attempt = Attempt(retries=intent.client_id is not None and random.random() < 0.5)
+        attempt = Attempt(retries=random.random() < 0.5)
         intent.attempts.append(attempt)
         # A restarted peer may have lost the seal of a listing.
         is_behind = len(self._peer.genesis.revisions) < intent.revision_count
