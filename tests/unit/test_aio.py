@@ -294,6 +294,19 @@ async def test_submission_cancelled_while_queued_has_no_effect(
         assert await peer.receipts(7) == []
 
 
+@asyncio_test
+async def test_retry_needs_no_client_id(clock: MockClock) -> None:
+    store = gb.MemoryStore()
+    store.failing = True
+    async with aio.open_peer(GENESIS, keypair(1), store=store) as peer:
+        call = asyncio.create_task(peer.submit(limit(quantity=2), retry=True))
+        await until(peer, lambda trio_peer: trio_peer._driver.submissions.paused())
+        store.failing = False
+        await advance_clock(peer, clock, 1)
+        await call
+        assert await quantities(peer) == [2]
+
+
 # ---------------------------------------------------------------- subscriptions
 
 

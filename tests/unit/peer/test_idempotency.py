@@ -45,7 +45,7 @@ async def test_client_id_cannot_be_reused_for_other_commands() -> None:
 async def test_invalid_client_id_raises_with_an_example(client_id: object) -> None:
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         for call in (peer.submit(limit(), client_id=client_id), peer.receipts(client_id)):  # type: ignore[arg-type, call-overload]
-            with pytest.raises(gb.UsageError, match=r"such as max\(last \+ 1, int\(peer.now"):
+            with pytest.raises(gb.UsageError, match="give a positive integer"):
                 await call
         assert peer.entry_count == 0
 
