@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from importlib import import_module
 from inspect import signature
 from math import log
 from typing import Any
@@ -13,7 +14,6 @@ from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds._cluster import member_keypairs
 from gossipbook.experiments.worlds._flow import SYMBOL, random_order
 from gossipbook.experiments.worlds._watching import Finality, Submit, Trades
-from gossipbook.gossip.address_book import AddressBook
 from gossipbook.randomness import SeededRandom
 
 SHAPES = "dial", "listen", "nat"
@@ -99,7 +99,8 @@ def _open_class(settings: dict[str, Any], seed: int) -> Any:
     if "advertise" in signature(gb.sim.Cluster).parameters:
         options["advertise"] = shape != "dial"
     elif shape == "dial":  # a release before 0.6
-        AddressBook.record_advertised = lambda *_: None  # type: ignore[method-assign]
+        address_book = import_module("gossipbook.gossip.address_book")
+        address_book.AddressBook.record_advertised = lambda *_: None
     keys = member_keypairs(settings["guests"] + 1, seed)
     ids, market = [key.peer_id for key in keys], gb.Market(SYMBOL, "0.01", "0.0001")
     latency = [delay_ms / 1_000 for delay_ms in settings["link.latency_ms"]]

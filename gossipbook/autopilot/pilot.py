@@ -28,10 +28,10 @@ from gossipbook.framework.apply_scheduler import ApplyScheduler
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Inform, Submit, Warn
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.flow_control import slowest_round_trip_us
-from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId, short
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.flow_control import slowest_round_trip_us
+from gossipbook.overlay.peering import Peering
 from gossipbook.replica.approval_payload import Withdrawal, encode_change, encode_listing, level_of
 from gossipbook.replica.member_changes import Admit, Demote, MemberChange
 from gossipbook.signing.own_log import OwnLog

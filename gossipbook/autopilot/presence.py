@@ -15,10 +15,10 @@ from typing import NamedTuple
 from gossipbook.autopilot.policy import GRACE_US, LAST_TURN, MAX_SEATS, Seat, View
 from gossipbook.autopilot.ranking import MAX_REMEMBERED_KEYS, Ranking
 from gossipbook.framework.component import Component, Context
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 from gossipbook.replica.member_changes import Demote
 from gossipbook.util.limits import drop_oldest
 

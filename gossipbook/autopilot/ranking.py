@@ -27,9 +27,9 @@ from dataclasses import dataclass, field
 from gossipbook.autopilot.policy import GRACE_US
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import PUBLIC, Dial, LinkUp
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 from gossipbook.util.limits import drop_oldest
 
 STARTING_US = 2_000_000

@@ -12,9 +12,9 @@ from gossipbook.errors import ProtocolViolation
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import STRAY_MEMBER, STRAY_WITNESS, Divergence
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
 from gossipbook.log.seal import FinalSeal, Seal, unpack_votes
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 
 
 class ChainSplits(Component):

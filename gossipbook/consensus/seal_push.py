@@ -13,11 +13,11 @@ one delays nobody else.
 
 from gossipbook.consensus.seal_exchange import SealExchange
 from gossipbook.framework.component import Component, Context
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.pings import Pings
 from gossipbook.log.seal import Seal
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.pings import Pings
 
 LATE_US = 40_000
 """A seal is late if it is older than this, which allows for two commits, plus a round trip to the

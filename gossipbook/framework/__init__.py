@@ -1,5 +1,5 @@
-"""The framework of the protocol: what the components of ``gossip``, ``signing``, ``sync`` and
-``consensus`` are built from, and what they exchange with a driver.
+"""The framework of the protocol: what the components of ``overlay``, ``gossip`` and the layers
+above them are built from, and what they exchange with a driver.
 
 Nothing here does I/O or defines a message. Each component handles inputs and appends outputs to a
 shared outbox; ``protocol/machine.py`` combines the components into one state machine.

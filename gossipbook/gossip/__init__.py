@@ -1,17 +1,11 @@
-"""The gossip layer: the peer-to-peer overlay, and the dissemination of log entries over it.
+"""Gossip: spreads log entries over the links of ``overlay``, and compares the results.
 
 Each mechanism is a component (see ``framework``), and does no I/O.
 
 Modules, in reading order::
 
-    push                  push.py, mesh.py
-    pull                  anti_entropy.py, fetching.py, requests.py, flow_control.py, departure.py
-    healing a partition   downloads.py
-    detecting faults      forks.py, divergence.py, duplicate_key.py, exclusion.py
-    the overlay           peering.py, access.py, dialling.py, search.py
-    the state of a link   link.py, remote_log.py
-    liveness              liveness.py, allowance.py, pings.py, capabilities.py, idling.py
-    time                  clock_sync.py
-    addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py
-    released paths        config.py, events.py, interface.py, outbox.py (re-exports only)
+    push            push.py, targets.py, turns.py
+    pull            anti_entropy.py, fetching.py, requests.py, downloads.py, departure.py
+    comparison      divergence.py, forks.py
+    released paths  config.py, events.py, interface.py, outbox.py (re-exports only)
 """

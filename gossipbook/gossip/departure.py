@@ -16,11 +16,11 @@ refuse to confirm, so the driver limits the wait.
 from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.fetching import Fetching, News
-from gossipbook.gossip.flow_control import slowest_round_trip_us
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.push import PushGossip
 from gossipbook.identity import PeerId
+from gossipbook.overlay.flow_control import slowest_round_trip_us
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 
 RETRY_US = 50_000
 """The pause between two requests for confirmation, in addition to a round trip."""

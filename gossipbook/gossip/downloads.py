@@ -20,11 +20,11 @@ from dataclasses import dataclass, field
 from gossipbook.framework.apply_scheduler import ApplyScheduler
 from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.fetching import Fetching
-from gossipbook.gossip.flow_control import timeout_us
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
+from gossipbook.overlay.flow_control import timeout_us
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 
 REPLAY_STEP_US = 200
 MAX_REPLAY_US = 30_000_000

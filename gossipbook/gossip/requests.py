@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.flow_control import Mark
 from gossipbook.identity import PeerId
+from gossipbook.overlay.flow_control import Mark
 from gossipbook.randomness import SeededRandom
 
 _NEVER_US = 1 << 62

@@ -19,9 +19,9 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from gossipbook.gossip.link import Link, PerLink
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head
+from gossipbook.overlay.link import Link, PerLink
 
 WAIT_US = 100_000
 """How long a dialler waits: a gossip round at the other end, and a trip across a continent."""

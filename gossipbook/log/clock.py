@@ -11,7 +11,7 @@ relates three:
 The correction is the median offset of the linked peers' clocks and our own, so a majority overrules
 our clock. In a tie, as between two peers, the clock moves halfway, but by at most half a second.
 Two peers that are a second apart therefore meet in the middle, and one peer that is hours off does
-no harm. ``gossip/clock_sync.py`` decides which clocks count, when one of them prevails over the
+no harm. ``overlay/clock_sync.py`` decides which clocks count, when one of them prevails over the
 median, and whether to accept a jump.
 """
 

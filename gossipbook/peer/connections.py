@@ -15,8 +15,8 @@ import trio
 from gossipbook.errors import ConnectionLost, RemoteError
 from gossipbook.framework import interface
 from gossipbook.framework.interface import PUBLIC, Address, LinkId
-from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.identity import PeerId, short
+from gossipbook.overlay.flow_control import slowest_round_trip_us
 from gossipbook.peer.event_log import EventLog
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.transport.interface import Connection

@@ -1,6 +1,6 @@
 """The relay's data plane: forwards encrypted bytes between two witnesses' connections.
 
-Each leg of a tunnel has a task. ``gossip/junction.py`` decides which legs are accepted and paired,
+Each leg of a tunnel has a task. ``overlay/junction.py`` decides which legs are accepted and paired,
 when they expire, and how fast they are read.
 """
 
@@ -12,8 +12,8 @@ import trio
 
 from gossipbook.errors import ConnectionLost
 from gossipbook.framework.interface import Input, TunnelRequested
-from gossipbook.gossip.junction import CALL_AGAIN_US, Junction, JunctionLeg
 from gossipbook.identity import short
+from gossipbook.overlay.junction import CALL_AGAIN_US, Junction, JunctionLeg
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.transport.interface import Leg, TunnelEndpoint
 

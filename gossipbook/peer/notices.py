@@ -8,8 +8,8 @@ import trio
 
 from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.capabilities import Capability
 from gossipbook.identity import short
+from gossipbook.overlay.capabilities import Capability
 from gossipbook.peer.address_advice import lan_advice
 from gossipbook.peer.event_log import print_if_unconfigured
 from gossipbook.peer.peer import Peer

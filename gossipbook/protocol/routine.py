@@ -6,8 +6,8 @@ such as a test in virtual time, may hold it with ``interface.HoldRoutine``.
 
 from gossipbook.framework.interface import Output, Send, SetTimer
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.gossip.peering import Peers
-from gossipbook.gossip.pings import Ping, Pong
+from gossipbook.overlay.peering import Peers
+from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.protocol.messages import kind_of
 
 ROUTINE_TIMERS = "ping", "suspect", "compare", "peers", "renew"

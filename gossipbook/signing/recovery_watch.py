@@ -5,10 +5,10 @@ newcomer's submissions wait longer, since the witness admits nobody meanwhile.
 """
 
 from gossipbook.framework.component import Component, Context
-from gossipbook.gossip.access import Access
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
+from gossipbook.overlay.access import Access
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 from gossipbook.signing.recovery_wait import RECOVERY_WAIT_US
 
 ADMISSION_SLACK_US = 3 * RECOVERY_WAIT_US

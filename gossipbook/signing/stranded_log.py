@@ -7,9 +7,9 @@ warning can tell the user why the orders do not become final.
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Warn
-from gossipbook.gossip.access import Access
-from gossipbook.gossip.pings import Pings
 from gossipbook.identity import short
+from gossipbook.overlay.access import Access
+from gossipbook.overlay.pings import Pings
 
 STRANDED = (
     "this peer's orders cannot become final: one follows an order of {key}, who was a member only "

@@ -11,8 +11,8 @@ again, so the author first waits for longer than its flood has already lasted.
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Warn
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.peering import Peering
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.peering import Peering
 from gossipbook.signing.fair_share import MIN_BYTES_PER_S, SPIKE_US, FloodWatch
 
 REGAIN_US = 20_000_000

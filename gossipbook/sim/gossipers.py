@@ -23,9 +23,9 @@ from typing import Any, NamedTuple
 from gossipbook.errors import UsageError
 from gossipbook.framework.interface import Send
 from gossipbook.gossip.fetching import News
-from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, EntryId, encode_run
+from gossipbook.overlay.link import Link
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.arrivals import entries_in

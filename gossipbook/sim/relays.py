@@ -14,7 +14,7 @@ from functools import partial
 
 from gossipbook.framework import interface
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.junction import CALL_AGAIN_US, Junction, JunctionLeg
+from gossipbook.overlay.junction import CALL_AGAIN_US, Junction, JunctionLeg
 from gossipbook.sim.connection import Connection
 from gossipbook.sim.counters import ClusterCounters
 from gossipbook.sim.network import Network

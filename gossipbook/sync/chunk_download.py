@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from gossipbook.errors import ProtocolViolation
 from gossipbook.framework.events import SyncProgress
-from gossipbook.gossip.flow_control import Mark, Window, is_bypassed, is_lost, response_timeout_us
-from gossipbook.gossip.link import Link, PerLink
 from gossipbook.identity import PeerId
+from gossipbook.overlay.flow_control import Mark, Window, is_bypassed, is_lost, response_timeout_us
+from gossipbook.overlay.link import Link, PerLink
 from gossipbook.replica.checkpoint import (
     CHUNK_BYTES,
     Checkpoint,

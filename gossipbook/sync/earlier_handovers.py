@@ -23,8 +23,8 @@ from enum import Enum, auto
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import Peering
+from gossipbook.overlay.link import Link, PerLink
+from gossipbook.overlay.peering import Peering
 from gossipbook.replica.chain_gaps import Gap
 from gossipbook.replica.checkpoint import CheckpointCertificate, follows
 from gossipbook.sync.checkpoints import Checkpoints

@@ -17,11 +17,11 @@ driver limits the wait.
 from gossipbook.approvals.own_approvals import OwnApprovals
 from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.flow_control import slowest_round_trip_us
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import LEVEL, votes_needed
+from gossipbook.overlay.flow_control import slowest_round_trip_us
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.membership import approvals_in
 from gossipbook.sync.checkpoints import Checkpoints, StateVotes

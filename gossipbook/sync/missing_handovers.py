@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Warn
-from gossipbook.gossip.flow_control import timeout_us
-from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import Peering
+from gossipbook.overlay.flow_control import timeout_us
+from gossipbook.overlay.link import Link, PerLink
+from gossipbook.overlay.peering import Peering
 from gossipbook.replica.checkpoint import CheckpointCertificate, unsigned_certificate
 from gossipbook.sync.checkpoints import CheckpointId, Checkpoints
 

@@ -10,7 +10,7 @@ from itertools import takewhile
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.write_queue import WriteQueue
-from gossipbook.gossip.link import Link
+from gossipbook.overlay.link import Link
 from gossipbook.replica.stored import Write
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.sync.retention import PIN_US, Pins

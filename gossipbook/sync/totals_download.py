@@ -15,7 +15,8 @@ from typing import Any, Final, NamedTuple
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.decoding import read_bytes, read_int, require
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.flow_control import (
+from gossipbook.log.seal import UpgradeSeal
+from gossipbook.overlay.flow_control import (
     awaits_large_frame,
     is_bypassed,
     is_lost,
@@ -23,9 +24,8 @@ from gossipbook.gossip.flow_control import (
     slowest_round_trip_us,
     timeout_us,
 )
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
-from gossipbook.log.seal import UpgradeSeal
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.trade_sums import TradeTotals, digest_of, most_bytes
 from gossipbook.sync.checkpoint_recheck import divergence_at

@@ -21,7 +21,7 @@ import gossipbook
 SOURCE = Path(gossipbook.__file__).parent
 PACKAGES = (
     *("log", "book", "replica"),
-    *("framework", "gossip", "signing", "approvals", "sync", "consensus"),
+    *("framework", "overlay", "gossip", "signing", "approvals", "sync", "consensus"),
     *("peer", "folder"),
 )
 

@@ -12,7 +12,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
-from gossipbook.gossip.tunnels import Tunnels
+from gossipbook.overlay.tunnels import Tunnels
 from gossipbook.services.health import problems, warnings
 from gossipbook.signing.first_state import FirstState
 

@@ -7,7 +7,7 @@ from support.protocol_driver import key
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.gossip.capabilities import Capability
+from gossipbook.overlay.capabilities import Capability
 
 TEA = gb.Market("TEA")
 GENESIS = gb.Genesis("club", [TEA], [key(1).peer_id], quorum="majority")

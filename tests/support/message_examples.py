@@ -6,7 +6,6 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, sell
 from gossipbook.book.order_types import IOC
 from gossipbook.consensus.witness_status import CannotVote
 from gossipbook.genesis import Genesis, Market
-from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.log.entry import KIND_APPROVAL, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
@@ -23,6 +22,7 @@ from gossipbook.log.seal import (
     pack_votes,
 )
 from gossipbook.merkle import EMPTY_ROOT
+from gossipbook.overlay.tunnels import Seeking, TunnelCall
 from gossipbook.protocol.messages import (
     AllHeads,
     Chunk,

@@ -16,10 +16,10 @@ from gossipbook.framework.interface import (
     Submit,
     TimerFired,
 )
-from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.pings import Ping
 from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant
+from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.pings import Ping
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.messages import Message, decode_message, encode_message
 from gossipbook.randomness import SeededRandom

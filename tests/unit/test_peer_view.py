@@ -18,9 +18,9 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.remote_log import remote_log
 from gossipbook.log.entry import encode_run
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.remote_log import remote_log
 from gossipbook.peer_view import (
     LinkStatus,
     have_equal_books,

@@ -15,8 +15,8 @@ from gossipbook.approvals.own_approvals import Outcome
 from gossipbook.autopilot.intents import Intents
 from gossipbook.autopilot.pilot import Autopilot
 from gossipbook.autopilot.requests import Requests
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import Link
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.link import Link
 
 pytestmark = pytest.mark.long
 

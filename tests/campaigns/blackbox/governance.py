@@ -23,8 +23,8 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.gossip.capabilities import Capability
 from gossipbook.log.seal import UpgradeSeal
+from gossipbook.overlay.capabilities import Capability
 from gossipbook.testing.player import Player
 
 TRADING_AFTER_SCENES_S = 1.0

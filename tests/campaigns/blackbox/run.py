@@ -44,7 +44,7 @@ from support.levels import starting_at_level_1
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.book.payload import Placement
-from gossipbook.gossip.capabilities import Capability
+from gossipbook.overlay.capabilities import Capability
 from gossipbook.sim import filler
 from gossipbook.sim.schedule import Step
 from gossipbook.util.disk import scratch_folder

@@ -27,15 +27,15 @@ from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import BUY, MAX_PAYLOAD_BYTES, Placement, encode_payload
 from gossipbook.consensus.activation import NO_TOTALS
 from gossipbook.encoding import MAX_INTEGER, encode
-from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
-from gossipbook.gossip.peering import MAX_PEERS, Peers
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.merkle import hash_bytes
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.peering import MAX_PEERS, Peers
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.approval_payload import CONSENT, REPEAT_REQUEST, Withdrawal, encode_change
 from gossipbook.replica.names.roster import MAX_STATEMENTS

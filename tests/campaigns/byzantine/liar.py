@@ -8,8 +8,8 @@ from campaigns.byzantine.forms import Entry
 from campaigns.byzantine.mutations import Mutator
 from campaigns.byzantine.rewriter import Rewriter
 
-from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.log.entry import sign_entry
+from gossipbook.overlay.capabilities import Capability, ping_token
 from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 
 TRICKLE_GAP_S = 15

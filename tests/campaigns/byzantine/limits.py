@@ -5,7 +5,7 @@ from importlib import import_module
 
 PACKAGES = (
     *("book", "ledger", "log", "replica"),
-    *("framework", "gossip", "signing", "approvals", "sync", "consensus"),
+    *("framework", "overlay", "gossip", "signing", "approvals", "sync", "consensus"),
 )
 LARGEST_COUNT = 2_048
 """Exceeding a higher limit on a number of items takes too long for a simulated run."""

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 from campaigns.byzantine.fields import FIELDS
 
-from gossipbook.gossip.capabilities import Capability, ping_token
+from gossipbook.overlay.capabilities import Capability, ping_token
 
 MUTATIONS = {
     "message": ("withhold", "delay", "trickle", "replay", "volunteer"),

@@ -12,11 +12,11 @@ from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import GossipbookError
 from gossipbook.framework.config import MAX_FRAME_BYTES
 from gossipbook.gossip.fetching import News
-from gossipbook.gossip.tunnels import Seeking
 from gossipbook.log.entry import KIND_APPROVAL, NO_ENTRY, decode_run, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import SKIP, Seal, Vote
 from gossipbook.merkle import hash_bytes
+from gossipbook.overlay.tunnels import Seeking
 from gossipbook.protocol.messages import Votes, decode_message, encode_message
 
 EXTENTS = {

@@ -13,8 +13,8 @@ from support.repetition import repeated
 from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.errors import ProtocolViolation
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.pings import Pong
+from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.pings import Pong
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.sync.block_exchange import BlockExchange
 from gossipbook.sync.state_sync import StateSync

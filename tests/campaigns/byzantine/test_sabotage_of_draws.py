@@ -13,7 +13,7 @@ from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.framework import events
 from gossipbook.framework.claims import ClaimPauses
 from gossipbook.framework.sole_witness import SoleWitness
-from gossipbook.gossip.clock_sync import ClockSync
+from gossipbook.overlay.clock_sync import ClockSync
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.signing.head_check import HeadCheck
 

@@ -16,8 +16,6 @@ from campaigns.fuzz.pool import NOW_MS, Pool
 from reference.authors import fresh
 
 from gossipbook.consensus.witness_status import CannotVote
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
 from gossipbook.log.frontier import ALL_PARTS, Head
@@ -32,6 +30,8 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message
 from gossipbook.replica.checkpoint import CheckpointCertificate

@@ -10,8 +10,8 @@ from oracles.judge import judge
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.pings import Pings, Pong
+from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.pings import Pings, Pong
 
 pytestmark = pytest.mark.long
 

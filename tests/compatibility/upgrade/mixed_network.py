@@ -266,7 +266,8 @@ async def mixed_network(
 
 @contextmanager
 def _recording_bans(version: ModuleType) -> Iterator[list[str]]:
-    peering = importlib.import_module(f"{version.__name__}.gossip.peering").Peering
+    package = "overlay" if Path(version.__file__).with_name("overlay").exists() else "gossip"
+    peering = importlib.import_module(f"{version.__name__}.{package}.peering").Peering
     violations, ban = list[str](), peering._ban
 
     def recording_ban(self: object, link: object, violation: str) -> str:

@@ -24,7 +24,7 @@ from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import TOO_OLD
+from gossipbook.overlay.capabilities import TOO_OLD
 
 pytestmark = [pytest.mark.long, virtual_time]
 

@@ -6,7 +6,7 @@ from compatibility.upgrade.mixed_network import NAMES, RELEASE_0_5, fills, mixed
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import TOO_OLD
+from gossipbook.overlay.capabilities import TOO_OLD
 
 pytestmark = [pytest.mark.long, virtual_time]
 

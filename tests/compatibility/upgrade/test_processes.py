@@ -14,7 +14,7 @@ from support.trio_peers import until
 from support.virtual_time import real_time
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import TOO_OLD
+from gossipbook.overlay.capabilities import TOO_OLD
 from gossipbook.storage.offline_peer import read_store
 
 pytestmark = pytest.mark.long

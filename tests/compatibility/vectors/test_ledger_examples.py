@@ -15,10 +15,10 @@ from reference.authors import START_MS
 from support import message_examples as examples
 
 from gossipbook.genesis import Market, time_at
-from gossipbook.gossip.capabilities import Capability, flags_in, ping_token
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block, pack_references, unpack_references
 from gossipbook.log.seal import Seal
+from gossipbook.overlay.capabilities import Capability, flags_in, ping_token
 from gossipbook.protocol.messages import Ping, encode_message
 from gossipbook.replica.approval_payload import (
     NO_OP_APPROVAL,

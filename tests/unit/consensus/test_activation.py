@@ -21,10 +21,10 @@ from support.scenario import limit
 import gossipbook as gb
 from gossipbook.framework.interface import Send
 from gossipbook.genesis import time_at
-from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import ACCEPT, Seal, UpgradeSeal, Vote
+from gossipbook.overlay.capabilities import Capability
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer

@@ -9,8 +9,8 @@ from support.lies import ORDER, Club
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.pings import Ping
+from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.pings import Ping
 
 pytestmark = pytest.mark.long
 

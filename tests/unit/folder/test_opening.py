@@ -236,7 +236,7 @@ async def test_removed_member_is_told_so_by_the_inviter_or_a_witness(monkeypatch
         with pytest.raises(gb.NotAMember, match="have removed it"):
             await key_of(gb.join_market(invitation, "bob"))
         monkeypatch.setattr(readiness, "LINK_S", 0.05)
-        monkeypatch.setattr("gossipbook.gossip.exclusion.REFUSED_FOR_US", 0)
+        monkeypatch.setattr("gossipbook.overlay.exclusion.REFUSED_FOR_US", 0)
         with pytest.raises(gb.NotAMember):
             await key_of(gb.join_market(NOWHERE, "bob", bootstrap=[ann.address]))
 

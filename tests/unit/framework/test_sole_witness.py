@@ -6,8 +6,8 @@ from support.lies import ORDER, Club
 import gossipbook as gb
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import Ids
-from gossipbook.gossip.peering import KeyInUse
 from gossipbook.log.entry import encode_run
+from gossipbook.overlay.peering import KeyInUse
 from gossipbook.signing.head_check import YourHead
 
 HOST, LIAR, GUEST = range(3)

@@ -7,10 +7,10 @@ from support.protocol_driver import CONFIG, Peer, key, outputs_of, sent_messages
 from gossipbook.framework.interface import LinkDown, TimerFired, Verified, Verify
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News, ranges_backwards
-from gossipbook.gossip.pings import Ping, Pong
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
+from gossipbook.overlay.pings import Ping, Pong
 
 AUTHOR = PeerId(b"a" * 32)
 

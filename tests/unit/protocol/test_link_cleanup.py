@@ -8,7 +8,7 @@ import pytest
 from support.scenario import cluster_of, limit
 
 import gossipbook as gb
-from gossipbook.gossip.link import Link
+from gossipbook.overlay.link import Link
 from gossipbook.protocol.machine import GossipProtocol
 
 FIRST_LINK = 7_000_000_000_000

@@ -8,7 +8,16 @@ from pathlib import Path
 import gossipbook
 
 PACKAGE = Path(gossipbook.__file__).parent
-SUBSYSTEMS = ("framework", "gossip", "signing", "approvals", "sync", "consensus", "protocol")
+SUBSYSTEMS = (
+    "framework",
+    "overlay",
+    "gossip",
+    "signing",
+    "approvals",
+    "sync",
+    "consensus",
+    "protocol",
+)
 FILES = sorted(file for name in SUBSYSTEMS for file in (PACKAGE / name).glob("*.py"))
 
 

@@ -14,9 +14,9 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.framework.component import Context
 from gossipbook.framework.outbox import Outbox
-from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.fetching import GetEntries
-from gossipbook.gossip.pings import Ping
+from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.pings import Ping
 from gossipbook.signing import fair_share, throttle
 from gossipbook.signing.throttle import REGAIN_US, THROTTLED, Throttle
 

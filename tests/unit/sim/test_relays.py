@@ -4,8 +4,8 @@ import pytest
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
-from gossipbook.gossip.junction import BURST_US, WAIT_US
-from gossipbook.gossip.pings import Pong
+from gossipbook.overlay.junction import BURST_US, WAIT_US
+from gossipbook.overlay.pings import Pong
 from gossipbook.peer import dialer
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.member_changes import Remove

@@ -5,7 +5,7 @@ from heapq import heappop, heappush
 import pytest
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.gossip.link import Link
+from gossipbook.overlay.link import Link
 from gossipbook.replica.checkpoint import CHUNK_BYTES, Checkpoint
 from gossipbook.sync.chunk_download import ChunkDownload
 

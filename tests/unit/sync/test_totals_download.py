@@ -17,9 +17,9 @@ from support.scenario import trade
 
 import gossipbook as gb
 from gossipbook.consensus.activation import Activation
-from gossipbook.gossip.pings import Pong
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
+from gossipbook.overlay.pings import Pong
 from gossipbook.peer.update_feeds import final_part
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sync import totals_download

@@ -17,7 +17,7 @@ from gossipbook.cli.prompt.members import describe_stall, summarize_stall
 PACKAGE = Path(gb.__file__).parent
 SOURCES = (
     "peer_view.py protocol cli/prompt cli/common/terms.py "
-    "gossip replica signing sync consensus ledger"
+    "overlay gossip replica signing sync consensus ledger"
 )
 SHELL_WORDS = {"gossipbook", "sudo", *gossipbook.list_commands(None)}  # `ask`, for example
 ONLY_AT_STARTUP = {("checkpoint", "checkpoint.py")}

@@ -1,9 +1,9 @@
 """Per-link state: the clock offset estimate, known log lengths, and the bulk transfer allowance."""
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link, RoundTrips
-from gossipbook.gossip.remote_log import remote_log
 from gossipbook.identity import PeerId
+from gossipbook.overlay.link import OFFSET_SAMPLES, ClockOffset, Link, RoundTrips
+from gossipbook.overlay.remote_log import remote_log
 
 
 def test_clock_offset_comes_from_recent_ping_with_shortest_round_trip() -> None:

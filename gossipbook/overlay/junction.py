@@ -16,8 +16,8 @@ from abc import ABC, abstractmethod
 from typing import Generic, Self, TypeVar
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.gossip.tunnels import Tunnels
 from gossipbook.identity import PeerId
+from gossipbook.overlay.tunnels import Tunnels
 
 WAIT_US = 30_000_000
 """How long a relay waits for the second witness of a tunnel to connect, and how long it keeps a

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossipbook.gossip.allowance import Allowance
+from gossipbook.overlay.allowance import Allowance
 
 
 @pytest.mark.parametrize(

@@ -14,15 +14,15 @@ from typing import NamedTuple
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.access import Access
-from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, flags_in, mesh_in, ping_token
-from gossipbook.gossip.clock_sync import ClockSync
-from gossipbook.gossip.flow_control import round_trip_us
-from gossipbook.gossip.idling import Idling
-from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.liveness import Liveness
-from gossipbook.gossip.mesh import NO_MESH, mesh_digest
 from gossipbook.identity import PeerId
+from gossipbook.overlay.access import Access
+from gossipbook.overlay.capabilities import ALWAYS_SENT, Capability, flags_in, mesh_in, ping_token
+from gossipbook.overlay.clock_sync import ClockSync
+from gossipbook.overlay.flow_control import round_trip_us
+from gossipbook.overlay.idling import Idling
+from gossipbook.overlay.link import Link, PerLink
+from gossipbook.overlay.liveness import Liveness
+from gossipbook.overlay.mesh import NO_MESH, mesh_digest
 from gossipbook.randomness import jittered
 
 _CORRECTED_BIT = ping_token(Capability.CORRECTED_CLOCK, 0)

@@ -7,8 +7,8 @@ import pytest
 from support.repetition import repeated
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.flow_control import is_congested
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.flow_control import is_congested
 from gossipbook.replica.divergence.cuts import Cuts
 
 pytestmark = pytest.mark.long
@@ -119,7 +119,7 @@ def test_corruption_is_repaired_as_soon_as_when_awake(seed, witnesses, monkeypat
 
     idle_s = repair_s(idle_star(witnesses=witnesses, seed=seed))
     awake = idle_star(witnesses=witnesses, seed=seed)
-    monkeypatch.setattr("gossipbook.gossip.idling.REST_US", 0)
+    monkeypatch.setattr("gossipbook.overlay.idling.REST_US", 0)
     awake.run_for(10)
     assert idle_s <= repair_s(awake) + 1.25  # the phase of the ping rounds differs
 

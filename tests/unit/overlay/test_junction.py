@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 import gossipbook as gb
-from gossipbook.gossip.junction import Junction, JunctionLeg
+from gossipbook.overlay.junction import Junction, JunctionLeg
 
 
 class Leg(JunctionLeg):

@@ -36,9 +36,9 @@ from dataclasses import dataclass
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import LinkId
 from gossipbook.framework.timers import COARSE_CLOCK_US
-from gossipbook.gossip.flow_control import round_trip_us
-from gossipbook.gossip.idling import REST_US, Idling
-from gossipbook.gossip.link import Link
+from gossipbook.overlay.flow_control import round_trip_us
+from gossipbook.overlay.idling import REST_US, Idling
+from gossipbook.overlay.link import Link
 
 QUIET_INTERVALS = 3
 """A peer that is awake probes a link after this many times ``ping_us`` of silence."""

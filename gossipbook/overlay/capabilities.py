@@ -12,7 +12,7 @@ only over a link that ``has`` its flag.
 
 from enum import IntFlag, unique
 
-from gossipbook.gossip.mesh import NO_MESH
+from gossipbook.overlay.mesh import NO_MESH
 
 TOO_OLD = (
     "it runs gossipbook 0.5 or older, and this release links only to 0.6 or newer. Upgrade that "

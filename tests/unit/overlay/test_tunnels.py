@@ -17,9 +17,9 @@ from gossipbook.framework.interface import (
     TunnelFailed,
 )
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.capabilities import ALWAYS_SENT, Capability, ping_token
-from gossipbook.gossip.pings import Ping
-from gossipbook.gossip.tunnels import (
+from gossipbook.overlay.capabilities import ALWAYS_SENT, Capability, ping_token
+from gossipbook.overlay.pings import Ping
+from gossipbook.overlay.tunnels import (
     HIGHER_KEY_WAITS_US,
     LONGEST_RETRY_US,
     SEEK_US,

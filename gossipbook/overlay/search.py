@@ -11,7 +11,7 @@ that it does not need.
 """
 
 from gossipbook.framework.component import Component, Context
-from gossipbook.gossip.peering import Peering
+from gossipbook.overlay.peering import Peering
 from gossipbook.util.limits import TokenBucket
 
 SEARCH_US = 10_000_000

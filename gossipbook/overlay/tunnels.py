@@ -32,12 +32,12 @@ from gossipbook.framework.interface import (
     TunnelFailed,
     TunnelRequested,
 )
-from gossipbook.gossip.access import Access
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.pings import Pings
 from gossipbook.identity import Keypair, PeerId, verify
+from gossipbook.overlay.access import Access
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.pings import Pings
 from gossipbook.randomness import jittered
 from gossipbook.util.limits import TokenBucket, drop_oldest
 

@@ -15,10 +15,10 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.framework.interface import LinkId, LinkUp
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.clock_sync import ClockSync
-from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.pings import Pings, Pong
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.clock_sync import ClockSync
+from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.pings import Pings, Pong
 
 HOURS = 3_600
 LINK = gb.Link(latency=(0.02, 0.02))
@@ -514,7 +514,7 @@ def test_drift_that_pongs_have_measured_is_not_corrected_again_as_a_step():
 
 def hub_of_six(monkeypatch, *, witness=0):
     """Return a star whose hub, peer 0, has enough links to use their pongs in batches."""
-    monkeypatch.setattr("gossipbook.gossip.clock_sync.MAX_UNBATCHED_VOTERS", 2)
+    monkeypatch.setattr("gossipbook.overlay.clock_sync.MAX_UNBATCHED_VOTERS", 2)
     keys = [keypair(number + 1) for number in range(7)]
     members = [member.peer_id for member in keys]
     genesis = gb.Genesis("class", [gb.Market("ONE")], members, witnesses=[members[witness]])

@@ -7,11 +7,11 @@ sets the timer "dial". After a mass failure, ``search.py`` makes room for more d
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Address, Dial, DialFailed, LinkUp
-from gossipbook.gossip.address_book import KnownPeer
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering, Peers
-from gossipbook.gossip.search import Search
 from gossipbook.identity import PeerId
+from gossipbook.overlay.address_book import KnownPeer
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering, Peers
+from gossipbook.overlay.search import Search
 from gossipbook.randomness import random_subset
 
 WITNESS_REDIAL_US = 1_000_000

@@ -9,12 +9,12 @@ from typing import Any, Generic, TypeVar
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import PUBLIC, Address, LinkId
-from gossipbook.gossip.allowance import Allowance
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.mesh import NO_MESH
-from gossipbook.gossip.remote_log import NO_LOG, RemoteLog
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MIN_STEP_US
+from gossipbook.overlay.allowance import Allowance
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.mesh import NO_MESH
+from gossipbook.overlay.remote_log import NO_LOG, RemoteLog
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 OFFSET_SAMPLES = 8

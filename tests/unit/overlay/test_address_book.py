@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Address, FailureCause
-from gossipbook.gossip.address_book import AddressBook
 from gossipbook.identity import PeerId
+from gossipbook.overlay.address_book import AddressBook
 from gossipbook.randomness import SeededRandom
 
 OWN, A, B, C = (PeerId(bytes([n]) * 32) for n in range(4))

@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from gossipbook.gossip.remote_log import remote_log
+from gossipbook.overlay.remote_log import remote_log
 
 
 def test_presumption_raises_only_the_presumed_length():

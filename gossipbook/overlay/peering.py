@@ -44,19 +44,19 @@ from gossipbook.framework.interface import (
     shown,
 )
 from gossipbook.framework.write_queue import WriteQueue
-from gossipbook.gossip.access import Access
-from gossipbook.gossip.address_book import AddressBook
-from gossipbook.gossip.capabilities import (
+from gossipbook.identity import PeerId, short
+from gossipbook.overlay.access import Access
+from gossipbook.overlay.address_book import AddressBook
+from gossipbook.overlay.capabilities import (
     TOO_OLD,
     Capability,
 )
-from gossipbook.gossip.clock_sync import ClockSync
-from gossipbook.gossip.duplicate_key import DuplicateKeys
-from gossipbook.gossip.idling import Idling
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.pings import Ping, Pings, Pong
-from gossipbook.gossip.scopes import Scopes
-from gossipbook.identity import PeerId, short
+from gossipbook.overlay.clock_sync import ClockSync
+from gossipbook.overlay.duplicate_key import DuplicateKeys
+from gossipbook.overlay.idling import Idling
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.pings import Ping, Pings, Pong
+from gossipbook.overlay.scopes import Scopes
 from gossipbook.randomness import jittered
 from gossipbook.util.limits import drop_oldest
 

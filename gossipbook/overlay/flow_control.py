@@ -16,8 +16,8 @@ al., 2016).
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from gossipbook.gossip.allowance import SMALL_FRAME_BYTES, transit_us
-from gossipbook.gossip.link import Link
+from gossipbook.overlay.allowance import SMALL_FRAME_BYTES, transit_us
+from gossipbook.overlay.link import Link
 
 MIN_WINDOW_BYTES = 16_384
 MAX_WINDOW_BYTES = 4_194_304

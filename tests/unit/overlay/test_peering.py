@@ -5,9 +5,9 @@ from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import DropLink, Learn
-from gossipbook.gossip.capabilities import Capability, flags_in
-from gossipbook.gossip.peering import Peers
-from gossipbook.gossip.pings import Ping
+from gossipbook.overlay.capabilities import Capability, flags_in
+from gossipbook.overlay.peering import Peers
+from gossipbook.overlay.pings import Ping
 
 LOWER, HIGHER = 2, 3  # the numbers of keys that sort before and after the peer's own
 

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import Link, PerLink
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.link import Link, PerLink
 from gossipbook.randomness import jittered
 
 IDLE_AFTER_US = 10_000_000

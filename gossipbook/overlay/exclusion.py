@@ -11,8 +11,8 @@ which the other side does not know its key. One lying member can cause that warn
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Address, NotAdmitted, Warn, shown
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 from gossipbook.util.limits import drop_oldest
 
 MAX_ADDRESSES = 1_024

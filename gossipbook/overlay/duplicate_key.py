@@ -18,9 +18,9 @@ second process. If a transport does not report this, all processes with one key 
 from dataclasses import dataclass
 
 from gossipbook.framework.interface import LinkUp
-from gossipbook.gossip.flow_control import round_trip_us
-from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
+from gossipbook.overlay.flow_control import round_trip_us
+from gossipbook.overlay.link import Link
 
 RECONNECT_GRACE_US = 3_000_000
 """How long a disconnected process keeps the right to sign with its key, while a second process with

@@ -42,10 +42,10 @@ from gossipbook.framework.apply_scheduler import ApplyScheduler
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import ClockSkew
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US, MAX_TIE_US, median_offset_us, middle_offsets_us
+from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.link import OFFSET_SAMPLES, ClockOffset, Link
 
 REMEASURE_US = 100_000
 """A possible clock error of this size triggers pings at once. It exceeds a coarse clock's tick."""

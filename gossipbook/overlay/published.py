@@ -6,8 +6,8 @@ Only that much can be fetched back after a lost store, so a folder's watermark r
 from typing import NamedTuple
 
 from gossipbook.framework.component import Component, Context
-from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import Peering
+from gossipbook.overlay.link import Link
+from gossipbook.overlay.peering import Peering
 
 
 class Extent(NamedTuple):

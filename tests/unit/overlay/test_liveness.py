@@ -11,9 +11,9 @@ from support.repetition import repeated
 import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import DropLink, Send, SetTimer, TimerFired
-from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.peering import Peers
-from gossipbook.gossip.pings import Ping, Pong
+from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.peering import Peers
+from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.protocol.messages import Block, decode_message
 
 GENESIS = gb.Genesis("live", markets=[gb.Market("TEA")])

@@ -6,8 +6,8 @@ import pytest
 from support.trio_peers import keypair
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.gossip.duplicate_key import RECONNECT_GRACE_US, DuplicateKeys
-from gossipbook.gossip.link import Link
+from gossipbook.overlay.duplicate_key import RECONNECT_GRACE_US, DuplicateKeys
+from gossipbook.overlay.link import Link
 
 CONFIG, PEER = GossipConfig(), keypair(1).peer_id
 

@@ -8,10 +8,10 @@ import pytest
 from support.scenario import cluster_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
-from gossipbook.gossip.mesh import mesh_digest
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import Vote
+from gossipbook.overlay.capabilities import Capability, flags_in, mesh_in, ping_token
+from gossipbook.overlay.mesh import mesh_digest
 from gossipbook.protocol.messages import KINDS, News, Votes
 
 NEAR = gb.Link((0.02, 0.02))

@@ -1,0 +1,17 @@
+"""The overlay: which peers are linked, and what each knows about its links.
+
+Gossip needs neighbours. This package finds and dials them, notices when one is gone, and measures
+how much each link carries. It moves no log entry: ``gossip`` does that, over these links.
+
+Each mechanism is a component (see ``framework``), and does no I/O.
+
+Modules, in reading order::
+
+    making links          peering.py, access.py, dialling.py, search.py
+    the state of a link   link.py, remote_log.py, flow_control.py, published.py
+    liveness              liveness.py, allowance.py, pings.py, capabilities.py, idling.py
+    time                  clock_sync.py
+    among witnesses       mesh.py
+    addresses and NAT     address_book.py, scopes.py, tunnels.py, junction.py
+    keys that cannot link duplicate_key.py, exclusion.py
+"""
