@@ -7,5 +7,6 @@ Modules, in reading order::
     push            push.py, targets.py, turns.py
     pull            anti_entropy.py, fetching.py, requests.py, downloads.py, departure.py
     comparison      divergence.py, forks.py
+    with witnesses  witness_targets.py
     released paths  config.py, events.py, interface.py, outbox.py (re-exports only)
 """
