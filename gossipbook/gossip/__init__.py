@@ -1,6 +1,19 @@
 """Gossip: spreads log entries over the links of ``overlay``, and compares the results.
 
-Each mechanism is a component (see ``framework``), and does no I/O.
+No server distributes the orders, and any message can be lost. Yet every peer must end with the same
+entries, and with the same books. Three mechanisms see to that, each behind the one before.
+
+Suppose that Ann signs an order, and her peer is linked to Bob's, which is linked to Cy's:
+
+1. *Push* is fast. Ann's peer sends the entry to its links, and Bob's forwards it.
+2. *Pull* is reliable. If the frame to Cy is lost, their peers soon find that the Merkle roots of
+   their logs differ, and Cy's fetches what it lacks.
+3. *Comparison* finds what neither can repair. If equal logs have led to different books, a peer is
+   corrupt, and replays its history. If Ann has signed two different entries with one sequence
+   number, the pair proves it to everybody.
+
+Each mechanism is a component (see ``framework``), and does no I/O. None of them needs witnesses,
+which only add finality: a first reading can skip whatever mentions them or their seals.
 
 Modules, in reading order::
 

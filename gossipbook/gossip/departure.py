@@ -1,8 +1,12 @@
 """Departure: sends a peer's entries to its links before it stops.
 
 A push reaches only some links, and may be lost. Anti-entropy repairs that, but only while a peer
-that has the entries is running. So a departing peer runs it at once, with each link that may lack
-an entry::
+that has the entries is running.
+
+For example, a bot cancels its orders and exits. If the push of that entry is lost, the cancels are
+only on its own disk, and everybody else keeps trading against its orders.
+
+So a departing peer runs anti-entropy at once, with each link that may lack an entry::
 
     departing peer                    linked peer
     pending pushes, GetHeads  ----->

@@ -1,5 +1,11 @@
 """Request planning: tracks the requests for entries that are in flight, and chooses the next ones.
 
+Fetching a long log one chunk at a time would cost a round trip per chunk. Asking every link for all
+of it would deliver each entry several times.
+
+For example, a newcomer lacks all 10,000 entries of a log, which three links claim to hold. It asks
+them for different ranges, and asks for the next range whenever one has arrived.
+
 For each author, a few chunks are requested from different links. Each request has a deadline, and
 stays within the length that its link claims to hold. This module only plans; ``fetching`` sends the
 requests.

@@ -1,7 +1,13 @@
 """Turns: which end of a link sends an entry first, so that the link carries it only once.
 
-In a plain flood, both ends learn an entry at about the same time, and their copies cross. Here the
-end that accepted the link sends first. The end that dialled waits, and sends only if nothing came::
+In a plain flood, both ends of a link learn an entry at about the same time, and their copies cross.
+That doubles the traffic, and delivers nothing sooner.
+
+For example, Ann pushes an entry to Bob and to Cy, who are linked too. Neither knows that the other
+has it, so each would send it. If Bob has dialled that link, he waits instead. Cy's copy arrives,
+and shows him that he need not send his.
+
+So the end that accepted the link sends first. The end that dialled sends only if nothing came::
 
     dialler                            acceptor
        | has the entry, and waits         | has the entry
@@ -10,7 +16,7 @@ end that accepted the link sends first. The end that dialled waits, and sends on
        | has the entry, and waits         | lacks it
        | ---- entry, after the wait ----> |   the dialler no longer waits on this link
 
-So a peer is fed by the links that it has chosen, and all its other links back them up. As in
+A peer is thus fed by the links that it has chosen, and all its other links back them up. As in
 Plumtree (Leitao et al., 2007), a dialler begins to wait once the link has pushed it a duplicate.
 That shows another path for some entry, but not for the next, so only a peer with many links waits.
 """
