@@ -2,6 +2,7 @@
 
 Gossip needs neighbours. This package finds and dials them, notices when one is gone, and measures
 how much each link carries. It moves no log entry: ``gossip`` does that, over these links.
+``docs/design/overlay.md`` describes the design.
 
 Each mechanism is a component (see ``framework``), and does no I/O.
 
