@@ -21,7 +21,7 @@ from gossipbook.book.final_orders import FinalOrders
 from gossipbook.book.journal import REMOVED, undo_change
 from gossipbook.book.level import Key, RestingOrder
 from gossipbook.book.order_book import Book, PriceLevel, price_level
-from gossipbook.book.outcomes import History, Totals
+from gossipbook.book.outcomes import EXPIRED, ExpiryRecord, History, Totals, pack_code
 from gossipbook.book.payload import (
     BUY,
     MAX_COMMANDS,
@@ -287,7 +287,15 @@ class EngineState(Reports):
         The events are sorted in the sequence in which the next command will remove the orders. Each
         event's `command_id` is the command that placed the order.
         """
-        return [self.expiry_event(order) for order in self._expired_orders().orders(now_ms, start)]
+        return [*map(self.expiry_event, self.expired_records(now_ms, start))]
+
+    def expired_records(self, now_ms: int, start: int = 0) -> list[ExpiryRecord]:
+        """Return the records from which `expiry_events` are built."""
+        records = []
+        for order in self._expired_orders().orders(now_ms, start):
+            code = pack_code(EXPIRED, order.level.side, order.level.price)
+            records.append((order.key, code, order.remaining, order.expires_ms))
+        return records
 
     def next_expiry(self, after_ms: int) -> int | None:
         """Return the earliest order expiry that is later than `after_ms`, or None. Only resting

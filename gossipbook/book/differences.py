@@ -1,0 +1,118 @@
+"""Finds the events that a replay may have changed, without building the others.
+
+A late order changes few of the commands after it, and flat records are much cheaper to compare than
+events are to build. So the commands that both histories have, the *kept* ones, are paired in
+sequence, and each equal pair is omitted::
+
+    old       a   b   c   d   e   f
+    new       a x b   C   e   d   f        x is late, c has another result, d and e have moved
+    built       x    c C  d e, e d
+
+Expiries are compared one by one, because a single command can remove a whole book. An expiry is
+omitted if it follows the same kept commands in both histories, whichever command removes the order.
+
+Whatever is omitted thus keeps its place among all kept commands, so `rollbacks.py` finds the same
+reasons as in the whole histories. If no trade needs a reason, an expiry's place does not matter.
+
+An event depends only on its command's row of the history, and on the expiries of its orders. A new
+field that depends on earlier commands needs a rule here, like that for redated orders.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from gossipbook.book.level import Key
+from gossipbook.book.outcomes import ExpiryRecord, History, Row
+from gossipbook.book.payload import Replacement
+
+_NOWHERE = -1
+"""The place of an expiry among commands that have moved."""
+
+
+class Difference(NamedTuple):
+    """The commands of two histories whose events may differ, and the orders whose expiries are
+    equal all the same.
+    """
+
+    old_positions: list[int]
+    new_positions: list[int]
+    equal_expiries: set[Key]
+
+
+class Branch(NamedTuple):
+    """A history from `start` on, and the expired orders that are still in its book."""
+
+    history: History
+    start: int
+    expired: Iterable[ExpiryRecord]
+
+
+def difference(old: Branch, new: Branch) -> Difference:
+    """Compare two branches that start from the same book."""
+    kept = set(old.history.command_keys[old.start :])
+    kept.intersection_update(new.history.command_keys[new.start :])
+    displaced = set[Key]()  # kept commands that only one branch has had so far
+    redated = set[Key]()  # orders whose expiry may differ
+    in_old, in_new = _Changes(old, displaced, redated), _Changes(new, displaced, redated)
+    for old_row, new_row in zip(in_old.walk(kept), in_new.walk(kept), strict=True):
+        new_key, new_command, _, _, orders, _, _ = new_row
+        if old_row == new_row and not displaced and redated.isdisjoint(orders):
+            continue
+        in_old.add_current()
+        in_new.add_current()
+        old_key, old_command, *_ = old_row
+        if (old_key, old_command) != (new_key, new_command):  # a fork reuses keys
+            redated |= {old_key, new_key}
+            displaced ^= {old_key} ^ {new_key}
+    old_places, new_places = in_old.expiries, in_new.expiries
+    equal = old_places.keys() & new_places.keys()
+    if equal and in_old.has_trades():
+        equal = {record for record in equal if old_places[record] == new_places[record] != _NOWHERE}
+    equal_expiries = {key for key, _, _ in equal}
+    return Difference(in_old.positions, in_new.positions, equal_expiries - redated)
+
+
+class _Changes:
+    """Collects the changed commands of one branch, and their expiries."""
+
+    def __init__(self, branch: Branch, displaced: set[Key], redated: set[Key]) -> None:
+        self._history, self._position, self._expired = branch
+        self._displaced = displaced
+        self._redated = redated
+        self._kept_count = 0
+        self.positions: list[int] = []
+        self.expiries: dict[tuple[Key, int, int], int] = {}
+        """The record of each expiry, and its place: the number of kept commands before it."""
+
+    def walk(self, kept: set[Key]) -> Iterator[Row]:
+        """Yield the rows of the kept commands, and add all other commands."""
+        for row in self._history.rows(self._position):
+            if row[0] in kept:
+                yield row
+                self._kept_count += 1
+            else:
+                self.add_current()
+            self._position += 1
+        for key, code, lots, _ in self._expired:
+            self.expiries[key, code, lots] = self._kept_count
+
+    def add_current(self) -> None:
+        """Add the command that `walk` has reached."""
+        history, position = self._history, self._position
+        self.positions.append(position)
+        if not history.is_timed:
+            return
+        command = history.instructions[position]
+        if isinstance(command, Replacement) and command.expires_ms:
+            author, _, _ = history.command_keys[position]
+            self._redated.add((author, command.target_seq, command.target_index))
+        if records := history.expiry_records(position):
+            span = slice(records.start, records.stop)
+            columns = history.keys[span], history.codes[span], history.lots[span]
+            place = _NOWHERE if self._displaced else self._kept_count
+            self.expiries |= dict.fromkeys(zip(*columns, strict=True), place)
+
+    def has_trades(self) -> bool:
+        """Return whether one of the added commands has traded."""
+        records = map(self._history.records, self.positions)
+        return any(code > 0 for of_command in records for _, code, _ in of_command)
