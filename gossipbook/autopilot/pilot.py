@@ -8,7 +8,7 @@ A peer that stops first withdraws its flag. The driver then keeps it running whi
     it is                       until
     one of several witnesses    it is demoted, or too few are linked for that
     the sole witness            it has a successor, or no known volunteer has linked for a moment
-    a spare                     no promotion of it is pending, or can still be on its way
+    a standby                     no promotion of it is pending, or can still be on its way
 
 It first gives its user's open changes a moment. A peer without links stops at once, unless it is a
 witness that has lost them in its own pause.
@@ -45,7 +45,7 @@ PROMOTION_US = 500_000
 """The time for a witness to store and send a promotion that it has just decided."""
 
 DISK_PROBE_US = 300_000
-"""How long a stopping sole witness lets the spares test their disks, before its roll call."""
+"""How long a stopping sole witness lets the standbys test their disks, before it probes them."""
 
 SUCCESSOR_US = 2_000_000
 """How long a stopping sole witness waits for a volunteer that is still dialling or catching up."""
@@ -59,7 +59,7 @@ PURSUIT_US = 250_000
 """How often the user's changes are reviewed while they are open."""
 
 SEEK_AFTER_US = 2 * TURN_US
-"""How long a seat stays vacant before spares dial the witnesses, which mostly know enough."""
+"""How long a seat stays vacant before standbys dial the witnesses, which mostly know enough."""
 
 
 def require_majority(genesis: Genesis) -> None:
@@ -139,7 +139,7 @@ class Autopilot(Component):
         sealed = self._replica.sealed
         can_step_down = self._stopped_us is not None and self._can_act  # no time for a ping round
         position = sealed.number, sealed.checkpoint_is_due, self._fitness.signs, can_step_down
-        is_due = position != self._reviewed or self._presence.is_roll_call_answered
+        is_due = position != self._reviewed or self._presence.is_probe_answered
         if is_due and not self._peering.has_left:
             self._reviewed = position
             self._review()
@@ -184,8 +184,8 @@ class Autopilot(Component):
 
     @property
     def _may_get_seat(self) -> bool:
-        is_spare = self._stopped_us is None and not self._approvals.is_witness
-        return is_spare and len(self._witnesses) < MAX_SEATS
+        is_standby = self._stopped_us is None and not self._approvals.is_witness
+        return is_standby and len(self._witnesses) < MAX_SEATS
 
     def _follow_links(self) -> bool:
         """Return whether the linked volunteers have changed. A promotion may follow from that."""
@@ -200,7 +200,7 @@ class Autopilot(Component):
         return 1 + len(working) >= self._replica.sealed.membership.quorum
 
     def _seek_witnesses(self) -> None:
-        """Keep a spare linked to the witnesses while a seat stays vacant, so that they see it."""
+        """Keep a standby linked to the witnesses while a seat stays vacant, so that they see it."""
         has_vacancy = self._may_get_seat
         from_us = self._witnesses_us
         if has_vacancy and self._sole_witness.key is None:  # a sole witness may be stopping
@@ -242,7 +242,7 @@ class Autopilot(Component):
                 self._review_at(probed_us)
                 return
         decisions = decide(view)
-        if not self._presence.call_roll(relied_on(view, decisions)):
+        if not self._presence.probe(relied_on(view, decisions)):
             return
         for payload, reason in decisions:
             is_second = isinstance(payload, MemberChange) and not reason

@@ -1,8 +1,8 @@
 """The autopilot's policy: which changes of the membership a witness approves, as one pure function.
 
-A *volunteer* runs the autopilot, is fit (``fitness.py``), and is not stopping. A *spare* is a
+A *volunteer* runs the autopilot, is fit (``fitness.py``), and is not stopping. A *standby* is a
 linked volunteer that is no witness. A witness is *present* if it stays or stops (``Seat``), and the
-*steward* is the first that stays, or else the first that stops.
+*coordinator* is the first that stays, or else the first that stops.
 
 The *margin* is how many present witnesses may go, or others come, before the present ones are no
 majority. A witness *seconds* the sealed proposals in their order, as far as the margin lasts. Any
@@ -13,19 +13,19 @@ A witness that stops proposes its own demotion. Beyond that, the first row that 
 
     situation                                    who proposes      what
     the present witnesses are no majority        nobody
-    a witness is absent                          the steward       its demotion
-    the margin does not let a witness stop       the steward       demotion of the silent ones
-    the sole witness stops                       that witness      promotion of any spare
+    a witness is absent                          the coordinator       its demotion
+    the margin does not let a witness stop       the coordinator       demotion of the silent ones
+    the sole witness stops                       that witness      promotion of any standby
     a change is pending, or not all stay         nobody
-    proven spares fill up to three or five       each in its turn  their promotion
-    a proven spare outranks the sole witness,    that witness      its promotion
-    or may be linked to spares that it is not
+    proven standbys fill up to three or five       each in its turn  their promotion
+    a proven standby outranks the sole witness,    that witness      its promotion
+    or may be linked to standbys that it is not
     there are two, four or over five witnesses   each in a second  demotion of the last in
                                                  round of turns    its ranking
 
 So demotions come first, and only a sole witness ever depends on the vote of a new one. Promotions
-are not left to the steward alone, which may have no link to the spares. The second round begins
-with the witness that has been seated for the longest (``ranking.py``).
+are not left to the coordinator alone, which may have no link to the standbys. The second round
+begins with the witness that has been seated for the longest (``ranking.py``).
 """
 
 from collections.abc import Iterator, Mapping
@@ -45,7 +45,7 @@ GRACE_US = 10_000_000
 """How long a peer may be silent. That outlasts a restart, and a move to another relay."""
 
 LAST_TURN = 2 * MAX_SEATS
-"""By this turn, each witness has had both of its own, and a new spare has passed its probation."""
+"""By this turn, each witness has had both of its own, and a new standby is proven."""
 
 
 class Seat(Enum):
@@ -69,20 +69,20 @@ class View:
     membership: Membership
     seats: Mapping[PeerId, Seat]
     """All witnesses: those of the genesis first, and otherwise by key."""
-    spares: tuple[PeerId, ...] = ()
+    standbys: tuple[PeerId, ...] = ()
     """The best first."""
     proven: tuple[PeerId, ...] = ()
-    """Those of the spares that have passed their probation."""
+    """Those of the standbys that have passed their probation."""
     dialable: tuple[PeerId, ...] = ()
-    """Those of the proven spares that have an open port."""
+    """Those of the proven standbys that have an open port."""
     ranking: tuple[PeerId, ...]
-    """The witnesses and the proven spares, the best first."""
+    """The witnesses and the proven standbys, the best first."""
     longer_seated_count: int = 0
     """How many witnesses have had their seats for longer than this one."""
-    may_miss_spares: bool = False
+    may_miss_standbys: bool = False
     """Whether this sole witness is behind a router, and has news of a peer that is not linked."""
     turn: int = 0
-    """How many turns have passed without a change of the seats, or of the supply of spares."""
+    """How many turns have passed without a change of the seats, or of the supply of standbys."""
 
     def seated(self, *seats: Seat) -> list[PeerId]:
         """Return the witnesses that are in these states, state by state."""
@@ -90,7 +90,7 @@ class View:
 
     @property
     def present(self) -> list[PeerId]:
-        """The present witnesses, with the steward first."""
+        """The present witnesses, with the coordinator first."""
         return self.seated(Seat.STAYS, Seat.STOPS)
 
     @property
@@ -153,7 +153,7 @@ def _seconded(view: View, pending: list[MemberChange]) -> Iterator[MemberChange]
 
 def _cost(change: MemberChange, view: View) -> int:
     """Return by how much a change would narrow the margin."""
-    reliable = {*view.present, *view.spares}
+    reliable = {*view.present, *view.standbys}
 
     def lead(membership: Membership) -> int:
         return sum(1 if key in reliable else -1 for key in membership.witnesses)
@@ -189,7 +189,7 @@ def _proposed(view: View, seconded: list[MemberChange]) -> list[Decision]:
     if demotions := _demotions_of_missing(view, seconded):
         return demotions if view.own_id == view.present[0] else []
     if view.seats == {view.own_id: Seat.STOPS}:
-        successors = view.proven or view.spares
+        successors = view.proven or view.standbys
         return _promotions(successors[:1], "the sole witness is stopping")
     is_changing = any(_changes_witnesses(change, view.membership) for change in seconded)
     if is_changing or len(view.seated(Seat.STAYS)) < len(view.seats):
@@ -224,10 +224,10 @@ def _resizing(view: View) -> list[Decision]:
 
 
 def _second_seat(view: View) -> list[Decision]:
-    """Promote the only proven spare. Either a third witness follows, or the better one remains."""
+    """Promote the only proven standby. Either a third witness follows, or the better one stays."""
     if view.ranking[0] != view.own_id:
         return _promotions(view.proven, "it is easier to reach, or has run for longer")
-    if view.may_miss_spares and view.turn >= LAST_TURN:
+    if view.may_miss_standbys and view.turn >= LAST_TURN:
         return _promotions(view.proven, "it may reach volunteers that the sole witness cannot")
     return []
 

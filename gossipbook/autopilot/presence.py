@@ -2,10 +2,10 @@
 
 Nothing here is stored. After a restart every wait begins anew, which only delays a change.
 
-A spare is *proven* once it has been a linked volunteer for its probation. That grows each time it
+A standby is *proven* once it has been a linked volunteer for its probation. That grows each time it
 loses its seat unwillingly, as in BGP's route flap damping, so a flapping line soon stays out.
 
-A dead link can look alive for seconds. So a *roll call* precedes each change of the witnesses.
+A dead link can look alive for seconds. So a *probe* precedes each change of the witnesses.
 """
 
 from collections.abc import Collection, Iterable
@@ -23,7 +23,7 @@ from gossipbook.replica.member_changes import Demote
 from gossipbook.util.limits import drop_oldest
 
 PROBATIONS_US = (5_000_000, 5_000_000, 20_000_000, 30_000_000, 180_000_000, 600_000_000)
-"""A spare's probation, by the number of seats that it has lost. A laptop's lid can close three
+"""A standby's probation, by the number of seats that it has lost. A laptop's lid can close three
 times in an hour, so only more than that keeps it out for minutes.
 """
 
@@ -53,8 +53,8 @@ class Presence(Component):
         self._seats: dict[PeerId, Seat] = {}  # of the latest view
         self._situation: object = None
         self._situation_us = 0
-        self._roll_call_us: int | None = None
-        self._awaited: list[Link] = []  # in the roll call
+        self._probe_us: int | None = None
+        self._awaited: list[Link] = []  # in the probe
         self._looked_for: set[PeerId] = set()  # the peers known when we last shared the seats
 
     def follow_links(self) -> bool:
@@ -88,7 +88,7 @@ class Presence(Component):
     def suspend(self) -> None:
         """Count nobody's absence, because this peer is in no position to judge it."""
         self._silent_us, self._seats, self._situation = {}, {}, None
-        self._roll_call_us, self._awaited = None, []
+        self._probe_us, self._awaited = None, []
 
     def observe(self, own_seat: Seat) -> View:
         """Advance the waits, and return this witness's view."""
@@ -97,8 +97,8 @@ class Presence(Component):
         founders = self._replica.genesis.witnesses
         ordered = sorted(membership.witnesses, key=lambda key: (key not in founders, key))
         self._seats = {key: self._seat_of(key) for key in ordered} | {self._own_id: own_seat}
-        spares = self._spares()
-        proven = tuple(key for key in spares if now_us >= self._proven_us(key))
+        standbys = self._standbys()
+        proven = tuple(key for key in standbys if now_us >= self._proven_us(key))
         if len(ordered) > 1:
             self._looked_for = self._known_peers()
         missed = self._missed_peers()
@@ -106,17 +106,17 @@ class Presence(Component):
             own_id=self._own_id,
             membership=membership,
             seats=self._seats,
-            spares=spares,
+            standbys=standbys,
             proven=proven,
             ranking=self._ranking.ordered([*ordered, *proven]),
             dialable=tuple(filter(self._ranking.is_dialable, proven)),
             longer_seated_count=self._ranking.longer_seated_count,
-            may_miss_spares=bool(missed),
+            may_miss_standbys=bool(missed),
         )
         # Without a majority, it may be this peer that is cut off.
         missing = view.seated(Seat.SILENT, Seat.ABSENT) if view.margin >= 0 else []
         self._silent_us = {key: self._silent_us.get(key, now_us) for key in missing}
-        situation = self._seats, missed, min(len(proven), 2)  # no step needs more spares
+        situation = self._seats, missed, min(len(proven), 2)  # no step needs more standbys
         if situation != self._situation:
             self._situation, self._situation_us = situation, now_us
         return replace(view, turn=(now_us - self._situation_us) // TURN_US)
@@ -125,7 +125,7 @@ class Presence(Component):
         """Return when time alone next changes the latest view in a way that matters, if ever."""
         times_us = [since_us + GRACE_US for since_us in self._silent_us.values()]
         if len(view.seats) < MAX_SEATS:
-            times_us += map(self._proven_us, view.spares)
+            times_us += map(self._proven_us, view.standbys)
         if len(view.seats) != MAX_SEATS and view.turn < LAST_TURN:
             times_us.append(self._situation_us + (view.turn + 1) * TURN_US)
         return min((at_us for at_us in times_us if at_us > self._outbox.now_us), default=None)
@@ -145,8 +145,8 @@ class Presence(Component):
     def _silence_us(self, witness: PeerId) -> int:
         return self._outbox.now_us - self._silent_us.get(witness, self._outbox.now_us)
 
-    def _spares(self) -> tuple[PeerId, ...]:
-        """Return the spares: the best first."""
+    def _standbys(self) -> tuple[PeerId, ...]:
+        """Return the standbys: the best first."""
         replica = self._replica
         keys = [
             key
@@ -167,38 +167,38 @@ class Presence(Component):
         members = self._replica.sealed.members
         return set(members or self._peering.address_book.addresses_by_peer) - {self._own_id}
 
-    # ---------------------------------------------------------------- the roll call
+    # ---------------------------------------------------------------- the liveness probe
 
     @property
-    def is_roll_call_answered(self) -> bool:
-        """Whether a roll call is running, and awaits nobody any more."""
+    def is_probe_answered(self) -> bool:
+        """Whether a probe is running, and awaits nobody any more."""
         return bool(self._awaited) and not any(map(self._is_awaited, self._awaited))
 
-    def call_roll(self, keys: Iterable[PeerId]) -> bool:
-        """Begin or continue a roll call of the linked ones among these peers. End it and return
+    def probe(self, keys: Iterable[PeerId]) -> bool:
+        """Begin or continue a probe of the linked ones among these peers. End it and return
         True once each has been heard, or its link has become stale.
         """
-        if self._roll_call_us is None:
-            self._roll_call_us = self._outbox.now_us
-        began_us, by_peer = self._roll_call_us, self._peering.by_peer
+        if self._probe_us is None:
+            self._probe_us = self._outbox.now_us
+        began_us, by_peer = self._probe_us, self._peering.by_peer
         links = [by_peer[key] for key in keys if key in by_peer]
         self._awaited = list(filter(self._is_awaited, links))
         for link in self._awaited:
             if link.trips.sent_us < began_us:
                 self._peering.pings.send(link)
         if not self._awaited:
-            self._roll_call_us = None
+            self._probe_us = None
         return not self._awaited
 
     def _is_awaited(self, link: Link) -> bool:
-        assert self._roll_call_us is not None, "a roll call is running"
-        return link.heard_us < self._roll_call_us and not link.is_stale
+        assert self._probe_us is not None, "a probe is running"
+        return link.heard_us < self._probe_us and not link.is_stale
 
     # ---------------------------------------------------------------- flap damping
 
     def _count_lost_seats(self) -> None:
         """Count each demotion since the latest view, unless its witness stopped or was surplus.
-        The steward may have missed that witness sooner than we did, or may alone have missed it.
+        The coordinator may have missed that witness sooner than we did, or may alone have done so.
         """
         witnesses, now_us = self._replica.sealed.membership.witnesses, self._outbox.now_us
         had_surplus = len(self._seats) % 2 == 0
@@ -214,7 +214,7 @@ class Presence(Component):
             return _LostSeats(total=0, latest_us=0)
         return lost
 
-    def _proven_us(self, spare: PeerId) -> int:
-        total, latest_us = self._lost_by(spare)
+    def _proven_us(self, standby: PeerId) -> int:
+        total, latest_us = self._lost_by(standby)
         probation_us = PROBATIONS_US[min(total, len(PROBATIONS_US) - 1)]
-        return max(self._volunteers_us[spare], latest_us) + probation_us
+        return max(self._volunteers_us[standby], latest_us) + probation_us

@@ -1,8 +1,8 @@
 """The campaign in which a member floods the autopilot with requests, or replays them.
 
 The simulator has no autopilot, so these are real peers in virtual time: the witnesses, an honest
-spare that hosts meanwhile, and the liar. The liar signs any payload, and never volunteers. Like any
-member, it could remove the others, so its valid requests concern only its own keys and markets.
+standby that hosts meanwhile, and the liar. The liar signs any payload, and never volunteers. Like
+any member, it could remove the others, so its valid requests concern only its own keys and markets.
 """
 
 import random

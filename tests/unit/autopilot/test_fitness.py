@@ -14,7 +14,7 @@ from gossipbook.sync.block_exchange import Block, BlockExchange
 pytestmark = [virtual_time, pytest.mark.long]
 
 
-async def test_stopping_witness_does_not_promote_an_idle_spare_with_a_full_disk():
+async def test_stopping_witness_does_not_promote_an_idle_standby_with_a_full_disk():
     async with club(2) as cluster:
         cluster.set_store_failing(1, True)
         await cluster.leave(0)
@@ -38,7 +38,7 @@ async def test_returning_volunteer_does_not_let_a_full_disk_stall_the_market(dia
         await place_promptly(cluster.peers[0])
 
 
-async def test_idle_spare_writes_nothing(monkeypatch):
+async def test_idle_standby_writes_nothing(monkeypatch):
     async with club(2) as cluster:
         queue = cluster.peers[1].running._write_queue
         monkeypatch.setattr(queue, "saved", Mock(wraps=queue.saved))
@@ -47,7 +47,7 @@ async def test_idle_spare_writes_nothing(monkeypatch):
 
 
 @pytest.mark.parametrize(("offset_s", "fit"), [(25, [1]), (45, []), (3_600, [])])
-async def test_spare_volunteers_only_with_a_usable_clock(offset_s, fit, caplog):
+async def test_standby_volunteers_only_with_a_usable_clock(offset_s, fit, caplog):
     async with club(2) as cluster:
         cluster.set_clock_offset(1, offset_s)
         await trio.sleep(20)
@@ -55,7 +55,7 @@ async def test_spare_volunteers_only_with_a_usable_clock(offset_s, fit, caplog):
         assert caplog.text.count("gives this peer no seat") == 1 - len(fit)
 
 
-async def test_spare_that_may_not_sign_unasked_does_not_volunteer(monkeypatch):
+async def test_standby_that_may_not_sign_unasked_does_not_volunteer(monkeypatch):
     async with club(2) as cluster:
         monkeypatch.setattr(cluster.peers[1].running._head_check, "may_sign_unasked", lambda: False)
         await trio.sleep(3)
@@ -72,7 +72,7 @@ async def test_witness_that_has_lost_its_votes_does_not_volunteer():
         assert bob.caught_up and volunteers(cluster) == []
 
 
-async def test_spare_that_has_lost_its_votes_waits_until_a_promotion_would_be_provably_new():
+async def test_standby_that_has_lost_its_votes_waits_until_a_promotion_would_be_provably_new():
     async with club(2, link=gb.Link((0.002, 0.003))) as cluster:
         await place_promptly(cluster.peers[1])
         await cluster.crash(1)

@@ -31,17 +31,17 @@ def terms(peer):
 @pytest.mark.parametrize("seats", [1, 3])
 async def test_volunteer_without_a_seat_hosts_and_each_call_returns_with_its_effect(seats):
     async with club(seats + 1, witnesses=seats) as cluster:
-        spare, old, new = cluster.peers[-1], key(20).peer_id, key(21).peer_id
+        standby, old, new = cluster.peers[-1], key(20).peer_id, key(21).peer_id
         with trio.fail_after(8):
-            await spare.approve(gb.Admit(old, witness=False))
-            await spare.approve(gb.Name(old, "fay"))
-            await spare.approve(gb.Replace(old, new))
-            assert spare.all_names[new] == "fay"
-            await spare.approve(gb.Remove(new))
-            assert spare.replica.is_closed(new)
-            await spare.approve(gb.ListMarket(gb.Market("JAM"), if_absent=True))
-            await spare.approve(HALT)
-            assert terms(spare) == (None, gb.HALTED) and spare.genesis.lists("JAM")
+            await standby.approve(gb.Admit(old, witness=False))
+            await standby.approve(gb.Name(old, "fay"))
+            await standby.approve(gb.Replace(old, new))
+            assert standby.all_names[new] == "fay"
+            await standby.approve(gb.Remove(new))
+            assert standby.replica.is_closed(new)
+            await standby.approve(gb.ListMarket(gb.Market("JAM"), if_absent=True))
+            await standby.approve(HALT)
+            assert terms(standby) == (None, gb.HALTED) and standby.genesis.lists("JAM")
         assert seated(cluster) == [*range(seats)]
 
 

@@ -39,7 +39,7 @@ async def test_crashed_founder_is_replaced_with_one_log_line_for_each_change(cap
     ]
 
 
-async def test_five_witnesses_that_stop_at_once_hand_over_to_the_spare():
+async def test_five_witnesses_that_stop_at_once_hand_over_to_the_standby():
     async with club(6, witnesses=5) as cluster:
         with trio.fail_after(5):
             async with trio.open_nursery() as nursery:
@@ -66,7 +66,7 @@ async def test_witness_that_stops_beside_a_crashed_one_leaves_a_quorum():
 
 
 @pytest.mark.parametrize("delay_ms", range(4_800, 5_400, 100))
-async def test_spares_that_stop_while_they_are_promoted_leave_a_quorum(delay_ms):
+async def test_standbys_that_stop_while_they_are_promoted_leave_a_quorum(delay_ms):
     async with testing.open_cluster(GENESIS, 3, autopilot=True) as cluster:
         await trio.sleep(delay_ms / 1_000)
         async with trio.open_nursery() as nursery:
@@ -75,7 +75,7 @@ async def test_spares_that_stop_while_they_are_promoted_leave_a_quorum(delay_ms)
         await place_promptly(cluster.peers[0])
 
 
-async def test_stopping_spare_stays_for_a_promotion_that_is_still_pending():
+async def test_stopping_standby_stays_for_a_promotion_that_is_still_pending():
     async with club(4, witnesses=3) as cluster:
         for index in 1, 2:
             cluster.sleep(index, stops_clock=False)
@@ -121,7 +121,7 @@ async def test_even_number_of_witnesses_agree_on_the_time(offsets_s):
         await place_promptly(cluster.peers[1])
 
 
-async def test_spare_that_ties_the_clocks_does_not_move_the_time_of_most_witnesses():
+async def test_standby_that_ties_the_clocks_does_not_move_the_time_of_most_witnesses():
     async with club(4, witnesses=3) as cluster:
         for index in 2, 3:
             cluster.set_clock_offset(index, 20)

@@ -30,7 +30,7 @@ def view_of(seats, *, own=A, proven=(), new=(), turn=0, approvals=(), best=(), *
         own_id=own,
         membership=gb.Membership(KEYS[: len(seats)], KEYS, True, encoded),
         seats=dict(zip(KEYS, map(SEATS.get, seats), strict=False)),
-        spares=(*new, *proven),
+        standbys=(*new, *proven),
         proven=tuple(proven),
         dialable=tuple(proven),
         ranking=(*dict.fromkeys([*best, *KEYS[: len(seats)], *proven]),),
@@ -43,7 +43,7 @@ B_STOPS = [(B, gb.Demote(B))]
 ROWS = {
     "three stay three": (view_of("+++", proven=[D], turn=9), []),
     "five stay five": (view_of("+++++", proven=[F, G], turn=9), []),
-    "one needs two spares": (view_of("+", proven=[B], new=[C]), []),
+    "one needs two standbys": (view_of("+", proven=[B], new=[C]), []),
     "one grows only to three": (view_of("+", proven=[D, C, B, E]), [promote(D), promote(C)]),
     "behind routers, the newer first": (
         replace(view_of("+", proven=[D, C]), dialable=()),
@@ -60,12 +60,12 @@ ROWS = {
     "and then decides itself": (view_of("++", turn=3, longer_seated_count=1), [gb.Demote(B)]),
     "one yields to a better one": (view_of("+", proven=[B], best=[B]), [promote(B)]),
     "three do not": (view_of("+++", proven=[D], best=[D], turn=10), []),
-    "missed spares get time": (view_of("+", proven=[B], may_miss_spares=True, turn=9), []),
-    "and then a way in": (view_of("+", proven=[B], may_miss_spares=True, turn=10), [promote(B)]),
+    "missed standbys get time": (view_of("+", proven=[B], may_miss_standbys=True, turn=9), []),
+    "and then a way in": (view_of("+", proven=[B], may_miss_standbys=True, turn=10), [promote(B)]),
     "six shrink at once": (view_of("++++++"), [gb.Demote(F)]),
     "silence delays promotions": (view_of("++?", proven=[D, E]), []),
     "demotions come first": (view_of("x++", own=B, proven=[D, E]), [gb.Demote(A)]),
-    "only the steward demotes": (view_of("x++", own=C), []),
+    "only the coordinator demotes": (view_of("x++", own=C), []),
     "a minority proposes nothing": (view_of("++xx", proven=[E]), []),
     "a witness resigns": (view_of("-??"), [gb.Demote(A)]),
     "a resignation is seconded": (view_of("+-+", approvals=B_STOPS), [gb.Demote(B)]),
@@ -114,18 +114,18 @@ def test_present_witnesses_keep_a_quorum_whichever_approvals_take_effect(others,
 @pytest.mark.long
 @settings(max_examples=200)
 @given(st.text("+-x", min_size=1, max_size=6), st.integers(0, 2), st.randoms())
-def test_witnesses_reach_their_size_in_any_order_of_seals(seats, spare_count, random):
+def test_witnesses_reach_their_size_in_any_order_of_seals(seats, standby_count, random):
     view = view_of(seats, turn=9)
-    states = dict(view.seats) | dict.fromkeys([G, H][:spare_count], Seat.STAYS)
+    states = dict(view.seats) | dict.fromkeys([G, H][:standby_count], Seat.STAYS)
     volunteers = [member for member, seat in states.items() if seat is Seat.STAYS]
     if not volunteers or 2 * seats.count("x") >= len(seats):
         return
     membership, ranking = view.membership, random.sample(KEYS, len(KEYS))
     for _ in range(200):
-        spares = tuple(member for member in volunteers if member not in membership.witnesses)
+        standbys = tuple(member for member in volunteers if member not in membership.witnesses)
         now = {witness: states[witness] for witness in membership.witnesses}
-        view = replace(view, membership=membership, seats=now, spares=spares, proven=spares)
-        view = replace(view, ranking=tuple(peer for peer in ranking if peer in (*now, *spares)))
+        view = replace(view, membership=membership, seats=now, standbys=standbys, proven=standbys)
+        view = replace(view, ranking=tuple(peer for peer in ranking if peer in (*now, *standbys)))
         wanted = {own: decide(replace(view, own_id=own)) for own in view.present}
         if not any(wanted.values()):
             break

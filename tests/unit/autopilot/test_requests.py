@@ -148,21 +148,21 @@ async def test_members_take_turns_within_half_of_the_witnesses_limit():
 
 async def test_witnesses_are_removed_one_at_a_time():
     async with club(4, witnesses=3) as cluster:
-        _, bob, cat, spare = cluster.peers
+        _, bob, cat, standby = cluster.peers
         removals = [gb.Remove(bob.peer_id), gb.Remove(cat.peer_id)]
-        assert await first_batch(cluster, {spare: removals}) == [encode(spare, removals[0])]
+        assert await first_batch(cluster, {standby: removals}) == [encode(standby, removals[0])]
 
 
 async def block_listing(cluster, nursery, outcomes):
-    """Have the spare ask for low funds, which an order then overdraws. Return the order."""
-    ann, spare = cluster.peers[0], cluster.peers[-1]
+    """Have the standby ask for low funds, which an order then overdraws. Return the order."""
+    ann, standby = cluster.peers[0], cluster.peers[-1]
     autopilots = [cluster.peers[index].running.autopilot for index in seated(cluster)]
     checks = [autopilot.requests.check for autopilot in autopilots]
-    approval = encode(spare, LOW_FUNDS)
+    approval = encode(standby, LOW_FUNDS)
 
     async def call():
         try:
-            outcomes.append(await spare.approve(gb.ListMarket(LOW_FUNDS)))
+            outcomes.append(await standby.approve(gb.ListMarket(LOW_FUNDS)))
         except gb.GossipbookError as error:
             outcomes.append(str(error))
 
@@ -181,13 +181,13 @@ async def block_listing(cluster, nursery, outcomes):
 @pytest.mark.parametrize("meanwhile", ["nothing", "halt", "withdrawal"])
 async def test_blocked_listing_follows_the_cancel_unless_it_is_withdrawn(seats, meanwhile):
     async with club(seats + 1, witnesses=seats) as cluster, trio.open_nursery() as nursery:
-        ann, spare, outcomes = cluster.peers[0], cluster.peers[-1], []
+        ann, standby, outcomes = cluster.peers[0], cluster.peers[-1], []
         order_id = await block_listing(cluster, nursery, outcomes)
         with trio.fail_after(5):
             if meanwhile == "halt":
-                await spare.approve(gb.ListMarket(HALTED))
+                await standby.approve(gb.ListMarket(HALTED))
             elif meanwhile == "withdrawal":
-                await spare.withdraw_approvals("TEA")
+                await standby.withdraw_approvals("TEA")
         await trio.sleep(2)
         await ann.submit(gb.CancelOrder(order_id))
         await trio.sleep(5)
@@ -204,7 +204,7 @@ async def test_listing_that_most_have_withdrawn_neither_returns_nor_delays_a_hal
     has_seat, pause_s
 ):
     async with club(4, witnesses=3) as cluster:
-        ann, bob, cat, spare = cluster.peers
+        ann, bob, cat, standby = cluster.peers
         await ann.place(gb.LimitOrder("TEA", "buy", price=5, quantity=1))
         for witness in ann, bob, cat:  # the order blocks the listing
             await request(witness, LOW_FUNDS)
@@ -214,4 +214,4 @@ async def test_listing_that_most_have_withdrawn_neither_returns_nor_delays_a_hal
         await trio.sleep(2)
         assert not bob.running.own_approvals.pending_markets()
         with trio.fail_after(5):
-            await (bob if has_seat else spare).approve(gb.ListMarket(HALTED), wait=True)
+            await (bob if has_seat else standby).approve(gb.ListMarket(HALTED), wait=True)
