@@ -1,6 +1,17 @@
 """Approvals: what a witness checks before it signs one, tracks afterwards, and asks of the others.
 
-Nothing here is replicated. The replica counts sealed approvals, and applies their changes.
+A running network has no administrator, but its members, names and markets must be able to change.
+So a change takes effect once a quorum of the witnesses has signed an *approval* of it, which is an
+entry in the witness's own log. Operators act minutes apart, and meanwhile other changes take effect
+and peers restart.
+
+For example, Ann is one of four witnesses, and halts TEA. That is a *listing*: a change that adds a
+market, or makes a new *revision* of one. Her peer checks that the halt could take effect, and signs
+it. The other three are notified, and Bob and Cat agree. If another change of TEA takes effect
+first, their peers sign the halt again for the new revision.
+
+This package is one witness's side of that, and nothing in it is replicated. The replica counts the
+sealed approvals, and applies their changes.
 
 Modules, in reading order::
 

@@ -1,5 +1,16 @@
 """What an approval is meant to bring about, and whether the replicated state shows it.
 
+A caller that waits for a change cannot just watch the entry that it has signed. A renewal may make
+the change with other bytes, or the other witnesses may make it without that entry. And a later
+change may undo it before the waiting task looks.
+
+For example, Ann waits for her halt of TEA. Her peer then receives two revisions at once: the halt,
+and a reopening. TEA is open, but her call must return, because the halt has happened.
+
+So a caller waits for a *goal*. That of a listing is reached once each term that it changes has had
+the wanted value in some revision since the signing. Any other goal is reached when the present
+members, roster, symbols or protocol level show it.
+
 ``OwnApprovals.outcome`` decides whether a goal that has not been reached can still be.
 """
 

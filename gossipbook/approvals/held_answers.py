@@ -1,8 +1,16 @@
 """Holds a witness's answers to requests while it is behind, and signs those that are still asked.
 
 On the wire, an answer is an approval like any other. If it is sealed after its request has ended,
-the other witnesses see a new proposal, and are asked to agree. A witness that is cut off cannot
-know of that end, so it signs only once it is current as of the answer.
+the other witnesses see a new proposal, and are asked to agree. A witness that is partitioned from
+the others cannot know that a request has ended.
+
+For example, Ann proposes to remove Dan, and Bob is notified just before his link fails. Ann
+withdraws her proposal, but Bob agrees to it. If his peer signed at once, it would propose Dan's
+removal anew when the link returns.
+
+So the peer queues the answer until it has caught up with what had happened when the answer was
+given. It then signs if the request is still pending. It drops the answer if the request has ended,
+if it is no longer a witness, or if its operator has withdrawn or contradicted the answer.
 
 Held answers are not stored. After a restart, the pending requests are announced again.
 """

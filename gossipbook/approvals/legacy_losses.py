@@ -1,8 +1,16 @@
 """Tracks a witness's approvals of listings that would be lost before activation.
 
-Checkpoints from before activation drop pending approvals, and approvals in a store of release 0.3
-do not count after it. The witness's log is not a sufficient record, because state sync may prune
-the log if the witness was offline. ``legacy_approvals.py`` signs them again.
+A network from release 0.3 or older keeps its old rules until its upgraded witnesses activate the
+new ones. Until then, each checkpoint drops the pending approvals of listings. And an approval in
+the format of 0.3 does not count afterwards.
+
+For example, Ann upgrades first, approves a new market, and goes offline. The others take a
+checkpoint, which drops her approval. When she returns, a state sync may also prune its entry from
+her log, so the log is not a sufficient record.
+
+So each such approval is remembered here, with its position in the log, until it has taken effect,
+has ended, or is counted after activation. It is *dropped* if it precedes the latest checkpoint or
+has the old format, and is not counted. ``legacy_approvals.py`` then signs it again.
 """
 
 from gossipbook.genesis import Market

@@ -1,6 +1,16 @@
 """One market change that a witness has approved, and what later approvals and revisions do to it.
 
-``own_listings.py`` explains the rules, and applies them in the order of history.
+While a change is pending, other witnesses may change the same term, and then it must give way. But
+its own witness may also have changed its mind, and then the latest wish must prevail, even if an
+earlier one takes effect first.
+
+For example, Ann approves a close at 17:00, and then corrects it to 18:00. The first approval still
+gets its quorum. That revision does not overrule her correction, which is renewed. A revision with a
+close at 16:00, which she has never approved, would overrule it.
+
+So an open change gives up the terms that its witness later sets differently, and the later change
+remembers those values as *superseded*. A revision may bring each of them once without overruling
+it. ``own_listings.py`` applies these rules in the order of history.
 """
 
 from dataclasses import dataclass, field

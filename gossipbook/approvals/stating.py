@@ -1,4 +1,18 @@
-"""Checks an operator's change of the roster, and turns it into the statement that proposes it."""
+"""Checks an operator's change of the roster, and turns it into the statement that proposes it.
+
+The roster has the members' names, and which key has succeeded which. Witnesses sign it as
+*statements*, and repeat those after checkpoints. So a peer must be able to tell a new statement
+from the repetition of an old one, and witnesses that agree must sign equal statements.
+
+For example, a key is called "bob" at version 2, and Ann renames it to "rob". Her peer proposes
+"rob" at version 3. When Cat types the same command, her peer derives the same statement, so that
+their approvals add up.
+
+A proposal of a new value therefore gets the version after the one that is in force. It is refused
+if the name belongs to another member or contradicts the network file, if the successions would form
+a cycle, or if the roster is full. It is also refused while an unsealed proposal of the same witness
+about that key could prevail over it.
+"""
 
 from collections.abc import Mapping, Sequence
 

@@ -1,12 +1,19 @@
 """Fitness: whether this peer may volunteer for a seat, or act in the one that it has.
 
-Beside a sole witness, a new one must vote on every seal, also on its own demotion. So one unfit
-volunteer can stall everybody. For example, Bob's disk fills up while the market is idle, and
-nothing tells him. Ann stops and promotes him, and he can store no vote.
+When a sole witness promotes a second one, every seal needs the votes of both. That includes the
+seal that would demote the new witness again. So one volunteer that cannot vote can stall everybody.
 
-A peer is fit if it has caught up, can sign, and its disk takes writes. A witness must also be
-voting. Any other peer must show that it would: its clock is usable, and it could trust a promotion.
-And it must not be fetching the ledger, of which its predecessor may hold the only copy.
+For example, Bob's disk fills up while the market is idle, and his peer does not notice, because it
+writes nothing. Ann stops and promotes him. He cannot store a vote, so nothing becomes final.
+
+A peer therefore volunteers only while it is *fit*: it has caught up, it can sign, and its disk
+takes writes. When a promotion becomes likely, it tests the disk with a write. A witness must also
+be voting. Any other peer must meet these conditions instead:
+
+- Its clock is within ``MAX_SKEW_US`` of the market's.
+- It would vote after a promotion. If it has lost the record of its votes, it must have run for long
+  enough to tell a new promotion from an old one.
+- It is not fetching the ledger, of which the witness that it would replace may hold the only copy.
 """
 
 from gossipbook.consensus.eligibility import Eligibility, Standing

@@ -1,10 +1,14 @@
 """Intents: a volunteer pursues its user's changes, whether it has a seat or not.
 
-An approval ends with its witness's seat, and a request may meet witnesses that are just leaving.
-The user sees none of that. For example, Ann approves a halt and is demoted in the same second. If
-another witness has seconded it, it takes effect. If not, her peer asks again (``requests.py``).
+An approval stops counting when its witness is demoted, and a request (``requests.py``) may reach
+witnesses that are just leaving. The autopilot moves the seats at any time, so a user's change could
+get lost for reasons that the user can neither see nor avoid.
 
-An *intent* is a change that the user has approved. The first row that applies decides::
+For example, Ann approves a halt, and is demoted in the same second. If another witness has already
+seconded the halt, it takes effect. If not, her peer signs it again, this time as a request.
+
+So the peer keeps each change that its user has approved as an *intent*, until it has succeeded or
+failed. At each review, the first row that applies decides::
 
     situation                                          the intent
     its goal is reached                                has succeeded
@@ -19,8 +23,11 @@ An *intent* is a change that the user has approved. The first row that applies d
     no seal has shown that nobody answered it          causes such a seal
     otherwise                                          has failed
 
-So a failure is final: nobody holds an approval that could count, and nobody will sign one. Intents
-are not stored. A stopping peer waits for them for a moment, and names those that it must leave.
+The last three rows make a failure final. By the time that it is reported, no witness holds an
+approval that could count, and the last request is too old for any witness to sign.
+
+Intents are not stored. A peer that is stopping waits for them for a moment, and then logs those
+that it must leave open.
 """
 
 from collections.abc import Callable, Iterator
@@ -78,11 +85,14 @@ class Intent:
     is_awaited: bool = False
     """Whether a caller will report a failure."""
     has_kept_seat: bool
+    """Whether this peer has been a witness ever since the user approved the change."""
     is_overruled: bool = False
+    """Whether a revision of the market has left its listing nothing that it could change."""
     asked: tuple[PeerId, ...]
     """The witnesses at the time of the latest request."""
     attempts: int = 1
     is_superseded: bool = False
+    """Whether the user's later listings set all of its terms differently."""
     obstacle: str | None = None
     """Why its listing is blocked, as of the latest examination."""
     blocked_until_us: int = 0

@@ -1,17 +1,27 @@
 """The autopilot's component: volunteers, signs what the policy decides, and steps down at a stop.
 
-It reviews the membership after a seal, after a change of the volunteers, and when a wait of
-``presence.py`` ends. An idle market has none of these.
+The policy is a pure function, so something has to call it at the right moments, and sign its
+decisions. The hardest moment is the peer's own stop, because a witness that simply exits may take
+the quorum with it.
 
-A peer that stops first withdraws its flag. The driver then keeps it running while ``is_needed``::
+For example, Ann is the sole witness and presses Ctrl-C, while Bob is a standby. Her peer keeps
+running, promotes Bob, and proposes its own demotion. It exits only when both changes are sealed,
+and Bob's trades keep becoming final.
 
-    it is                       until
+While a peer is fit (``fitness.py``), it volunteers by a flag in its pings. It reviews the
+membership after a seal, after a change of the volunteers, and when a wait of ``presence.py`` ends.
+An idle market has none of these, and so causes no reviews.
+
+A peer that is stopping first withdraws its flag, and gives its user's open changes a moment. The
+driver keeps it running, up to a time limit, while ``is_needed`` holds::
+
+    it is                       it is needed until
     one of several witnesses    it is demoted, or too few are linked for that
     the sole witness            it has a successor, or no known volunteer has linked for a moment
-    a standby                     no promotion of it is pending, or can still be on its way
+    a standby                   no promotion of it is pending, or can still be on its way
 
-It first gives its user's open changes a moment. A peer without links stops at once, unless it is a
-witness that has lost them in its own pause.
+A peer without links stops at once. The exception is a witness that has lost them in its own pause,
+and is dialling them again.
 """
 
 from gossipbook.approvals.approval_requests import ApprovalRequests

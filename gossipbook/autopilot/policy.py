@@ -1,31 +1,47 @@
 """The autopilot's policy: which changes of the membership a witness approves, as one pure function.
 
-A *volunteer* runs the autopilot, is fit (``fitness.py``), and is not stopping. A *standby* is a
-linked volunteer that is no witness. A witness is *present* if it stays or stops (``Seat``), and the
-*coordinator* is the first that stays, or else the first that stops.
+Reconfiguration must not lose the quorum. Each change of the witnesses has to be sealed, so if the
+reachable witnesses are ever left without a majority, they cannot even undo that change. And several
+witnesses may propose changes at once, each of which would be safe alone.
 
-The *margin* is how many present witnesses may go, or others come, before the present ones are no
-majority. A witness *seconds* the sealed proposals in their order, as far as the margin lasts. Any
-subset of them may take effect first, so a change that would widen the margin adds nothing to it. It
-seconds no promotion of a member beyond five seats, and withdraws from one that it does not second.
+For example, four of five witnesses are reachable, and three of those stop in the same second. If
+all three were demoted, one reachable and one unreachable witness would remain, and the market would
+stall. So the witnesses second only two of these demotions. The third has to wait until the
+unreachable witness is demoted too.
 
-A witness that stops proposes its own demotion. Beyond that, the first row that applies decides::
+The rule is a budget. A witness is *present* if it is linked and votes, whether it stays or is
+stopping (``Seat``). The *margin* is the number of present witnesses, minus the number of the
+others, minus one. In the example it is 2. A witness seconds the sealed proposals in their order, as
+far as the margin lasts. Any subset of them may take effect first, so a change that would widen the
+margin adds nothing to the budget. A witness seconds no promotion of a member beyond five seats, and
+it withdraws its approval of a promotion that it would no longer second.
 
-    situation                                    who proposes      what
-    the present witnesses are no majority        nobody
-    a witness is absent                          the coordinator       its demotion
-    the margin does not let a witness stop       the coordinator       demotion of the silent ones
-    the sole witness stops                       that witness      promotion of any standby
-    a change is pending, or not all stay         nobody
+New proposals come from one witness at a time, so that they seldom compete. The *coordinator* is the
+first witness that stays, or else the first that is stopping. The candidates for a seat are the
+*standbys*: the linked volunteers that are no witnesses. A standby is *proven* once it has been
+there for a while (``presence.py``).
+
+A witness that is stopping proposes its own demotion, unless it is the only one. Beyond that, the
+first row that applies decides::
+
+    situation                                      who proposes      what
+    the present witnesses are no majority          nobody
+    a witness is absent                            the coordinator   its demotion
+    the margin does not let a witness stop         the coordinator   demotion of the silent ones
+    the sole witness stops                         that witness      promotion of any standby
+    a change is pending, or not all stay           nobody
     proven standbys fill up to three or five       each in its turn  their promotion
     a proven standby outranks the sole witness,    that witness      its promotion
     or may be linked to standbys that it is not
-    there are two, four or over five witnesses   each in a second  demotion of the last in
-                                                 round of turns    its ranking
+    there are two, four or over five witnesses     each in its turn  demotion of the last in
+                                                                     its ranking
 
-So demotions come first, and only a sole witness ever depends on the vote of a new one. Promotions
-are not left to the coordinator alone, which may have no link to the standbys. The second round
-begins with the witness that has been seated for the longest (``ranking.py``).
+So demotions come first, and only a sole witness ever depends on the vote of a new one.
+
+Promotions are not left to the coordinator alone, because it may have no link to the standbys. If
+nothing has happened after a *turn* of one second, the next witness may propose. Two or four
+witnesses shrink only after each has had its turn to promote. The turns to demote begin with the
+witness that has been seated for the longest (``ranking.py``).
 """
 
 from collections.abc import Iterator, Mapping

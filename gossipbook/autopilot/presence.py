@@ -1,11 +1,23 @@
-"""Presence: turns a peer's links, and the time for which they have lasted, into the policy's view.
+"""Presence: the autopilot's failure detector, which turns a peer's links into the policy's view.
+
+A link says little about whether a peer can be relied on. A witness without one may only be
+restarting, a new one may break again at once, and a dead one can look alive for seconds.
+
+For example, Bob's Wi-Fi fails every two minutes. If he were promoted whenever he is linked, the
+witnesses would change all day, and each of his failures would put the quorum at risk.
+
+So the policy acts only on what has lasted, or has just been checked:
+
+- A witness that is neither a linked volunteer nor stopping is at first only *silent*. It counts as
+  *absent* after ``GRACE_US``. That time runs only while a majority is present, because otherwise it
+  may be this peer that is cut off.
+- A standby is *proven* once it has been a linked volunteer for its probation. The probation grows
+  as it keeps losing its seat unwillingly, as in BGP's route flap damping. So Bob soon stays out.
+- A liveness *probe* precedes each approval that changes the witnesses. This peer pings those of the
+  future witnesses to which it is linked. It signs only when each has been heard since then, or its
+  link has become stale, and the policy still wants the change.
 
 Nothing here is stored. After a restart every wait begins anew, which only delays a change.
-
-A standby is *proven* once it has been a linked volunteer for its probation. That grows each time it
-loses its seat unwillingly, as in BGP's route flap damping, so a flapping line soon stays out.
-
-A dead link can look alive for seconds. So a *probe* precedes each change of the witnesses.
 """
 
 from collections.abc import Collection, Iterable

@@ -1,24 +1,28 @@
 """The ranking: which volunteers should get a seat, and which should keep one.
 
-Every evening, the seats shrink to one. If that one goes to a laptop, its lid stops the market,
-although a server runs. If it goes behind a router, the other volunteers cannot reach it. Nobody
-declares which machine stays on, so each peer judges by what it has seen.
+As the members leave in the evening, the seats shrink to one. If that seat goes to a laptop, closing
+its lid stops the market, although a server is running. If it goes to a peer behind NAT, the other
+volunteers cannot reach it. Nobody declares which machine stays on, so each peer has to judge by
+what it has seen.
 
 For example, Ann founds a market on her laptop, and a server joins. She ranks first until she closes
 her lid for lunch. From then on the server has been there for longer, and ranks first.
 
-The best rank goes to:
+Peers are compared by these criteria, in this order:
 
-1. a founder that has never been away, so that a host's program keeps its seat;
-2. then a peer that can be dialled;
-3. among equals, the one with the longest *tenure*.
+1. A witness of the genesis that has never been away or demoted comes first, so that a host's
+   program keeps its seat.
+2. A peer that can be dialled comes before one that cannot.
+3. Among equals, the peer with the longer *tenure* comes first. That is its uptime, as far as this
+   peer has observed it.
 
-A tenure ends with a restart, or with a sleep or a lost link that outlasts the grace period. When
-two seats shrink to one, whoever keeps it counts as the senior, so that the seat never moves back.
+A tenure ends with a restart, or with a sleep or a lost link that outlasts ``GRACE_US``. When two
+seats shrink to one, the remaining witness counts as having the longer tenure, so that the seat does
+not move back and forth.
 
-Nothing here is stored or sent, and peers can disagree: after a partition, each side holds that the
-other was away. But a witness that is away loses its seat. So the one that has been seated for the
-longest has seen the most, and the policy lets it decide first.
+Nothing here is stored or sent, so peers can disagree: after a partition, each side holds that the
+other was away. But a witness that is away loses its seat. The witness that has been seated for the
+longest has therefore seen the most, and the policy lets it choose first whom to demote.
 """
 
 from collections.abc import Collection, Iterable

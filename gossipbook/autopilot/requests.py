@@ -1,21 +1,27 @@
 """Requests: a witness signs what a volunteer without a seat has approved.
 
-Only the approvals of witnesses count, but nobody chooses who has a seat. If a bot has the only one,
-no person could invite or halt. So the witnesses lend their seats::
+Only the approvals of witnesses count, but with the autopilot nobody chooses who has a seat. If a
+bot had the only one, no person could invite a guest or halt a market.
+
+For example, Ann has no seat, and halts TEA. Her peer signs the same approval that a witness would.
+It counts for nothing, but the witnesses find it in a seal, and sign it themselves::
 
     a volunteer without a seat        every peer                      the witnesses' autopilots
     signs the ordinary approval ----> seals it, and counts nothing -> sign the same approval
     waits, or asks again <----------- counts theirs <-----------------'
 
-This needs no further trust, since any member could volunteer. ``intents.py`` is the left column.
+This needs no further trust, since any member could volunteer and get a seat. This module is the
+right column, and ``intents.py`` is the left one.
 
-A *request* is a sealed approval of a member that is no witness, unless it concerns the seats or the
-level. A witness signs it at most once, and only if all of this holds:
+A *request* is a sealed approval of a member that is no witness. Promotions, demotions and upgrades
+cannot be requested. A witness signs a request at most once, and only if all of this holds:
 
-- The request is *fresh*. An older one may have been reported as failed, or been overtaken.
-- Its operator could approve the change now, and would sign the same bytes. So a listing is based on
-  the present revision, and a name on the present version.
-- No rival is being decided, and the witness has room for another pending approval.
+- The request is *fresh*: it was signed within ``FRESH_MS``. An older one may have been reported to
+  its author as failed, or have been overtaken by a later change.
+- The witness's own operator could approve the change now, and would sign the same bytes. So a
+  listing must be based on the market's present revision, and a name on its present version.
+- No rival change of the same key or market is being decided, and the witness has room for another
+  pending approval. Otherwise the request waits, for as long as it is fresh.
 """
 
 from collections import deque
