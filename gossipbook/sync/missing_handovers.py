@@ -8,7 +8,7 @@ The fallback is no trusted checkpoint until a link has supplied it. So it holds 
 vote, and a member that can catch up from its own store never relies on it.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from gossipbook.framework.component import Component, Context
@@ -40,18 +40,10 @@ class _Wait(NamedTuple):
 class MissingHandovers(Component):
     """Tracks the unanswered requests of a state sync, and holds the inviter's checkpoint."""
 
-    def __init__(
-        self,
-        context: Context,
-        *,
-        peering: Peering,
-        checkpoints: Checkpoints,
-        is_awaited: Callable[[Link], bool],
-    ) -> None:
+    def __init__(self, context: Context, *, peering: Peering, checkpoints: Checkpoints) -> None:
         super().__init__(context)
         self._peering = peering
         self._checkpoints = checkpoints
-        self._is_awaited = is_awaited
         self._waits = PerLink[_Wait | None](lambda _: None)
         self._fallback: CheckpointId | None = None
         self._warned_at: tuple[int, int] | None = None
@@ -60,18 +52,18 @@ class MissingHandovers(Component):
         position, now_us, wait = self._position, self._outbox.now_us, self._waits[link]
         first_us = wait.first_us if wait and wait.position == position else now_us
         self._waits[link] = _Wait(position, first_us, now_us)
-        if self._warned_at != position and self.is_stuck:
-            self._warned_at = position
+
+    def warn(self) -> None:
+        """Report that the state sync is stuck, unless it has not moved since the last report."""
+        if self._warned_at != self._position:
+            self._warned_at = self._position
             self._outbox.put(Warn(STUCK, is_grave=True))
 
     @property
-    def is_stuck(self) -> bool:
-        """Whether we need a checkpoint of every link, and have long asked one in vain. A liar
-        beside an honest link thus cannot talk an operator into trusting a checkpoint.
-        """
+    def is_overdue(self) -> bool:
+        """Whether some link has long been asked in vain."""
         links = self._peering.links.values()
-        is_overdue = any(self._silence_us(link) >= timeout_us(link, STUCK_US) for link in links)
-        return is_overdue and all(map(self._is_awaited, links))
+        return any(self._silence_us(link) >= timeout_us(link, STUCK_US) for link in links)
 
     def _silence_us(self, link: Link) -> int:
         wait = self._waits[link]

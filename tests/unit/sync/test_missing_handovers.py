@@ -73,4 +73,4 @@ def test_liar_beside_an_honest_link_makes_nobody_stuck():
     market.run_for(1)
     market.send(BOB, OLD, Compare(bytes(32), 2, 999, 0, 999, 999, ()))
     market.run_for(20)
-    assert not market.peers[OLD].running.missing_handovers.is_stuck
+    assert not market.peers[OLD].running.is_sync_stuck
