@@ -16,11 +16,13 @@ What this peer intends to sign or approve is not here, but in ``signing`` and ``
 Modules, in reading order::
 
     merge and replay      replica.py, delivery.py, waiting_tail.py, market.py, deferrals.py
+    order expiry          expiries.py
     detecting corruption  divergence/, second_digests.py, engine_guard.py, recomputation.py
     reading               queries.py, retained.py, own_orders.py, final_position.py, closes.py
-    seals                 sealed.py, seal_builder.py
+    seals                 sealed.py, seal_builder.py, levels.py
     members and markets   membership.py, names/, revisions/
-    what is approved      approval_payload.py, member_changes.py, listing.py, statements.py
+    what is approved      approval_payload.py, member_changes.py, listing.py, statements.py,
+                          requested.py
     checkpoints           checkpointer.py, checkpoint.py, extension.py, calls.py, trade_sums.py
     pruning and storage   history/, stored.py, chain_gaps.py
 

@@ -3,7 +3,7 @@
 Modules, in reading order::
 
     the contract of a transport     interface.py, address.py
-    in memory                       memory.py, link_model.py
+    in memory                       memory.py, link_model.py, retransmission.py
     sockets                         tcp.py
     addresses that change           local_hosts.py, moving.py
     over TLS                        tls.py, handshake.py, certificate.py, tls_stream.py, framing.py
