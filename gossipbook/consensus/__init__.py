@@ -1,6 +1,6 @@
 """Byzantine fault tolerant (BFT) consensus: the witnesses finalize one seal after another.
 
-The voting rules are a variant of Simplex.
+The voting rules are a variant of Simplex. With a majority quorum, they tolerate only crashes.
 
 Modules, in reading order::
 

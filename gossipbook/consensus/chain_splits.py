@@ -1,8 +1,8 @@
 """Chain splits: detects that a linked peer holds certified seals which contradict ours.
 
-That takes a third of the witnesses, so in practice a sole witness that has run from two copies of
-its store, or has recovered without a member. No seal replaces one of ours. But a peer that is
-cut off from the market by the split says so, with the remedy.
+That takes a third of the witnesses, or one with a majority quorum. In practice it is a sole witness
+that has run from two copies of its store, or has recovered without a member. No seal replaces one
+of ours. But a peer that is cut off from the market by the split says so, with the remedy.
 
 The proof is a certified seal that differs from ours of the same number, or that follows another
 parent. A peer that receives one answers with its own latest seal, which gives the sender its proof.
