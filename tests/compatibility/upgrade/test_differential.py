@@ -18,13 +18,16 @@ BILLS_SEED = 9
 
 
 @pytest.mark.long
-def test_programs_differ_from_both_releases_by_exactly_the_corrections(package_of):
+def test_programs_differ_from_both_releases_by_exactly_the_announced_corrections(package_of):
     counted = set()
     for seed in EXTENSION_SEED, OVERTIME_SEED, BAN_SEED:
         counts = check_program(draw_program(seed), package_of)
         assert counts["equal results"] > 100
         counted |= counts.keys()
-    for releases, _, explains, _ in CORRECTIONS:
+    changelog = " ".join((TODAY / "CHANGELOG.md").read_text().split())
+    for releases, announcement, explains, _ in CORRECTIONS:
+        since_then, _ = changelog.split(f"## {releases[-1]}.0 ")
+        assert announcement in since_then
         assert {f"{explains.__name__} in {release}" for release in releases} <= counted
 
 
@@ -34,10 +37,3 @@ def test_comparison_with_0_11_finds_the_shifted_bills_of_0_8(package_of):
     correct, shifted = (play(program, package_of(commit)) for commit in (RELEASE_0_11, RELEASE_0_8))
     with pytest.raises(ChangedResult, match="name='bill'"):
         compare(program, "0.11", old=correct, new=shifted)
-
-
-def test_changelog_announces_each_correction_after_its_releases():
-    changelog = " ".join((TODAY / "CHANGELOG.md").read_text().split())
-    for correction in CORRECTIONS:
-        since_then, _ = changelog.split(f"## {correction.releases[-1]}.0 ")
-        assert correction.announcement in since_then
