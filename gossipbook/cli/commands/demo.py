@@ -220,8 +220,9 @@ def demo(
 ) -> None:
     """Watch peers trade in real time through a partition, a late join, a crash and a fork.
 
-    The peers run in this process, on a lossy simulated network. With --processes, each peer has its
-    own process, and the peers connect over TLS on this machine. A terminal shows a live screen.
+    The peers run in this process, on a lossy simulated network. At the end, one peer's book is
+    corrupted, found by its Merkle root, and repaired. With --processes, each peer has its own
+    process instead, and the peers connect over TLS on this machine. A terminal shows a live screen.
 
     Exits with 0 only if all correct peers end with the same books, trades and Merkle roots, and a
     sequential replay of the merged log gives the same result. Exits with 130 after Ctrl-C.
@@ -337,6 +338,7 @@ def run_in_real_time(
             pause_ms=PAUSE_MS,
             name=NAMES.__getitem__,
             show=screen.show,
+            corrupts_a_book=True,
         )
         result = scenario.run(introduction)
         screen.linger()

@@ -2,7 +2,7 @@
 
 Modules, in reading order::
 
-    the scenario        scenario.py, processes.py
+    the scenario        scenario.py, corruption.py, processes.py
     in a terminal       screen.py
     as a recorded page  recorder.py, page.py, page_file.py
     a live market       live_market.py

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 import gossipbook as gb
+from gossipbook.cli.demo.corruption import corrupt_a_book
 from gossipbook.cli.demo.processes import DemoFault, Processes, ProcessFailed, RemotePeer
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.checkers import check_all
@@ -42,6 +43,8 @@ class Scenario:
     show: Callable[[float, str], None]
     name: Callable[[int], str] = "peer {}".format
     show_placed: Callable[[int], None] = lambda _: None
+    corrupts_a_book: bool = False
+    """Whether the run ends with a corrupt book. Only a simulated peer's memory can be reached."""
 
     def __post_init__(self) -> None:
         self.placed = 0
@@ -73,6 +76,9 @@ class Scenario:
             stopped_s = harness.now
             harness.run_until_converged(CONVERGENCE_DEADLINE_S)
             converged_s = harness.now
+            if self.corrupts_a_book and isinstance(harness, gb.sim.Cluster):
+                corrupt_a_book(harness, self.narrate, self.name)
+                harness.run_until_converged(CONVERGENCE_DEADLINE_S)
             failure = find_violation(harness)
         except (gb.NotConverged, ProcessFailed) as error:
             converged_s, failure = harness.now, str(error)

@@ -50,6 +50,10 @@ def test_demo_prints_plain_lines_in_real_time(slept):
     ):
         assert words in result.stdout
     assert re.search(r"\d of 150 orders; \d peers held", result.stdout)
+    corrupt, right = re.search(r"bob and .* Merkle roots (\w+) and (\w+)", result.stdout).groups()
+    assert corrupt != right
+    assert f"bob repairs its book by replaying the logs; its root is {right}" in result.stdout
+    assert re.search(rf"(?m)^root +{right}", result.stdout)
     ended_s = float(re.search(r"([\d.]+) s  all 4 correct peers agree", result.stdout)[1])
     assert sum(slept) == pytest.approx(ended_s, abs=0.1)
 
