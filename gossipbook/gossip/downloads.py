@@ -9,7 +9,9 @@ each byte of them that extends a log, so a claim alone does not either. The down
 link both has time left, and claims more of them.
 
 A link that is itself downloading claims only what it has so far, so its download seems to end after
-each chunk. A download that closely follows another therefore also lasts through a short silence.
+each chunk. A download that closely follows another therefore also lasts through a link's silence:
+for ``missing_us``, or for twice the longest gap between its chunks, if longer. That never outlasts
+the time that the link has earned, so a liar gains nothing that a false claim would not give it.
 
 Our links need the same replay as we do, and answer no pings during it. So they get time for it.
 """
@@ -23,7 +25,7 @@ from gossipbook.gossip.fetching import Fetching
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.overlay.flow_control import timeout_us
-from gossipbook.overlay.link import Link
+from gossipbook.overlay.link import Link, PerLink
 from gossipbook.overlay.peering import Peering
 
 REPLAY_STEP_US = 200
@@ -40,9 +42,21 @@ class _Download:
     """Whether it began just after another had ended."""
     until_us: int = 0
     """When it ends, unless further entries arrive."""
-    silence_until_us: int = 0
-    """The time until which it lasts even if nothing is claimed."""
     earned_until_us: dict[Link, int] = field(default_factory=dict)
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class _Pace:
+    """The timing of one link's chunks, across downloads."""
+
+    arrived_us: int
+    longest_gap_us: int = 0
+
+    def record_chunk(self, now_us: int, *, patience_us: int) -> None:
+        """Measure the gap before a chunk. One that no link could bridge begins a new series."""
+        gap_us = now_us - self.arrived_us
+        self.longest_gap_us = max(self.longest_gap_us, gap_us) if gap_us <= patience_us else 0
+        self.arrived_us = now_us
 
 
 class Downloads(Component):
@@ -62,6 +76,7 @@ class Downloads(Component):
         self._liveness = peering.pings.liveness
         self._download: _Download | None = None
         self._resumable_until_us = 0
+        self._paces = PerLink(lambda _: _Pace(self._outbox.now_us))
         peering.link_lost_callbacks.append(self._on_link_lost)
 
     def on_entries(self, link: Link, entries: Sequence[Entry], local_ms: int) -> None:
@@ -86,20 +101,25 @@ class Downloads(Component):
         from_us = max(download.earned_until_us.get(link, 0), now_us)
         until_us = from_us + size_bytes * config.patience_us_per_byte
         download.earned_until_us[link] = min(until_us, now_us + config.patience_us)
-        if download.is_resumed:
-            silence_until_us = min(until_us, now_us + config.missing_us)
-            download.silence_until_us = max(download.silence_until_us, silence_until_us)
+        self._paces[link].record_chunk(now_us, patience_us=config.patience_us)
 
     def _update(self, download: _Download) -> None:
-        download.until_us = download.silence_until_us
+        download.until_us = 0
         for link, earned_until_us in download.earned_until_us.items():
             until_us = timeout_us(link, earned_until_us)
             if until_us > download.until_us and self._claims_more(link, download):
                 download.until_us = until_us
+            elif download.is_resumed:
+                until_us = min(earned_until_us, self._next_chunk_overdue_us(link))
+                download.until_us = max(download.until_us, until_us)
         if download.until_us > self._outbox.now_us:
             self._replica.deferrals.await_download(download.until_us)
         else:
             self._end(self._outbox.now_us)
+
+    def _next_chunk_overdue_us(self, link: Link) -> int:
+        pace = self._paces[link]
+        return pace.arrived_us + max(self._config.missing_us, 2 * pace.longest_gap_us)
 
     def _claims_more(self, link: Link, download: _Download) -> bool:
         return any(

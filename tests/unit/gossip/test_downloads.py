@@ -138,6 +138,75 @@ def test_chunks_that_a_link_passes_on_share_a_replay_from_the_second_on():
     assert peer.matched == 100 and peer.protocol.replica.undone_count == 2 * 1_500
 
 
+class BehindNeighbour(Healing):
+    """A peer whose link passes on chunks, and never claims more than it has sent."""
+
+    def pass_on(self, earned_s, gaps_s):
+        """Before each gap, deliver a chunk that earns the link about this much time."""
+        for gap_s in gaps_s:
+            self.send(self.old, round(earned_s / 0.012))
+            self.wait(gap_s)
+
+    def wait(self, duration_s):
+        for _ in range(round(duration_s * 10)):
+            for link in SOURCE, OTHER:
+                self.receive(link, ping())
+            self.fire_timers(100_000)
+
+    @property
+    def is_waiting(self):
+        return self.matched < len(self.old.entries)
+
+
+@pytest.fixture
+def behind(monkeypatch):
+    """A peer behind a neighbour, which waits as long as it would with a large history."""
+    monkeypatch.setattr("gossipbook.replica.deferrals.WAIT_PER_STEP_US", 10**6)
+    return BehindNeighbour()
+
+
+@pytest.mark.long
+def test_chunks_from_a_slow_line_share_a_replay_while_the_peer_stays_caught_up(behind):
+    behind.pass_on(2, [1.2, 1.2, 0.1, 1.8, 1.2])
+    assert behind.is_waiting and behind.protocol.caught_up
+    behind.wait(3)
+    assert not behind.is_waiting and behind.protocol.replica.undone_count == 2 * 1_500
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("earned_s", "gaps_s", "silence_s"),
+    [
+        pytest.param(2, [0.1, 0.1], 1, id="a second on a fast line"),
+        pytest.param(2, [3, 6, 0.1], 1, id="a second once a slow line is forgotten"),
+        pytest.param(2, [0.8, 0.8], 1.6, id="twice the gap"),
+        pytest.param(0.5, [4], 0.5, id="what a liar has earned"),
+        pytest.param(2, [4, 0, 0, 0], 5, id="the most that a liar can save up"),
+    ],
+)
+def test_silence_after_the_last_chunk_lasts(behind, earned_s, gaps_s, silence_s):
+    behind.pass_on(earned_s, [*gaps_s, silence_s - 0.2])
+    assert behind.is_waiting
+    behind.wait(0.4)
+    assert not behind.is_waiting
+
+
+@pytest.mark.long
+def test_silence_ends_with_its_link(behind):
+    behind.pass_on(2, [2, 0.1])
+    assert behind.is_waiting
+    behind.handle(LinkDown(SOURCE, "closed"))
+    assert not behind.is_waiting
+
+
+@pytest.mark.long
+def test_endless_slow_chunks_defer_a_replay_for_a_minute(behind):
+    behind.pass_on(2, [1.5] * 40)  # the first is applied at once
+    assert behind.protocol.replica.undone_count == 1_500
+    behind.pass_on(2, [1.5])
+    assert not behind.is_waiting
+
+
 def test_silent_links_get_a_limited_time_for_their_own_replay(peer, monkeypatch):
     monkeypatch.setattr("gossipbook.gossip.downloads.REPLAY_STEP_US", 10**6)
     peer.send(peer.old, 40)
