@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import inspect
 import traceback
-import warnings
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -28,6 +27,7 @@ from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, EntryId, encode_run
 from gossipbook.overlay.link import Link
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
+from gossipbook.sim.advice import advise
 from gossipbook.sim.arrivals import entries_in
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.callbacks import check_callbacks
@@ -120,7 +120,7 @@ class Gossipers:
         name = _name_of(action)
         if name not in self._looping:
             self._looping.add(name)
-            warnings.warn(
+            advise(
                 f"the timer {name} of peer {host.index} has renewed itself {MAX_RENEWALS:,} times "
                 "without delay, so simulated time hardly advances; give after() a period, such as "
                 "0.01",

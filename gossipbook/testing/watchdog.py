@@ -11,7 +11,6 @@ in another program or in a suspended process does not count.
 import signal
 import sys
 import threading
-import warnings
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -21,6 +20,7 @@ from typing import Any
 
 from trio.lowlevel import current_clock, currently_ki_protected
 
+from gossipbook.sim.advice import advise
 from gossipbook.testing.activity import current_program, package_of, program_line
 
 STALL_S = 5.0
@@ -127,10 +127,7 @@ def _sample_every(interval_s: float) -> None:
 
 def _warn(text: str, frames: Iterable[FrameType]) -> None:
     """Issue a warning that no filter turns into an error, and that pytest does not hold back."""
-    try:
-        warnings.warn(text, stacklevel=1)
-    except UserWarning as warning:
-        warnings.showwarning(warning, UserWarning, __file__, 0)
+    advise(text, stacklevel=1)
     if capture := _pytest_capture(frames):
         with capture.global_and_fixture_disabled():
             print(f"\nwarning: {text}", file=sys.stderr, flush=True)

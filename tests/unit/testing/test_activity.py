@@ -2,6 +2,7 @@
 
 import threading
 import time
+import warnings
 from contextlib import suppress
 from datetime import UTC, datetime
 
@@ -43,9 +44,11 @@ def test_each_test_without_an_accepted_order_warns_once_at_its_own_line():
 
 
 @pytest.mark.long
-def test_warning_that_is_an_error_is_not_reported_as_flaky():
-    with pytest.raises(UserWarning, match="no program had an order accepted"):
+def test_warning_is_only_shown_where_warnings_are_errors(shown_advice):
+    with warnings.catch_warnings(record=True, action="error") as shown:
         run_examples(FULL, FULL)
+    (warning,) = shown
+    assert "no program had an order accepted" in str(warning.message)
 
 
 def test_single_run_without_an_order_warns_only_if_it_has_no_faults():
