@@ -1,7 +1,7 @@
 """A pause with ``until`` ends at each new place of a program, and a restart can catch up first."""
 
 import re
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 import pytest
 import trio
@@ -51,6 +51,24 @@ def test_places_are_remembered_across_restarts():
 def test_pause_waits_for_a_submit_of_the_chosen_program():
     timeline = run({0: looper, 1: looper}, *[RunFor(300, until="submit", program=1)] * 2)
     assert places_in(timeline) == [(1, "submits", 3)]
+
+
+async def starter(peer):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(peer.submit, BID)
+
+
+async def stepper(peer):
+    async def receipts():
+        yield await peer.submit(BID)
+
+    async with aclosing(receipts()) as generator:
+        await anext(generator, None)
+
+
+@pytest.mark.parametrize(("program", "function"), [(starter, "starter"), (stepper, "receipts")])
+def test_submit_is_seen_in_a_task_of_its_own_and_behind_anext(program, function):
+    assert f"the program submits in {function} (" in run({0: program}, RunFor(300, until="submit"))
 
 
 def test_pause_for_a_peer_that_does_not_exist_is_refused():

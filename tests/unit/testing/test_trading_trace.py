@@ -154,3 +154,24 @@ def test_tracing_does_not_change_the_run(monkeypatch):
     assert "final fill" in timeline
     monkeypatch.setattr(OrderTrace, "attach", lambda self, peer: None)
     assert observations()[0] == traced
+
+
+@pytest.mark.long
+def test_call_that_a_crash_cuts_off_is_not_called_cancelled():
+    genesis = gb.Genesis("shop", [gb.Market("TEA")])
+    starts = []
+
+    async def program(peer):
+        starts.append(peer)
+        await trio.sleep(2)  # until the disk is idle
+        with trio.move_on_after(1 if len(starts) == 1 else 0):
+            await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+
+    mid_write = testing.RunFor(3_000, until="submit"), testing.RunFor(75)
+    steps = *mid_write, testing.Begin(testing.Crash(0))
+    schedule = testing.Schedule(2, store_delay=(0.1, 0.1), steps=steps)
+    timeline = testing.run_programs(
+        schedule, genesis, {0: program}, check=lambda peers: len(peers[0].orders()) == 1
+    )
+    outcomes = [line.rpartition(": ")[2] for line in timeline.splitlines() if "submit(" in line]
+    assert outcomes == ["cut off, and perhaps stored", "cancelled"]
