@@ -1,4 +1,11 @@
-"""Builds the steps of a drawn schedule, and keeps them within the fault model."""
+"""Builds the steps of a drawn schedule, and keeps them within the fault model.
+
+Faults are drawn independently, so some combinations are impossible, or would fail any program. Four
+witnesses tolerate one lost store, for example, and a peer that is down cannot crash.
+
+``Builder`` tracks the active faults while it appends steps, and omits such a fault. Rejecting the
+whole schedule instead would waste most draws.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -198,7 +205,7 @@ class Builder:
 
     def _add_submit(self, step: SubmitAtCounterparty) -> None:
         """Add a submit. A cancel or replace goes to a counterparty with orders, if there is one."""
-        (intent,) = step.intents
+        intent = step.intents[-1]  # a batch ends with its new orders
         if isinstance(intent, LimitOrder):
             self._with_orders.add(step.counterparty)
         if isinstance(intent, LimitOrder | MarketOrder) or step.counterparty in self._with_orders:

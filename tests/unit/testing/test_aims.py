@@ -1,7 +1,10 @@
 """``given_schedules`` learns where the programs run, and plays each schedule as it was drawn."""
 
+from datetime import UTC, datetime
+
 import pytest
 from hypothesis import Phase, assume, example, settings
+from hypothesis import strategies as st
 from hypothesis.database import InMemoryExampleDatabase
 
 import gossipbook as gb
@@ -98,3 +101,34 @@ def test_stored_failure_is_replayed_with_its_aim():
     with pytest.raises(AssertionError):
         holds()
     assert calls[0] == failed
+
+
+@pytest.mark.long
+def test_assumption_about_other_arguments_keeps_the_sweeps():
+    sweeps = []
+
+    @settings(max_examples=40)
+    @testing.given_schedules(CRASHES, st.integers(97, 103), st.integers(97, 103))
+    def holds(schedule, bid, ask):
+        assume(bid < ask)
+        pretend_to_run(schedule, {0})
+        sweeps.extend(targets_of(schedule))
+
+    holds()
+    assert len(sweeps) >= 12
+
+
+CLOSING = gb.Genesis("shop", [gb.Market("TEA", closes=datetime(2026, 1, 1, 0, 1, tzinfo=UTC))])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "strategy",
+    [CRASHES.filter(lambda schedule: schedule.overlapping_faults > 1), testing.schedules(CLOSING)],
+    ids=["filter", "closing market"],
+)
+def test_search_that_has_lost_its_sweeps_warns_once_if_it_has_programs(strategy):
+    drawn_for(set(), strategy)
+    with pytest.warns(UserWarning, match="collect has lost its sweeps") as caught:
+        drawn_for({2}, strategy)
+    assert len(caught) == 1

@@ -8,12 +8,14 @@ from support.scenario import GENESIS
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.randomness import SeededRandom
+from gossipbook.sim.aim import Aim
 from gossipbook.sim.replaced_faults import warn_of_replaced_faults
 from gossipbook.testing import Begin, End, RunFor, TradeWithProgram
-from gossipbook.testing.aims import Aim
 from gossipbook.testing.builder import Network
+from gossipbook.testing.order_flow import OrderFlow
 from gossipbook.testing.sweeps import draw_sweep
 
+FLOW = OrderFlow((97, 103), (1, 9), testing.RaceProgram)
 TYPES = {
     "partition": {"Partition"},
     "loss": {"LinkQuality"},
@@ -35,11 +37,11 @@ TYPES = {
 def sweeps(
     kinds=testing.FAULT_KINDS, *, programs=(2,), witnesses=4, count=60, genesis=GENESIS, **options
 ):
-    options = {"spare_programs": True, "max_episodes": 2, "draw_order": TradeWithProgram} | options
+    options = {"spare_programs": True, "max_episodes": 2, "flow": FLOW} | options
     network = Network(genesis, 4, witnesses, None)
     aims = [Aim(programs, SeededRandom(seed)) for seed in range(count)]
     drawn = [draw_sweep(aim, network, kinds, **options) for aim in aims]
-    return [testing.Schedule(4, steps=tuple(steps)) for steps in drawn if steps]
+    return [testing.Schedule(4, steps=tuple(sweep.steps)) for sweep in drawn if sweep]
 
 
 def faults_of(schedules):
@@ -81,18 +83,18 @@ def test_contested_trade_is_taken_on_the_programs_side_of_the_partition():
 
 
 def test_every_sweep_trades_with_the_program():
-    for schedule in sweeps(count=300, draw_order=testing.RaceProgram):
+    for schedule in sweeps(count=300):
         assert any(isinstance(step, TradeWithProgram) for step in schedule.steps)
 
 
 def test_without_orders_there_are_only_faults_and_pauses():
-    steps = [step for schedule in sweeps(draw_order=None) for step in schedule.steps]
+    steps = [step for schedule in sweeps(flow=None) for step in schedule.steps]
     assert set(map(type, steps)) == {Begin, End, RunFor}
 
 
 @pytest.mark.parametrize(("max_episodes", "count"), [(1, 4), (2, 8), (5, 20)])
 def test_number_of_faults_follows_max_episodes(max_episodes, count):
-    schedules = sweeps(["crash"], max_episodes=max_episodes, count=10)
+    schedules = sweeps(["crash"], max_episodes=max_episodes, count=30)
     assert max(len(schedule.faults) for schedule in schedules) == count
 
 
@@ -131,3 +133,19 @@ def test_sweeps_end_a_minute_before_a_market_closes(year):
     assert [] != short != usual
     assert lengths_ms(start + timedelta(seconds=90)) == short
     assert lengths_ms(gb.HALTED) == lengths_ms(start + timedelta(minutes=3)) == usual
+
+
+@pytest.mark.parametrize("max_episodes", [1, 2])
+def test_sweeps_outlast_a_timeout_of_30_s_but_leave_15_s_of_a_minute(max_episodes):
+    pauses_ms = [
+        [step.milliseconds for step in schedule.steps if isinstance(step, RunFor)]
+        for schedule in sweeps(count=150, max_episodes=max_episodes, flow=None)
+    ]
+    assert max(map(sum, pauses_ms)) <= 45_000
+    assert len([pauses for pauses in pauses_ms if max(pauses) > 30_000]) >= 10
+
+
+@pytest.mark.parametrize(("max_episodes", "lead_s"), [(2, 20), (8, 90)])
+def test_fast_clock_dates_nothing_beyond_the_length_of_a_sweep(max_episodes, lead_s):
+    faults = faults_of(sweeps(["clock"], max_episodes=max_episodes, count=100, flow=None))
+    assert max(fault.seconds for fault in faults) == lead_s
