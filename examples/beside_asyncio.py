@@ -4,7 +4,7 @@
 
 ``gossipbook.aio`` runs the peers on trio, in a separate thread. A cancelled call may still have
 placed its order, so Bob gives his order a ``client_id`` (idempotency key). After a timeout he can
-look up its receipts, and retry safely.
+look up its receipts, and repeat the call safely.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ async def main() -> None:
     ):
         tasks.create_task(listen(alice))
         offer = gb.LimitOrder("TEA", "sell", price="9.50", quantity=10)
-        print("alice places:", await alice.place(offer))
+        print("alice places:", await alice.place(offer, retry=True))
         await buy(bob)
     print("both peers are closed, and the thread has ended")
 
@@ -47,15 +47,13 @@ async def listen(alice: aio.Peer) -> None:
 
 async def buy(bob: aio.Peer) -> None:
     bid = gb.LimitOrder("TEA", "buy", price="9.55", quantity=4)
-    now_ns = int((await bob.now()).timestamp() * 1e9)
-    client_id = now_ns  # for later calls: max(client_id + 1, now_ns)
     try:
         async with asyncio.timeout(0.001):  # far too short
-            await bob.place(bid, client_id=client_id)
+            await bob.place(bid, client_id=1, retry=True)
     except TimeoutError:
-        receipts = await bob.receipts(client_id)
+        receipts = await bob.receipts(1)
         print(f"bob has timed out; orders placed anyway: {len(receipts)}")
-    print("bob places:", await bob.place(bid, client_id=client_id))  # never placed twice
+    print("bob places:", await bob.place(bid, client_id=1, retry=True))  # never placed twice
     book = await bob.book("TEA")
     print(f"remaining in bob's book: {book.asks[0].quantity}")
 

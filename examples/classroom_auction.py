@@ -35,9 +35,11 @@ async def quote(name: str, peer: gb.Peer, mug: str, margin: int) -> None:
     await peer.cancel_orders(mug)
     left = peer.available(mug)
     if name in VALUES and left.cash >= VALUES[name] - margin:
-        await peer.place(gb.LimitOrder(mug, "buy", price=VALUES[name] - margin, quantity=1))
+        bid = gb.LimitOrder(mug, "buy", price=VALUES[name] - margin, quantity=1)
+        await peer.place(bid, retry=True)
     elif name in COSTS and left.quantity >= 1:
-        await peer.place(gb.LimitOrder(mug, "sell", price=COSTS[name] + margin, quantity=1))
+        offer = gb.LimitOrder(mug, "sell", price=COSTS[name] + margin, quantity=1)
+        await peer.place(offer, retry=True)
 
 
 async def play_round(peers: dict[str, gb.Peer], mug: str) -> None:

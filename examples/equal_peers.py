@@ -51,8 +51,7 @@ async def trade(peer: gb.Peer) -> None:
     shown = None
     while True:
         if not (FOLDER / "pause").exists():
-            with suppress(*gb.RETRYABLE_ERRORS):  # as when no other peer runs yet
-                await peer.place(random_order())
+            await peer.place(random_order(), retry=True)
         if peer.root != shown:
             shown = peer.root
             print(f"root {shown.hex()[:16]}", flush=True)

@@ -22,7 +22,7 @@ app = FastAPI(lifespan=lifespan)
 async def place(side: gossipbook.Side, price: str, quantity: str) -> str:
     try:
         order = gossipbook.LimitOrder("TEA", side, price=price, quantity=quantity)
-        return str(await app.state.peer.place(order))
+        return str(await app.state.peer.place(order, retry=True))
     except gossipbook.InvalidCommand as error:
         raise HTTPException(422, str(error)) from None
 

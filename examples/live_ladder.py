@@ -101,14 +101,15 @@ async def trade(trader: gb.Peer, rng: random.Random) -> None:
         await trio.sleep(rng.uniform(0.005, 0.025))
         resting, quantity, draw = trader.orders("TEA"), rng.randint(1, 9), rng.random()
         if resting and draw < 0.15:
-            await trader.submit(gb.CancelOrder(rng.choice(resting).order_id))
+            await trader.submit(gb.CancelOrder(rng.choice(resting).order_id), retry=True)
         elif resting and draw < 0.3:
             order_id = rng.choice(resting).order_id
-            await trader.submit(gb.ReplaceOrder(order_id, quantity=quantity))
+            await trader.submit(gb.ReplaceOrder(order_id, quantity=quantity), retry=True)
         else:
             side, sign = rng.choice([("buy", -1), ("sell", 1)])
             price = MIDDLE + sign * rng.randint(-3, 5) * TICK
-            await trader.submit(gb.LimitOrder("TEA", side, price=price, quantity=quantity))
+            order = gb.LimitOrder("TEA", side, price=price, quantity=quantity)
+            await trader.submit(order, retry=True)
 
 
 if __name__ == "__main__":

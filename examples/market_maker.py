@@ -23,10 +23,14 @@ GENESIS = gb.Genesis(
 )
 SIZE, LIMIT = 10, 40
 LIFETIME = timedelta(seconds=30)
+VALID_S = 5  # a value that could not be quoted for this long is too old
 
 
-async def quote(maker: gb.Peer, value: float, *, client_id: int) -> None:
-    """Replace the maker's quotes with a bid and an ask around ``value``."""
+async def quote(maker: gb.Peer, value: float) -> None:
+    """Replace the maker's quotes with a bid and an ask around ``value``.
+
+    This waits while the peer cannot sign. If it is cancelled, it has changed nothing.
+    """
     await maker.wait_until_caught_up()
     exposure, held = maker.exposure("TEA"), maker.position("TEA", final=True).quantity
     cancels = [gb.CancelOrder(order.order_id) for order in maker.orders("TEA")]
@@ -38,7 +42,7 @@ async def quote(maker: gb.Peer, value: float, *, client_id: int) -> None:
             terms = {"price": price, "quantity": size, "post_only": True, "expires": LIFETIME}
             quotes.append(gb.LimitOrder("TEA", side, **terms))
     if cancels or quotes:
-        await maker.submit(cancels + quotes, client_id=client_id, retry=True)
+        await maker.submit(cancels + quotes, retry=True)
     shown = ", ".join(f"{order.side} {order.quantity} at {order.price}" for order in quotes)
     print(f"worth {value:5.2f}, {held:3} held: {shown}")
 
@@ -50,11 +54,12 @@ async def main() -> None:
         gb.open_peer(GENESIS, MAKER, transport=at_maker) as maker,
         gb.open_peer(GENESIS, CUSTOMER, transport=at_customer, bootstrap=["maker"]) as customer,
     ):
-        for round_number in range(1, 11):
-            await quote(maker, value, client_id=round_number)
+        for _ in range(10):
+            with trio.move_on_after(VALID_S):
+                await quote(maker, value)
             await gb.wait_until_equal([maker, customer])
             side, quantity = rng.choice(["buy", "sell"]), rng.randint(1, 10)
-            result = await customer.place(gb.MarketOrder("TEA", side, quantity=quantity))
+            result = await customer.place(gb.MarketOrder("TEA", side, quantity=quantity), retry=True)
             print(f"  the customer has placed: {result}")
             await gb.wait_until_equal([maker, customer])
             value += rng.gauss(0, 0.05)

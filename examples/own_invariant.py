@@ -23,11 +23,9 @@ async def bot(peer):
     """Bid for one lot at a time, while the budget lasts."""
     await peer.wait_until_caught_up()
     while (open_lots(peer) + 1) * PRICE + peer.position("TEA", final=True).spent <= BUDGET:
-        try:
-            await peer.submit(BID)
-        except gb.RETRYABLE_ERRORS:  # as on a full disk
-            await trio.sleep(1)
+        await peer.submit(BID, retry=True)
         await trio.sleep(0.5)
+        await peer.wait_until_caught_up()
 
 
 def open_lots(peer):

@@ -22,15 +22,10 @@ async def main(name: str, address: str, others: list[str]) -> None:
         bootstrap=others,
     ) as peer:
         await peer.wait_until_caught_up()
-        placed = 0
-        while placed < 10:
+        for _ in range(10):
             side: gb.Side = random.choice(["buy", "sell"])
             order = gb.LimitOrder("TEA", side, price=random.randint(48, 52), quantity=1)
-            try:
-                await peer.submit(order)
-                placed += 1
-            except gb.RETRYABLE_ERRORS:  # as on a full disk
-                await trio.sleep(1)
+            await peer.submit(order, retry=True)
         while True:
             print(f"{peer.entry_count} orders, root {peer.root.hex()[:8]}", flush=True)
             await trio.sleep(1)

@@ -32,13 +32,21 @@ async def settle(peer: gb.Peer, books: sqlite3.Connection) -> None:
     """Record a payment for each final trade that has no payment yet."""
     cursors = dict(books.execute("SELECT market, next FROM cursors"))
     for market in [market.symbol for market in peer.genesis.markets]:  # including new listings
-        while page := await peer.ledger(market, cursors.get(market), limit=1_000):
+        while page := await next_page(peer, market, cursors.get(market)):
             payments = (payment(peer, trade) for trade in page)
             with books:  # one transaction
                 books.executemany("INSERT INTO payments VALUES (?, ?, ?, ?)", payments)
                 books.execute("REPLACE INTO cursors VALUES (?, ?)", (market, page.next))
             cursors[market] = page.next
             print(f"  {market}: {len(page)} settled, the next trade is number {page.next}")
+
+
+async def next_page(peer: gb.Peer, market: str, cursor: int | None) -> gb.LedgerPage | None:
+    try:
+        return await peer.ledger(market, cursor, limit=1_000)
+    except gb.HistoryUnavailable as error:  # as in a long partition
+        print(f"  {market} is left for the next visit: {error}")
+        return None
 
 
 def payment(peer: gb.Peer, trade: gb.Trade) -> tuple[str, str, str, str]:

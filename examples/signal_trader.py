@@ -3,18 +3,17 @@
     python examples/signal_trader.py
 
 A maker quotes around a drifting price. It bids for more than it offers while the price is rising,
-and the reverse while it is falling. The trader is a separate peer, linked over TLS, that follows
-`subscribe`. When bids far outweigh asks at the best levels, it buys, and offers the same quantity
+and the reverse while it is falling. The trader is a separate peer, linked over TLS, that watches
+the book. When bids far outweigh asks at the best levels, it buys, and offers the same quantity
 at a higher price. If the imbalance reverses before that offer is filled, it cancels the offer and
 sells at the bid.
 
 The trader keeps no state: it reads its position and open orders from its peer. It acts only on
-final results: ``place`` returns once an order's trades can no longer be rolled back. This needs a
-witness (validator), which is the maker's peer.
+final trades, which can no longer be rolled back. This needs a witness (validator), which is the
+maker's peer.
 """
 
 import random
-from contextlib import suppress
 from decimal import Decimal
 
 import trio
@@ -32,6 +31,8 @@ LEVELS = 3  # price levels per side that count for the signal
 THRESHOLD = Decimal("0.3")  # of the imbalance, which ranges from -1 (only asks) to +1 (only bids)
 SIZE = 5
 PROFIT = 2 * TICK
+PAUSE_S = 0.2  # between decisions, so that rejected orders cannot flood the market
+VALID_S = 2  # a signal that could not be acted on for this long is too old
 
 
 # ---------------------------------------------------------------- the trader
@@ -44,37 +45,46 @@ def imbalance(peer: gb.Peer) -> Decimal:
 
 
 async def trade_on_signal(peer: gb.Peer) -> None:
-    """Evaluate the signal after every market update, and trade on it."""
-    async with peer.subscribe("TEA") as updates:
-        async for _ in updates:
-            with suppress(*gb.RETRYABLE_ERRORS):  # as on a full disk; the next update decides anew
-                (bids, asks), signal = peer.depth("TEA", 1), imbalance(peer)
-                buying = peer.exposure("TEA")["buy"]  # an order from before a restart
-                held = peer.position("TEA", final=True).quantity
-                if held + buying <= 0 and signal > THRESHOLD and asks:
-                    await buy(peer, asks[0].price, signal)
-                elif held > 0 and signal < -THRESHOLD and bids:
-                    await close_position(peer, bids[0].price, signal)
+    """Evaluate the signal several times a second, and trade on it."""
+    while True:
+        await peer.wait_until_caught_up()
+        (bids, asks), signal = peer.depth("TEA", 1), imbalance(peer)
+        buying = peer.exposure("TEA")["buy"]  # an order from before a restart
+        held = peer.position("TEA", final=True).quantity
+        if held + buying <= 0 and signal > THRESHOLD and asks:
+            await buy(peer, asks[0].price, signal)
+        elif held > 0 and signal < -THRESHOLD and bids:
+            with trio.move_on_after(VALID_S):
+                await close_position(peer, bids[0].price, signal)
+        await trio.sleep(PAUSE_S)
 
 
 async def buy(peer: gb.Peer, price: Decimal, signal: Decimal) -> None:
-    """Buy at ``price``, then offer the quantity bought at a higher price."""
-    bought = await peer.place(limit("buy", price, SIZE, "ioc"))
-    if bought.filled:  # otherwise another order took the ask first
-        offer = price + PROFIT
-        print(f"{signal:+.2f}   buys {bought.filled} at {bought.average_price}, offers at {offer}")
-        await peer.place(limit("sell", offer, bought.filled))
+    """Buy at ``price`` or less, then offer the quantity bought at a higher price."""
+    with trio.move_on_after(VALID_S) as timeout:
+        bid = await peer.submit(limit("buy", price, SIZE, "ioc"), retry=True)
+    if timeout.cancelled_caught:  # nothing was placed
+        return
+    await peer.wait_until_final(bid)
+    if (bought := await left_to_sell(peer)) > 0:  # otherwise the bid was too late, or rejected
+        print(f"{signal:+.2f}   buys {bought} at {price}, offers at {price + PROFIT}")
+        await peer.submit(limit("sell", price + PROFIT, bought), retry=True)
 
 
 async def close_position(peer: gb.Peer, price: Decimal, signal: Decimal) -> None:
     """Cancel the offer, and sell the remaining position at the bid."""
-    for cancelled in await peer.cancel_orders("TEA"):
-        await peer.wait_until_final(cancelled)
-    selling = peer.exposure("TEA")["sell"]
-    held = peer.position("TEA", final=True).quantity - selling
-    if held > 0:  # otherwise the offer was filled before the cancel
+    for offer in peer.orders("TEA"):
+        await peer.wait_until_final(await peer.submit(gb.CancelOrder(offer.order_id), retry=True))
+    if (held := await left_to_sell(peer)) > 0:  # otherwise the offer was filled before the cancel
+        await peer.submit(limit("sell", price, held, "ioc"), retry=True)
         print(f"{signal:+.2f}   cancels the offer, sells {held} at {price}")
-        await peer.place(limit("sell", price, held, "ioc"))
+
+
+async def left_to_sell(peer: gb.Peer) -> Decimal:
+    """Return the part of the final position that no earlier order can still sell."""
+    await peer.wait_until_caught_up()
+    selling = peer.exposure("TEA")["sell"]
+    return peer.position("TEA", final=True).quantity - selling
 
 
 # ---------------------------------------------------------------- the maker
@@ -87,7 +97,7 @@ async def make_market(peer: gb.Peer, rng: random.Random) -> None:
         if rng.random() < 0.15:
             direction = -direction
         if rng.random() < 0.4:
-            middle += direction * TICK
+            middle = max(middle + direction * TICK, 4 * TICK)  # all bids stay positive
         # One entry is atomic, so no peer ever sees the market without quotes.
         commands: list[gb.Command] = [
             gb.CancelOrder(order.order_id) for order in peer.orders("TEA")
@@ -97,8 +107,7 @@ async def make_market(peer: gb.Peer, rng: random.Random) -> None:
                 # The book is thinner on the side towards which the price moves.
                 quantity = rng.randint(8, 12) * (1 if sign == direction else 3)
                 commands.append(limit(side, middle + sign * level * TICK, quantity))
-        with suppress(*gb.RETRYABLE_ERRORS):  # the next round quotes afresh
-            await peer.submit(commands)
+        await peer.submit(commands, retry=True)
         await trio.sleep(0.05)
 
 

@@ -60,7 +60,8 @@ async def trade(peer: gb.Peer, rng: random.Random) -> None:
     for _ in range(ORDERS):
         side = rng.choice(SIDES)
         price = Decimal("9.50") + rng.randint(-5, 5) * Decimal("0.05")
-        await peer.place(gb.LimitOrder("TEA", side, price=price, quantity=rng.randint(1, 9)))
+        order = gb.LimitOrder("TEA", side, price=price, quantity=rng.randint(1, 9))
+        await peer.place(order, retry=True)
 
 
 if __name__ == "__main__":

@@ -23,12 +23,10 @@ def next_order(peer: gb.Peer) -> gb.LimitOrder:
 
 
 async def quote(peer: gb.Peer) -> None:
-    client_id = 0
     while peer.genesis.market("KWH").is_open(peer.now()):
         await peer.wait_until_caught_up()
-        client_id = max(client_id + 1, int(peer.now().timestamp() * 1e9))
         cancels = [gb.CancelOrder(order.order_id) for order in peer.orders("KWH")]
-        await peer.submit([*cancels, next_order(peer)], client_id=client_id, retry=True)
+        await peer.submit([*cancels, next_order(peer)], retry=True)
         await trio.sleep(0.1)
 
 

@@ -16,7 +16,7 @@ def programs(peers, spread_s):
         await trio.sleep(random.uniform(0, spread_s))
         while True:
             side = random.choice(["buy", "sell"])
-            await peer.submit(gb.LimitOrder("TEA", side, price=100, quantity=1))
+            await peer.submit(gb.LimitOrder("TEA", side, price=100, quantity=1), retry=True)
             await trio.sleep(1)
 
     return dict.fromkeys(range(peers), trade)

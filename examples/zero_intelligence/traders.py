@@ -30,7 +30,8 @@ async def trader(peer, index, constrained=True):
     latest = None
     while True:
         await trio.sleep(random.expovariate(QUOTES_PER_S))
-        with suppress(*gb.RETRYABLE_ERRORS):  # such as a full disk
+        # Skip the turn if its price gets old, or if cancel_orders or a read fails for now.
+        with trio.move_on_after(1), suppress(*gb.RETRYABLE_ERRORS):
             trades = [trade.id for trade in peer.trades(SYMBOL, last=1)]
             if trades != latest:
                 await peer.cancel_orders(SYMBOL)  # a trade ends all quotes
@@ -56,9 +57,9 @@ async def quote(peer, index, constrained):
         improves = not asks or price < asks[0].price
 
     if improves and resting:
-        await peer.submit(gb.ReplaceOrder(resting[0].order_id, price=price))
+        await peer.submit(gb.ReplaceOrder(resting[0].order_id, price=price), retry=True)
     elif improves and not exposure:  # until a fill or a cancel is final, it can be rolled back
-        await peer.submit(gb.LimitOrder(SYMBOL, side, price=price, quantity=1))
+        await peer.submit(gb.LimitOrder(SYMBOL, side, price=price, quantity=1), retry=True)
 
 
 def side_of(index):

@@ -50,10 +50,10 @@ def test_property_test_passes() -> None:
 
 @pytest.mark.long
 @pytest.mark.soak
-def test_property_test_fails_with_a_new_client_id_at_each_start() -> None:
+def test_property_test_fails_without_the_client_id() -> None:
     with pytest.raises(AssertionError, match="THE INVARIANT FAILS"):
         run_property_test(
-            PROPERTY_TEST.replace("id=1", "id=int(peer.now().timestamp() * 1000)"), examples=100
+            PROPERTY_TEST.replace("client_id=1, ", ""), examples=100
         )
 
 
