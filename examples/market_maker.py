@@ -59,7 +59,9 @@ async def main() -> None:
                 await quote(maker, value)
             await gb.wait_until_equal([maker, customer])
             side, quantity = rng.choice(["buy", "sell"]), rng.randint(1, 10)
-            result = await customer.place(gb.MarketOrder("TEA", side, quantity=quantity), retry=True)
+            result = await customer.place(
+                gb.MarketOrder("TEA", side, quantity=quantity), retry=True
+            )
             print(f"  the customer has placed: {result}")
             await gb.wait_until_equal([maker, customer])
             value += rng.gauss(0, 0.05)

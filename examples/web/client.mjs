@@ -5,20 +5,10 @@
 const [url, token, market, price] = process.argv.slice(2);
 const headers = { authorization: `Bearer ${token}` };
 
-async function request(method, path, fields) { // retries, which the client_id makes safe
-  for (;;) {
-    const response = await fetch(url + path, { method, headers, body: JSON.stringify(fields) }).catch(() => null);
-    if (response?.ok) return response.json();
-    if (response?.status < 500) throw new Error((await response.json()).message); // after a 5xx, the order may be placed
-    await new Promise((done) => setTimeout(done, 1000));
-  }
-}
-
-// The client id is higher than the key's last one, even if the clock was set back.
-const last = BigInt((await request("GET", "/api/peer")).last_client_id ?? 0);
-const now = BigInt(Date.now()) * 1_000_000n;
-const order = { market, side: "buy", price, quantity: "2", client_id: `${now > last ? now : last + 1n}` };
-const { id, state } = await request("POST", "/api/orders", order);
+const body = JSON.stringify({ market, side: "buy", price, quantity: "2" });
+const response = await fetch(`${url}/api/orders`, { method: "POST", headers, body });
+const { id, state, message } = await response.json();
+if (!response.ok) throw new Error(message); // market_maker/api.mjs shows how to repeat a request
 console.log(`the order is ${state}`);
 
 let rest = "";

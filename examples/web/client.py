@@ -5,17 +5,11 @@ python client.py http://127.0.0.1:8080 TOKEN BTC-USD 64000
 
 import json
 import sys
-import time
 from urllib.request import Request, urlopen
 
 url, token, market, price = sys.argv[1:]
 headers = {"Authorization": f"Bearer {token}"}
-with urlopen(Request(f"{url}/api/peer", headers=headers)) as response:
-    last_id = int(json.load(response)["last_client_id"] or 0)
-
 order = {"market": market, "side": "buy", "price": price, "quantity": "2"}
-# The client id makes the request safe to retry. It increases even if the clock was set back.
-order["client_id"] = max(last_id + 1, time.time_ns())
 with urlopen(Request(f"{url}/api/orders", json.dumps(order).encode(), headers)) as response:
     placed = json.load(response)
 print(f"the order is {placed['state']}")

@@ -52,9 +52,7 @@ def test_property_test_passes() -> None:
 @pytest.mark.soak
 def test_property_test_fails_without_the_client_id() -> None:
     with pytest.raises(AssertionError, match="THE INVARIANT FAILS"):
-        run_property_test(
-            PROPERTY_TEST.replace("client_id=1, ", ""), examples=100
-        )
+        run_property_test(PROPERTY_TEST.replace("client_id=1, ", ""), examples=100)
 
 
 @pytest.mark.long

@@ -31,19 +31,10 @@ RESTART = testing.Schedule(
         testing.RunFor(2_000),
     ),
 )
-CALL = re.compile(r"submit\(LimitOrder.*client_id=(\d+)")
-"""A call in a timeline, which has a line for each command. Each call of a bot has one order."""
-
-
-def first_block_under(heading, **names):
-    """Run a block of the trading guide, and return the names that it defines."""
-    page = (ROOT / "docs/guides/trading_program.md").read_text("utf-8")
-    exec(re.search(rf"(?ms)^## {heading}\n.*?^```py(?:thon)?\n(.*?)^```", page)[1], names)
-    return names
 
 
 def bot_of_the_guide():
-    return first_block_under("Quoting continuously")["quote"]
+    return printed(TRADING_GUIDE, "def quote").quote
 
 
 def bot_of_the_contest():
@@ -52,13 +43,11 @@ def bot_of_the_contest():
 
 @pytest.mark.long
 @pytest.mark.parametrize("load", [bot_of_the_guide, bot_of_the_contest])
-def test_one_seed_gives_one_history_with_increasing_client_ids(load):
+def test_one_seed_gives_one_history_across_a_restart(load):
     first = testing.run_programs(RESTART, GENESIS, {0: load()}, seed=1, grace=0)
     assert testing.run_programs(RESTART, GENESIS, {0: load()}, seed=1, grace=0) == first
-    before, after = (CALL.findall(part) for part in first.split("peer 0: restarts"))
-    assert before and after
-    client_ids = [int(client_id) for client_id in before + after]
-    assert client_ids == sorted(set(client_ids))
+    before, after = first.split("peer 0: restarts")
+    assert "stored as" in before and "stored as" in after
 
 
 @pytest.mark.long
@@ -66,7 +55,7 @@ def test_one_seed_gives_one_history_with_increasing_client_ids(load):
 @pytest.mark.parametrize("catches_up_first", [False, True])
 @virtual_time
 async def test_guide_records_each_fill_once_across_a_restart(catches_up_first, store, tmp_path):
-    record_fills = first_block_under("Recording your fills", trio=trio)["record_fills"]
+    record_fills = printed(TRADING_GUIDE, "def buy(", "def record_fills").record_fills
 
     async def sell(quantity, *, after_s=0):
         await trio.sleep(after_s)
@@ -95,6 +84,32 @@ async def test_guide_records_each_fill_once_across_a_restart(catches_up_first, s
             await bot.wait_until_caught_up()
         assert bot.caught_up == catches_up_first
         assert await run_bot_while_selling(bot, 3) == [("buy", size, "40") for size in "123"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("table", ["fills", "payments"])
+@virtual_time
+async def test_bookkeeper_outlasts_a_gap_in_the_ledger(table, monkeypatch):
+    page = printed(TRADING_GUIDE, "def buy(", "def record_fills")
+    treasurer, ledger = printed("examples/settlement.py"), gb.Peer.ledger
+
+    async def fail_once(*_, **__):
+        monkeypatch.setattr(gb.Peer, "ledger", ledger)
+        raise gb.HistoryUnavailable("no linked peer has these trades")
+
+    async def visit_twice(peer, books):
+        books.executescript(treasurer.TABLES)
+        for _ in range(2):
+            await treasurer.settle(peer, books)
+
+    async with gb.open_peers(GENESIS, 2, witnesses=1) as (host, bot):
+        await host.place(gb.LimitOrder("KWH", "sell", price=40, quantity=1))
+        await bot.place(gb.MarketOrder("KWH", "buy", quantity=1))
+        monkeypatch.setattr(gb.Peer, "ledger", fail_once)
+        with closing(sqlite3.connect(":memory:")) as database:
+            with trio.move_on_after(3):
+                await {"fills": page.record_fills, "payments": visit_twice}[table](bot, database)
+            assert database.execute(f"SELECT count(*) FROM {table}").fetchone() == (1,)
 
 
 @virtual_time
@@ -177,7 +192,7 @@ def bot_of_the_testing_guide_beside_three_readers():
 
     async def check(books, peers):
         peer = peers[BOT]
-        await page.ledger_within_limit([peer])
+        await page.ledger_within_limit(peers)
         book = peer.book("TEA")
         assert bids == {level.price: level.quantity for level in book.bids}
         assert asks == {level.price: level.quantity for level in book.asks}
@@ -230,7 +245,7 @@ def buy_cheap_offers_of_the_trading_guide():
 
 @case
 def quote_and_record_fills_of_the_trading_guide():
-    page = printed(TRADING_GUIDE, "def quote", "def record_fills")
+    page = printed(TRADING_GUIDE, "def buy(", "def quote", "def record_fills")
 
     async def program(database, peer):
         async with trio.open_nursery() as nursery:
@@ -309,18 +324,13 @@ def market_maker():
     example = printed("examples/market_maker.py")
     genesis = gb.Genesis("taught", [example.TEA])
 
-    async def program(peer):
-        client_id = 0
-        while True:
-            client_id = max(client_id + 1, int(peer.now().timestamp() * 1e9))
-            await example.quote(peer, 10.0, client_id=client_id)
-            await trio.sleep(1)
-
     def within_limit(peer):
         assert abs(peer.position("TEA").quantity) <= example.LIMIT
 
     schedules = network(genesis, peers=2, ticks=(195, 205), lots=(5, 20))
-    return schedules, player(genesis, program, invariant=within_limit, grace=1)
+    return schedules, player(
+        genesis, partial(make_market, example), invariant=within_limit, grace=1
+    )
 
 
 @case
@@ -423,6 +433,14 @@ def test_taught_bot_keeps_its_promise_under_generated_faults(load):
     holds()
     print(f"traded in {has_traded.count(True)} of {len(has_traded)} examples")
     assert has_traded.count(True) >= EXAMPLES / 3
+
+
+async def make_market(example, peer):
+    """Call the market maker's ``quote`` as its ``main`` does, but for ever."""
+    while True:
+        with trio.move_on_after(example.VALID_S):
+            await example.quote(peer, 10.0)
+        await trio.sleep(1)
 
 
 def buys_at_most_three(peer):

@@ -57,13 +57,12 @@ export class State {
   }
 
   /**
-   * Saves and returns a higher id than any before, even if the clock was set back. The peer's last
-   * id covers a new folder; the saved one covers a request that has not reached the peer's log yet.
+   * Saves and returns a higher id than any before. The peer's last id covers a new folder; the saved
+   * one covers a request that has not reached the peer's log yet.
    */
   nextClientId(lastAtPeer) {
-    const now = BigInt(Date.now()) * 1_000_000n;
-    const candidates = [now, BigInt(this.#saved.clientId) + 1n, BigInt(lastAtPeer ?? 0) + 1n];
-    const clientId = `${candidates.reduce((a, b) => (a > b ? a : b))}`;
+    const [saved, atPeer] = [BigInt(this.#saved.clientId), BigInt(lastAtPeer ?? 0)];
+    const clientId = `${(saved > atPeer ? saved : atPeer) + 1n}`;
     this.#save({ clientId });
     return clientId;
   }
