@@ -42,7 +42,7 @@ async def main(invitation: str, folder: str) -> None:
                 except gb.RETRYABLE_ERRORS as error:  # as on a full disk
                     logging.warning("orders may remain open: %s", error)
         await peer.wait_until_closed("KWH")
-        name, bill = peer.all_names[peer.peer_id], await peer.bill("KWH")
+        name, bill = peer.all_names.get(peer.peer_id, "this bot"), await peer.bill("KWH")
         print(f"bill of {name}: {bill.quantity:+} kWh, cash {bill.cash:+}")
 
 
