@@ -19,7 +19,7 @@ pytestmark = pytest.mark.long
 
 RUN_S = 1.4
 LINK = gb.Link(latency=(0.01, 0.01))
-"""A loop that waits only for finality signs about 60 orders in a run."""
+"""A loop that waits only for finality exceeds its bound on these links."""
 
 
 class Bot(NamedTuple):
