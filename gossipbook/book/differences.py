@@ -18,7 +18,7 @@ An event depends only on its command's row of the history, and on the expiries o
 field that depends on earlier commands needs a rule here, like that for redated orders.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from gossipbook.book.level import Key
@@ -44,7 +44,7 @@ class Branch(NamedTuple):
 
     history: History
     start: int
-    expired: Iterable[ExpiryRecord]
+    expired: Collection[ExpiryRecord]
 
 
 def difference(old: Branch, new: Branch) -> Difference:
@@ -64,12 +64,9 @@ def difference(old: Branch, new: Branch) -> Difference:
         if (old_key, old_command) != (new_key, new_command):  # a fork reuses keys
             redated |= {old_key, new_key}
             displaced ^= {old_key} ^ {new_key}
-    old_places, new_places = in_old.expiries, in_new.expiries
-    equal = old_places.keys() & new_places.keys()
-    if equal and in_old.has_trades():
-        equal = {record for record in equal if old_places[record] == new_places[record] != _NOWHERE}
-    equal_expiries = {key for key, _, _ in equal}
-    return Difference(in_old.positions, in_new.positions, equal_expiries - redated)
+    equal_expiries = in_old.expiries_shared_with(in_new)
+    equal_expiries -= redated
+    return Difference(in_old.positions, in_new.positions, equal_expiries)
 
 
 class _Changes:
@@ -81,8 +78,8 @@ class _Changes:
         self._redated = redated
         self._kept_count = 0
         self.positions: list[int] = []
-        self.expiries: dict[tuple[Key, int, int], int] = {}
-        """The record of each expiry, and its place: the number of kept commands before it."""
+        self._expiries: list[tuple[Key, int, int]] = []  # their records
+        self._places: list[int] = []  # the number of kept commands before each
 
     def walk(self, kept: set[Key]) -> Iterator[Row]:
         """Yield the rows of the kept commands, and add all other commands."""
@@ -93,8 +90,8 @@ class _Changes:
             else:
                 self.add_current()
             self._position += 1
-        for key, code, lots, _ in self._expired:
-            self.expiries[key, code, lots] = self._kept_count
+        self._expiries += [(key, code, lots) for key, code, lots, _ in self._expired]
+        self._places += [self._kept_count] * len(self._expired)
 
     def add_current(self) -> None:
         """Add the command that `walk` has reached."""
@@ -109,10 +106,23 @@ class _Changes:
         if records := history.expiry_records(position):
             span = slice(records.start, records.stop)
             columns = history.keys[span], history.codes[span], history.lots[span]
-            place = _NOWHERE if self._displaced else self._kept_count
-            self.expiries |= dict.fromkeys(zip(*columns, strict=True), place)
+            self._expiries += zip(*columns, strict=True)
+            self._places += [_NOWHERE if self._displaced else self._kept_count] * len(records)
 
-    def has_trades(self) -> bool:
-        """Return whether one of the added commands has traded."""
-        records = map(self._history.records, self.positions)
-        return any(code > 0 for of_command in records for _, code, _ in of_command)
+    def expiries_shared_with(self, new: "_Changes") -> set[Key]:
+        """Return the orders whose expiry has the same record in the `new` branch. If a trade may be
+        rolled back, it must also have the same place.
+        """
+        if self._expiries and self._has_trades():
+            placed = set(zip(self._expiries, self._places, strict=True))
+            placed.intersection_update(zip(new._expiries, new._places, strict=True))
+            return {key for (key, _, _), place in placed if place != _NOWHERE}
+        shared: Collection[tuple[Key, int, int]] = self._expiries
+        if shared != new._expiries:  # much cheaper than hashing a whole book
+            shared = set(shared).intersection(new._expiries)
+        return {key for key, _, _ in shared}
+
+    def _has_trades(self) -> bool:
+        history = self._history
+        codes = (history.codes[history.starts[at] : history.end(at)] for at in self.positions)
+        return any(max(of_command, default=0) > 0 for of_command in codes)
