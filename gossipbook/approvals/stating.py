@@ -81,7 +81,7 @@ def require_supersedes(approval: bytes, unsealed: Sequence[Statement]) -> None:
         for earlier in unsealed:
             if (earlier.kind, earlier.key) == (kind, key) and earlier.claim > claim:
                 raise UsageError(
-                    f"this witness's earlier approval about {short(key)} is not final yet, and "
+                    f"this peer's earlier approval about {short(key)} is not final yet, and "
                     "could prevail; approve this one again once it is final"
                 )
 
