@@ -15,6 +15,7 @@ from gossipbook.folder import joining
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.saved_address import Default
 from gossipbook.peer.invitation import Invitation
+from gossipbook.util.printing import print_to_stderr
 
 NO_DISCOVERY = (
     "--lan needs zeroconf, so this peer joins without discovery; to get it, run this in a checkout "
@@ -36,7 +37,7 @@ def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
     A member who has become the sole witness resumes as with `start`.
     """
     if others["lan"] and find_spec("zeroconf") is None:  # the inviter has chosen the option
-        click.echo(NO_DISCOVERY, err=True)
+        print_to_stderr(NO_DISCOVERY)
         others["lan"] = False
     options = PeerOptions(**others)
     if no_listen and options.listen is not None:
@@ -44,10 +45,9 @@ def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
     with report_start_failure():
         invitation = Invitation.parse(text)
         options.check_addresses()
-        folder, report = MemberFolder.find(Path(name)), partial(click.echo, err=True)
-        member = trio.run(
-            partial(joining.join, invitation, folder, name, alone=options.alone, report=report)
-        )
+        folder = MemberFolder.find(Path(name))
+        enter = partial(joining.join, alone=options.alone, report=print_to_stderr)
+        member = trio.run(enter, invitation, folder, name)
         transport = member.transport(
             False if no_listen else options.listen, options.advertise, default=Default.ROUTE
         )

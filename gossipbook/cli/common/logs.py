@@ -9,10 +9,9 @@ The library uses the standard ``logging`` module (``gossipbook.*``), and is sile
 import json
 import logging
 import re
-import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from logging.handlers import WatchedFileHandler
 
@@ -20,6 +19,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import printable
 from gossipbook.identity import short
 from gossipbook.peer.event_log import IS_EVENT
+from gossipbook.util.printing import print_to_stderr
 
 BUILT_IN = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName", IS_EVENT})
 
@@ -31,7 +31,7 @@ def configure(level: str, *, as_json: bool, file: str | None) -> None:
     UsageError if the file cannot be written.
     """
     try:
-        handler = ToStderr() if file is None else WatchedFileHandler(file, encoding="utf-8")
+        handler = ToStderr() if file is None else ToFile(file, encoding="utf-8")
     except OSError as error:
         raise gb.UsageError(
             f"the log file {file} cannot be written: {error.strerror}; choose another, or omit it "
@@ -48,10 +48,11 @@ def configure(level: str, *, as_json: bool, file: str | None) -> None:
 def reopen() -> None:
     """Reopen the log file if it has been rotated, without waiting for the next record."""
     for handler in logging.getLogger("gossipbook").handlers:
-        if isinstance(handler, WatchedFileHandler):
+        if isinstance(handler, ToFile):
             handler.acquire()
             try:
-                handler.reopenIfNeeded()
+                with suppress(OSError):  # the next record tries again, and reports the failure
+                    handler.reopenIfNeeded()
             finally:
                 handler.release()
 
@@ -137,11 +138,24 @@ class JsonLines(logging.Formatter):
         return json.dumps(line, default=str)
 
 
+class ToFile(WatchedFileHandler):
+    """A handler that survives a rotation after which its file cannot be created. The base class
+    would raise that error in whichever task of the peer is logging.
+    """
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            super().emit(record)
+        except OSError as error:
+            print_to_stderr(f"the log file {self.baseFilename} cannot be written: {error.strerror}")
+            print_to_stderr(self.format(record))
+
+
 class ToStderr(logging.Handler):
     """A handler that looks up ``sys.stderr`` for each record, because the prompt replaces it."""
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            print(self.format(record), file=sys.stderr, flush=True)
+            print_to_stderr(self.format(record))
         except Exception:
             self.handleError(record)

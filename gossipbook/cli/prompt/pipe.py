@@ -4,12 +4,8 @@ import codecs
 import json
 import logging
 import os
-import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import (
-    aclosing,
-    suppress,
-)
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 from typing import TextIO
@@ -20,6 +16,7 @@ import trio
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import LINE_TOO_LONG, MAX_LINE_BYTES, Session
+from gossipbook.util.printing import print_to_stderr
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -57,26 +54,34 @@ class Pipe:
         async for line in lines:
             number += 1
             try:
-                try:
-                    if line is None:
-                        raise gb.UsageError(LINE_TOO_LONG)
-                    answer = await session.answer(line)
-                except gb.GossipbookError as error:
-                    self.failures += 1
-                    print(printable(f"line {number}: {error}"), file=sys.stderr, flush=True)
-                    answer = Answer([], {"error": str(error)})
-                if not self.as_json:
-                    print_lines(answer.lines)
-                elif answer.fields:
-                    print(json.dumps({"line": number, **answer.fields}), flush=True)
+                if line is None:
+                    raise gb.UsageError(LINE_TOO_LONG)
+                answer = await session.answer(line)
             except click.exceptions.Exit:
                 break
-            except BrokenPipeError:
+            except gb.GossipbookError as error:
                 self.failures += 1
-                with suppress(OSError):  # otherwise Python flushes stdout again at exit
-                    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+                print_to_stderr(printable(f"line {number}: {error}"))
+                answer = Answer([], {"error": str(error)})
+            if not print_answer(answer, number, as_json=self.as_json):
+                self.failures += 1
                 break
         return number
+
+
+def print_answer(answer: Answer, number: int, *, as_json: bool) -> bool:
+    """Print the answer to the line with this number, and return whether stdout has taken it."""
+    try:
+        if not as_json:
+            print_lines(answer.lines)
+        elif answer.fields:
+            print(json.dumps({"line": number, **answer.fields}), flush=True)
+    except BrokenPipeError:  # the reader, such as head(1), has seen enough
+        return False
+    except OSError as error:
+        log.warning("stdout cannot be written: %s", error.strerror)
+        return False
+    return True
 
 
 async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
