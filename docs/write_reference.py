@@ -6,10 +6,17 @@ Each list follows a comment with Sphinx directives. It is for readers of the Mar
     .. autofunction:: wait_until_equal
     -->
 
-    - `await wait_until_equal(peers: Iterable[Peer]) -> None` Return when ...
+    ### `wait_until_equal`
+
+    ```py
+    await wait_until_equal(peers: Iterable[Peer]) -> None
+    ```
+
+    Return when ...
 
     <!-- end -->
 
+Each listed name and each method gets a heading, and so an anchor. A class's attributes are bullets.
 A docstring is never shortened, because any of its sentences may be a caveat. On the site, Sphinx
 renders the directives instead of the list. After changing docstrings or signatures, run::
 
@@ -19,9 +26,12 @@ renders the directives instead of the list. After changing docstrings or signatu
 import importlib
 import re
 import sys
+import tokenize
 from collections.abc import Iterator
+from io import StringIO
+from itertools import pairwise
 from pathlib import Path
-from textwrap import indent
+from textwrap import dedent, fill, indent
 
 import griffe
 
@@ -29,6 +39,11 @@ PAGES = Path(__file__).parent / "reference"
 BLOCK = re.compile(r"<!-- (eval-rst|toctree)\n(.*?)-->\n.*?<!-- end -->", re.DOTALL)
 DIRECTIVE = re.compile(r"^\.\. ([\w:]+):: (\S+)\n((?:(?:   .*)?\n)*)", re.MULTILINE)
 MEMBER_DIRECTIVES = {"automethod", "autoproperty", "autoattribute"}
+HEADING = re.compile(r"^(#+) ", re.MULTILINE)
+FENCED = re.compile(r"^```.*?^```$", re.DOTALL | re.MULTILINE)
+
+WIDTH = 88
+"""A longer signature gets one line for each parameter."""
 
 PRIVATE_CONSTRUCTORS = {
     "gossipbook.Book",
@@ -79,38 +94,44 @@ class ListGenerator:
 
     def regenerate(self, block: re.Match[str]) -> str:
         directives = [found.groups() for found in DIRECTIVE.finditer(block[2])]
-        items = "\n".join(item for directive in directives for item in self._items(*directive))
-        return f"<!-- {block[1]}\n{block[2]}-->\n\n{items.rstrip()}\n\n<!-- end -->"
+        prose_before = FENCED.sub("", BLOCK.sub("", block.string[: block.start()]))
+        level = len(HEADING.findall(prose_before)[-1]) + 1
+        items = [item for directive in directives for item in self._items(*directive, level)]
+        text_after = block.string[block.end() :].lstrip()
+        if items and text_after and not text_after.startswith(("#", "<!--")):
+            items.append("---")  # or the page's next paragraph would seem to be about the last item
+        return "\n\n".join([f"<!-- {block[1]}\n{block[2]}-->", *items, "<!-- end -->"])
 
-    def _items(self, directive: str, name: str, rest: str) -> Iterator[str]:
+    def _items(self, directive: str, name: str, rest: str, level: int) -> Iterator[str]:
         if directive in ("currentmodule", "py:module"):
             self._module = name
         elif directive == "py:type":
             meaning, _, text = rest.strip().partition("\n")
-            yield item(f"{name} = {meaning.removeprefix(':canonical: ')}", text)
+            code = f"{name} = {meaning.removeprefix(':canonical: ')}"
+            yield section(f"{self._module}.{name}", code, dedent(text), level)
         else:
             path = name if name.startswith("gossipbook") else f"{self._module}.{name}"
             obj = self._package[path.removeprefix("gossipbook.")]
             obj = obj.final_target if obj.is_alias else obj
             if directive == "automodule":
                 for member in filter(text_of, public(obj.members)):
-                    yield from items_of(member, path)
+                    yield from items_of(member, f"{path}.{member.name}", level)
             elif directive in MEMBER_DIRECTIVES:  # listed apart from its class, so it names it
-                yield item(code_of(obj).replace(obj.name, name, 1), text_of(obj))
+                yield section(path, code_of(obj), text_of(obj), level)
             else:  # `market_data.columns` is a function in a module of that name
                 obj = obj[obj.name] if obj.is_module else obj
-                yield from items_of(obj, path, options=rest)
+                yield from items_of(obj, path, level, options=rest)
 
 
-def items_of(obj: griffe.Object, path: str, *, options: str = "") -> Iterator[str]:
-    """Yield the Markdown bullets for an object and its members. ``options`` are the options of the
-    object's Sphinx directive.
+def items_of(obj: griffe.Object, path: str, level: int, *, options: str = "") -> Iterator[str]:
+    """Yield the Markdown for an object and its members. ``level`` is that of its heading, and
+    ``options`` are the options of its Sphinx directive.
     """
     if not obj.is_class:
-        yield item(code_of(obj), text_of(obj))
+        yield section(path, code_of(obj), text_of(obj), level)
         return
     if ":no-members:" in options:  # the page lists them by topic
-        yield item(obj.name, text_of(obj))
+        yield section(path, obj.name, text_of(obj), level)
         return
     inherited = ":inherited-members:" in options
     excluded = (
@@ -124,10 +145,15 @@ def items_of(obj: griffe.Object, path: str, *, options: str = "") -> Iterator[st
     else:
         in_brackets = f"({', '.join(map(code_of, fields))})" if fields else ""
         code, fields = code_of(obj) or obj.name + in_brackets, []
-    yield item(code, text_of(obj))
-    for member in members + (public(obj.inherited_members) if inherited else []):
-        if text_of(member) or member in fields:
-            yield indent(item(code_of(member), text_of(member)), "  ")
+    yield section(path, code, text_of(obj), level)
+    members += public(obj.inherited_members) if inherited else []
+    shown = [member for member in members if text_of(member) or member in fields]
+    if attributes := [member for member in shown if member.is_attribute]:
+        yield "Attributes:"
+        yield "\n".join(bullet(code_of(member), text_of(member)) for member in attributes).rstrip()
+    for member in shown:
+        if not member.is_attribute:
+            yield section(f"{path}.{member.name}", code_of(member), text_of(member), level + 1)
 
 
 def public(members: dict[str, griffe.Object | griffe.Alias]) -> list[griffe.Object]:
@@ -185,12 +211,56 @@ def text_of(obj: griffe.Object) -> str:
     return obj.docstring.value if obj.docstring else ""
 
 
-def item(code: str, text: str) -> str:
+def section(path: str, code: str, text: str, level: int) -> str:
+    """Return a heading, the code unless it only repeats the name, and the whole text."""
+    name = path.removeprefix("gossipbook.")
+    block = "" if code.isidentifier() else f"```py\n{wrapped(code)}\n```"
+    return "\n\n".join(filter(None, [f"{'#' * level} `{name}`", block, to_markdown(text)]))
+
+
+def bullet(code: str, text: str) -> str:
     """Return a bullet with the code and the whole text. The first paragraph is on its line."""
-    markdown = re.sub(r"::$", ":", text.strip().replace("``", "`"), flags=re.MULTILINE)
-    summary, _, details = markdown.partition("\n\n")
-    bullet = f"- `{code}` {' '.join(summary.split())}".rstrip()
-    return f"{bullet}\n\n{indent(details, '  ')}\n" if details else bullet
+    summary, _, details = to_markdown(text).partition("\n\n")
+    line = f"- `{code}` {' '.join(summary.split())}".rstrip()
+    return f"{line}\n\n{indent(details, '  ')}\n" if details else line
+
+
+def to_markdown(docstring: str) -> str:
+    return re.sub(r"::$", ":", docstring.strip().replace("``", "`"), flags=re.MULTILINE)
+
+
+def wrapped(code: str) -> str:
+    """Break a long signature after each parameter, and any other long code at spaces."""
+    if len(code) <= WIDTH:
+        return code
+    if not re.match(r"[\w ]+\((?!\))", code):
+        return filled(code, margin="")
+    cuts = list(delimiters_of_parameters(code))
+    lines = [
+        filled(f"{code[start + 1 : end].strip()},", margin="    ") for start, end in pairwise(cuts)
+    ]
+    return "\n".join([code[: cuts[0] + 1], *lines, code[cuts[-1] :]])
+
+
+def filled(code: str, *, margin: str) -> str:
+    deeper = margin + "    "
+    return fill(
+        code, WIDTH, initial_indent=margin, subsequent_indent=deeper, break_on_hyphens=False
+    )
+
+
+def delimiters_of_parameters(signature: str) -> Iterator[int]:
+    """Yield the positions of the parameters' parentheses, and of the commas between them."""
+    depth = 0
+    for token in tokenize.generate_tokens(StringIO(signature).readline):
+        if token.string in ("(", "[", "{"):
+            depth += 1
+        if depth == 1 and token.string in ("(", ",", ")"):
+            yield token.start[1]
+        if token.string in (")", "]", "}"):
+            depth -= 1
+            if depth == 0:
+                return
 
 
 if __name__ == "__main__":

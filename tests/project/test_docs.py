@@ -164,6 +164,24 @@ def test_generated_reference_keeps_the_caveats_after_a_first_sentence() -> None:
     assert " ".join(gb.Peer.wait_until_final.__doc__.replace("``", "`").split()) in page
 
 
+def test_generated_reference_gives_callables_a_heading_and_a_wrapped_signature() -> None:
+    page = text_of("reference/peers.md")
+    assert {"open_peer", "peersubmit", "keypairgenerate"} <= anchors_of(page)
+    signature = re.search(r"(?s)\nasync with open_peer\(\n(.*?)\n\) -> Peer\n", page)[1]
+    parameters = re.findall(r"^    (\w+): .*,$", signature, re.MULTILINE)
+    assert parameters == list(inspect.signature(gb.open_peer).parameters)
+
+
+@pytest.mark.parametrize("page", [page for page in PAGES if page.startswith("reference/")])
+def test_generated_heading_takes_no_anchor_from_a_later_section(page: str) -> None:
+    generated: set[str] = set()
+    for heading in re.findall(r"^#+ .+$", text_of(page), re.MULTILINE):
+        if heading.endswith("`"):
+            generated |= anchors_of(heading)
+        else:
+            assert not anchors_of(heading) & generated, heading
+
+
 @pytest.mark.parametrize("name", ["adversaries", "checkers"])
 def test_public_names_of_simulator_modules_in_the_reference_have_docstrings(name: str) -> None:
     assert f"gossipbook.sim.{name}" in names_in_the_reference()
@@ -250,4 +268,4 @@ def is_listed_elsewhere(module: object, name: str, listed: set[str]) -> bool:
 
 def test_reference_shows_no_context_manager_as_awaitable() -> None:
     for page in (DOCS / "reference").glob("*.md"):
-        assert not re.findall(r"`await (\w+)\([^`]*-> AsyncIterator", page.read_text()), page.name
+        assert not re.findall(r"\nawait (\w+)\([^`]*-> AsyncIterator", page.read_text()), page.name
