@@ -3,6 +3,9 @@
 After a partition, the other side's logs arrive in chunks, and each chunk sorts before most of our
 own history. Replaying after each would take quadratic time, so ``replica/deferrals.py`` waits.
 
+For example, each side has 10,000 new orders, and the other's arrive in 20 chunks. A replay after
+each chunk would match ours about ten times over. One replay at the end matches each order once.
+
 A *download* begins when an entry arrives more than ``missing_us`` after its date. It concerns only
 the entries dated before that moment, so steady traffic does not prolong it. A link earns time for
 each byte of them that extends a log, so a claim alone does not either. The download ends when no

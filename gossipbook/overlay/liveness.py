@@ -16,7 +16,7 @@ time that was *planned* for it to the link's suspicion, however late the timer f
 starved peer first reads what has arrived, and still closes a dead link with at most one more
 ping. A silence in which nobody was asked proves nothing. While a large frame may be in transit, the
 link also gets its ``allowance`` before it is closed, but becomes stale as early as any other. The
-same holds while its peer may be busy with a deep replay (``downloads.py``).
+same holds while its peer may be busy with a deep replay (``gossip/downloads.py``).
 
 Links also take *turns*, so that each is pinged once in 10 s and one of them nearly every second.
 If two pings of a probe fail, every link that has been silent since is probed too. That finds a mass

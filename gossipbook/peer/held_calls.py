@@ -6,13 +6,12 @@ second task's ``exposure`` omitted that order, both would buy the whole limit.
 
 So each place where a call can wait is visible to ``exposure`` and to ``cancel_orders``:
 
-============================== ================== ==================================================
-a call waits                   which is kept in   ``cancel_orders``
-============================== ================== ==================================================
-for a listing (an early call)  this module        cancels the other orders, and then waits a while
-to be repeated                 ``submissions.py`` repeats it at once, and raises if that fails
-to be signed, or for the store ``own_log.py``     waits for it, and exempts it from backpressure
-============================== ================== ==================================================
+- An *early call* waits for a listing, in this module. ``cancel_orders`` cancels the other orders
+  first, and then waits a bounded time for it.
+- A refused call waits to be repeated, in ``submissions.py``. ``cancel_orders`` repeats it at once,
+  and raises its error if that fails.
+- A queued call waits to be signed and stored, in ``signing/own_log.py``. ``cancel_orders`` waits
+  for it, and exempts it from backpressure.
 
 The first two kinds are *held*. All other reads describe the log, which has none of these calls yet.
 """
