@@ -21,7 +21,9 @@ def check_order_is_read(
         bids, asks = peer.depth(order_id.market, levels=1_000)
         levels = bids if order.side == "buy" else asks
         shown = sum(level.quantity for level in levels if level.price == order.price)
-        require(shown >= order.remaining, RULE, f"depth() has {levels}, without {order}")
+        # After a sleep, `depth` follows `now` at once, and `order` when the jump is confirmed.
+        if order.expires is None or order.expires > peer.now():
+            require(shown >= order.remaining, RULE, f"depth() has {levels}, without {order}")
     if updates is not None:
         events = [event for update in iter(updates.read_nowait, None) for event in update.events]
         is_delivered = any(event.command_id == receipt.command_id for event in events)

@@ -4,6 +4,8 @@ from datetime import timedelta
 
 import pytest
 import trio
+from campaigns.blackbox.history import History
+from campaigns.blackbox.own_writes import check_order_is_read
 from support.scenario import GENESIS, limit
 from support.virtual_time import virtual_time
 
@@ -134,3 +136,16 @@ async def test_wait_after_an_own_halt_is_not_put_off_by_the_listings_that_follow
                     await revise(max_open_orders=cap)
                 assert host.genesis.market("ONE").closes == gb.HALTED
                 await revise(closes=host.now() + timedelta(hours=1))
+
+
+async def test_order_that_expires_during_a_sleep_leaves_the_depth_at_once_and_then_closes():
+    async with testing.open_cluster(GENESIS, 2, witnesses=1) as cluster:
+        peer = cluster.peers[0]
+        order = gb.LimitOrder("ONE", "buy", price=100, quantity=1, expires=timedelta(seconds=5))
+        receipt = await peer.submit(order)
+        cluster.set_clock_offset(0, 3_600)
+        cluster.set_clock_offset(1, 3_600)
+        check_order_is_read(peer, receipt, None, History([], 0))
+        assert (peer.depth("ONE"), peer.order(receipt.order_id).state) == (([], []), "open")
+        await trio.sleep(2.5)
+        assert peer.order(receipt.order_id).reason == "expired"
