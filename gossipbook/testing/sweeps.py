@@ -72,7 +72,7 @@ from gossipbook.testing.builder import (
 )
 from gossipbook.testing.order_flow import OrderFlow, price_moves
 
-_LULLS_MS = (12_000, 12_000, 32_000)
+_LULLS_MS = (12_000, 12_000, 12_000, 32_000, 32_000)
 """Just over the usual timeouts, and lifetimes of orders."""
 _MID_WRITE_MS = 1
 _MID_WRITE_DELAY_S = (0.0011, 0.0019)
@@ -107,7 +107,8 @@ _PLANS = (
     _Plan("crash", 8, "await", 8, (0,)),
     _Plan("crash", 7, "submit", 3, (0,), lags_ms=(_MID_WRITE_MS,), may_be_late=False),
     _Plan("crash", 3, None, 2, (1_500,)),
-    _Plan("restart", 5, "await", 6, (0, 0, 1_000)),
+    _Plan("restart", 3, "await", 6, (0, 0, 1_000)),
+    _Plan("restart", 3, "await", 6, (0, 0, 1_000), may_be_late=False),
     _Plan("lost_store", 4, "await", 4, (0, 1_000)),
     _Plan("disk_full", 6, "submit", 3, (300,), lags_ms=(0,)),
     _Plan("disk_full", 2, "submit", 1, _LULLS_MS),
@@ -258,17 +259,20 @@ class _Draft:
     def _add_phases(self, length: float, limit_ms: float) -> None:
         plan, random = self._plan, self._random
         is_fault_brief = min(plan.durations_ms) < min(_LULLS_MS)
-        has_lull = is_fault_brief and self._one_in(3)
-        is_lull_early = plan.may_be_late and has_lull and not self._one_in(3)
+        has_lull = is_fault_brief and self._one_in(2)
+        is_lull_early = plan.may_be_late and has_lull and self._one_in(2)
         if plan.may_be_late and self._one_in(4):
             self._add_trades(random.between(1, ceil(_MAX_TRADES_IN_A_ROW * length)), self._percents)
         if is_lull_early:
-            self._pause(_LEAD_IN_MS)
-            self._pause(random.choice(_LULLS_MS), *self._partial_trades())
-        rest_ms = random.choice(_LULLS_MS) if has_lull and not is_lull_early else _LEAD_IN_MS
-        last_trades_ms = _MAX_TRADES_IN_A_ROW * _TRADE_GAP_MS
-        self._add_rounds(self._durations_ms(length, limit_ms - rest_ms - last_trades_ms))
-        self._pause(rest_ms)
+            self._pause(2 * _LEAD_IN_MS)  # also for a program on a slow disk
+            self._add_lull(random.choice(_LULLS_MS))
+        end_ms = limit_ms - _MAX_TRADES_IN_A_ROW * _TRADE_GAP_MS
+        self._add_rounds(self._durations_ms(length, end_ms - _LEAD_IN_MS))
+        self._pause(_LEAD_IN_MS)
+        left_ms = end_ms - _duration_ms(self._builder.steps)
+        fitting_ms = [lull_ms for lull_ms in _LULLS_MS if lull_ms <= left_ms]
+        if has_lull and not is_lull_early and fitting_ms:
+            self._add_lull(random.choice(fitting_ms))
         has_traded = any(isinstance(step, TradeWithProgram) for step in self._builder.steps)
         if has_lull or not self._one_in(4) or not has_traded:
             self._add_trades(_MAX_TRADES_IN_A_ROW, _WHOLE)
@@ -284,6 +288,13 @@ class _Draft:
         while len(durations) > 1 and sum(durations) + len(durations) * wait_ms > left_ms:
             durations.pop()
         return durations
+
+    def _add_lull(self, milliseconds: int) -> None:
+        """Take a part of the program's orders on both sides, and let the remainders expire."""
+        bid = 2 * self._random.below(len(self._network.genesis.markets))
+        # The ask comes first, since a bid of one lot would vanish, and change the numbers.
+        trades = [TradeWithProgram(self._taker, nth, min(_PARTS)) for nth in (bid + 1, bid)]
+        self._pause(milliseconds, *trades)
 
     def _add_trades(self, count: int, percents: Sequence[int]) -> None:
         for _ in range(count):
@@ -374,13 +385,6 @@ class _Draft:
     def _trade(self, percents: Sequence[int]) -> TradeWithProgram:
         nth = self._random.below(self._network.quote_count)
         return TradeWithProgram(self._taker, nth, self._random.choice(percents))
-
-    def _partial_trades(self) -> list[TradeWithProgram]:
-        """Leave remainders that can expire: of any one order, or of the best on both sides."""
-        if self._one_in(3):
-            return [self._trade(_PARTS)]
-        # The ask comes first, since a bid of one lot would vanish, and change the numbers.
-        return [TradeWithProgram(self._taker, nth, min(_PARTS)) for nth in (1, 0)]
 
     def _race(self) -> RaceProgram:
         return RaceProgram(
