@@ -117,7 +117,7 @@ _PLANS = (
     _Plan("partition", 5, None, 3, (1_200,), is_contested=True),
     _Plan("absence", 6, None, 1, (1_000,)),
     _Plan("clock", 2, "await", 1, (12_000,)),  # a running peer rides out the first 7 s
-    _Plan("clock", 6, "await", 2, (4_000,), has_crash=True, may_be_late=False),
+    _Plan("clock", 6, "await", 2, (4_000,), has_crash=True, lags_ms=(0,), may_be_late=False),
     # NAT does nothing to open links.
     _Plan("nat", 1, "await", 2, (3_000,), has_crash=True, may_be_late=False),
     _Plan("sleep", 4, "await", 3, (2_500, 12_000)),
@@ -267,7 +267,11 @@ class _Draft:
             self._pause(2 * _LEAD_IN_MS)  # also for a program on a slow disk
             self._add_lull(random.choice(_LULLS_MS))
         end_ms = limit_ms - _MAX_TRADES_IN_A_ROW * _TRADE_GAP_MS
-        self._add_rounds(self._durations_ms(length, end_ms - _LEAD_IN_MS))
+        durations_ms = self._durations_ms(length, end_ms - _LEAD_IN_MS)
+        if plan.has_crash:  # with a slow clock, a peer catches up only while nobody has traded
+            self._add_round(durations_ms.pop(), during=[])
+        if durations_ms:
+            self._add_rounds(durations_ms)
         self._pause(_LEAD_IN_MS)
         left_ms = end_ms - _duration_ms(self._builder.steps)
         fitting_ms = [lull_ms for lull_ms in _LULLS_MS if lull_ms <= left_ms]
