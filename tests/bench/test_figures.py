@@ -9,7 +9,13 @@ from bench.figures import TABLES
 from gossipbook.experiments.measures import CAPTIONS
 
 PAGE = (ROOT / "docs/design/performance.md").read_text()
-IN_REAL_TIME = {"Throughput", "Beside Serf", "Resources", "Memory and start time"}
+IN_REAL_TIME = {
+    "Throughput",
+    "The longest step",
+    "Beside Serf",
+    "Resources",
+    "Memory and start time",
+}
 NOT_COMPARED = {
     *IN_REAL_TIME,
     "Counted work",  # has a comparison of its own

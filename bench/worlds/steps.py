@@ -1,0 +1,236 @@
+"""The longest step for which a peer blocks its event loop, in each situation that grows with size.
+
+Real peers run on a memory network in virtual time. Only the steps of Ann's peer and program count.
+The garbage collector is off, since it would charge her for the objects of all peers.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from datetime import UTC, datetime, timedelta
+from math import inf
+from random import Random
+from statistics import median
+from time import thread_time
+from typing import Any
+
+import trio
+from trio.testing import MockClock
+
+import gossipbook as gb
+from bench.worlds import Measures
+from bench.worlds._logs import AUTHORS
+from bench.worlds._orders import ORDER, crossing_order
+
+SETTINGS: dict[str, Any] = {
+    "orders": 10_000,
+    "tries": 3,  # of the steps that can be repeated; the median counts
+}
+ANN, BOB, HOST = AUTHORS[:3]
+TEA = gb.Market("TEA")
+LINK = gb.Link(latency=(0.01, 0.012), bandwidth=2e6, tcp=True)
+BATCH = 50
+ORDERS_PER_MARKET = 100
+SETTLING_S = 5
+CUTS_S = 70  # a replay hashes the book for each recent second that it passes
+
+_is_anns = ContextVar("is_anns", default=True)
+
+
+def run(settings: dict[str, Any], seed: int) -> Measures:
+    """Return the longest step of each situation, in milliseconds."""
+    stories = _Stories(settings["orders"], settings["tries"], seed)
+    logging.disable(logging.WARNING)
+    gc.disable()
+    try:
+        trio.run(stories.play, clock=MockClock(autojump_threshold=0))
+    finally:
+        gc.enable()
+        logging.disable(logging.NOTSET)
+    return {f"{name}_ms": 1_000 * median(steps) for name, steps in stories.steps_s.items()}
+
+
+class _Stories:
+    """Plays each story in a network of its own, and collects the longest steps by name."""
+
+    def __init__(self, order_count: int, tries: int, seed: int) -> None:
+        self.steps_s: dict[str, list[float]] = {}
+        self._order_count = order_count
+        self._tries = tries
+        self._seed = seed
+        self._random = Random(seed)
+
+    async def play(self) -> None:
+        sealed = gb.Genesis("steps", [TEA], witnesses=[ANN.peer_id])
+        closes = datetime(2099, 1, 1, tzinfo=UTC)
+        rounds = [
+            gb.Market(f"TEA-{number}", closes=closes)
+            for number in range(self._order_count // ORDERS_PER_MARKET)
+        ]
+        for story, genesis in (
+            (self._long_history, gb.Genesis("steps", [TEA])),
+            (self._large_book, sealed),
+            (self._outage, gb.Genesis("steps", [TEA], witnesses=[HOST.peer_id])),
+            (self._timed_markets, gb.Genesis("steps", [TEA, *rounds], witnesses=[ANN.peer_id])),
+        ):
+            async with trio.open_nursery() as nursery:
+                await story(_Network(nursery, genesis, self._seed))
+                nursery.cancel_scope.cancel()
+            gc.collect()
+
+    async def _long_history(self, network: _Network) -> None:
+        """Ann and Bob trade apart, and heal. Then laptops return, each with one old order."""
+        keys = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(2 * self._tries)]
+        laptops = [await network.start(key) for key in keys]
+        for laptop in laptops:
+            await laptop.submit(crossing_order(self._random))
+        store = gb.MemoryStore()
+        ann, bob = await network.start(ANN, store), await network.start(BOB)
+        await self._trade(ann, bob)
+        await trio.sleep(CUTS_S)
+        async with ann.subscribe("TEA", history=False), self._measure("heal"):
+            await network.fetch(ann, bob)
+        for _ in range(self._tries):
+            async with self._measure("late"):
+                await network.fetch(ann, laptops.pop())
+            async with ann.subscribe("TEA", history=False), self._measure("late_subscribed"):
+                await network.fetch(ann, laptops.pop())
+        async with self._measure("subscribe"), ann.subscribe("TEA"):
+            pass
+        await network.stop(ann)
+        async with self._measure("open"):
+            (await network.start(ANN, store)).depth("TEA")
+
+    async def _large_book(self, network: _Network) -> None:
+        """Ann is the sole witness, and trades beside Bob's orders, which then expire together."""
+        store = gb.MemoryStore()
+        ann, bob = await network.start(ANN, store), await network.start(BOB)
+        bob.join(ann.address or "")
+        end = ann.now() + timedelta(seconds=120 + self._order_count // 200)
+        for _ in range(self._order_count // BATCH):
+            prices = self._random.choices(range(200, 1_200), k=BATCH)
+            await bob.place(
+                [gb.LimitOrder("TEA", "sell", price=at, quantity=1, expires=end) for at in prices]
+            )
+        await network.stop(bob)
+        unfilled = gb.LimitOrder("TEA", "buy", price=1, quantity=1, time_in_force="ioc")
+        async with self._measure("checkpoint"):
+            previous = ann.checkpoint
+            while ann.checkpoint == previous:
+                await ann.place([unfilled] * 5 * BATCH)
+            await trio.sleep(SETTLING_S)
+        await network.stop(ann)
+        async with self._measure("open_book"):
+            ann = await network.start(ANN, store)
+            await ann.place(ORDER)
+        await self._read_and_requote(ann)
+        assert ann.now() < end, "the orders have expired too early"
+        async with ann.subscribe("TEA", history=False):
+            async with self._measure("expiry"):
+                await trio.sleep((end - ann.now()).total_seconds() + SETTLING_S)
+            async with self._measure("after_expiry"):
+                await ann.place(ORDER)
+
+    async def _read_and_requote(self, ann: gb.Peer) -> None:
+        for _ in range(self._tries):
+            async with self._measure("place"):
+                await ann.place(ORDER)
+            async with self._measure("book"):
+                assert ann.book("TEA").best_ask
+            async with self._measure("own_orders"):
+                assert ann.orders()
+            async with self._measure("cancel"):
+                await ann.cancel_orders()
+
+    async def _outage(self, network: _Network) -> None:
+        """Ann requotes beside Bob's orders, while the sole witness is away."""
+        ann, bob = await network.start(ANN), await network.start(BOB)
+        await self._trade(bob)
+        await network.fetch(ann, bob)
+        for _ in range(self._tries):
+            await ann.submit(ORDER)
+            async with self._measure("outage_cancel"):
+                await ann.cancel_orders()
+
+    async def _timed_markets(self, network: _Network) -> None:
+        """Ann is the sole witness, and trades beside idle markets that have hours."""
+        ann = await network.start(ANN)
+        async with ann.subscribe("TEA"):
+            for _ in range(self._tries):
+                async with self._measure("hours"):
+                    await ann.place(ORDER)
+
+    async def _trade(self, *authors: gb.Peer) -> None:
+        for number in range(self._order_count // BATCH):
+            orders = [crossing_order(self._random) for _ in range(BATCH)]
+            await authors[number % len(authors)].submit(orders)
+            await trio.sleep(0.01)
+
+    @asynccontextmanager
+    async def _measure(self, name: str) -> AsyncIterator[None]:
+        meter = _StepMeter()
+        trio.lowlevel.add_instrument(meter)
+        await trio.lowlevel.checkpoint()
+        yield
+        await trio.lowlevel.checkpoint()
+        trio.lowlevel.remove_instrument(meter)
+        self.steps_s.setdefault(name, []).append(meter.longest_s)
+
+
+class _Network:
+    """Peers that start without links, and stop in any sequence."""
+
+    def __init__(self, nursery: trio.Nursery, genesis: gb.Genesis, seed: int) -> None:
+        self._nursery = nursery
+        self._genesis = genesis
+        self._seed = seed
+        self._network = gb.MemoryNetwork(link=LINK, seed=seed)
+        self._stops: dict[gb.PeerId, trio.Event] = {}
+
+    async def start(self, key: gb.Keypair, store: gb.MemoryStore | None = None) -> gb.Peer:
+        stop = self._stops[key.peer_id] = trio.Event()
+
+        async def hold(task_status: trio.TaskStatus[gb.Peer]) -> None:
+            _is_anns.set(key is ANN)
+            transport = self._network.transport()
+            async with gb.open_peer(
+                self._genesis, key, store=store, transport=transport, alone=True, seed=self._seed
+            ) as peer:
+                task_status.started(peer)
+                await stop.wait()
+
+        started = await self._nursery.start(hold)
+        assert isinstance(started, gb.Peer)
+        return started
+
+    async def stop(self, peer: gb.Peer) -> None:
+        self._stops.pop(peer.peer_id).set()
+        await trio.sleep(SETTLING_S)
+
+    async def fetch(self, peer: gb.Peer, source: gb.Peer) -> None:
+        """Let ``peer`` fetch and match the entries of ``source``, which then stops."""
+        entry_count = peer.entry_count + source.entry_count
+        source.join(peer.address or "")
+        while peer.entry_count < entry_count:
+            await trio.sleep(0.01)
+        await self.stop(source)
+        peer.depth("TEA")
+
+
+class _StepMeter(trio.abc.Instrument):
+    """Records the longest thread CPU time of a step of Ann's tasks."""
+
+    def __init__(self) -> None:
+        self.longest_s = 0.0
+        self._began_s = inf
+
+    def before_task_step(self, task: trio.lowlevel.Task) -> None:
+        self._began_s = thread_time()
+
+    def after_task_step(self, task: trio.lowlevel.Task) -> None:
+        if task.context.get(_is_anns, True):
+            self.longest_s = max(self.longest_s, thread_time() - self._began_s)
