@@ -7,6 +7,9 @@ invariants are checked throughout each run. To see a failure and its report, mak
 return 0, so that the bot ignores its open orders.
 """
 
+import logging
+import os
+
 import trio
 from hypothesis import settings
 
@@ -52,5 +55,6 @@ def test_bot_keeps_its_budget(schedule):
 
 
 if __name__ == "__main__":
+    logging.basicConfig(filename=os.devnull)  # a failure's timeline has the warnings
     test_bot_keeps_its_budget()
     print(f"{len(spendings)} runs, in which the bot spent {sum(spendings)}: both invariants held")
