@@ -146,7 +146,7 @@ async def gossip(count: int, seed: int) -> Work:
 
 
 def example(examples: int, seed: int) -> Work:
-    """Count an example of the README's property test, with a fixed schedule of two crashes."""
+    """Count an example of a bot's property test, with a fixed schedule of two crashes."""
     if find_spec("hypothesis") is None:
         raise MissingFeature("Hypothesis, which gossipbook.testing needs")
     from gossipbook.testing import Begin, Crash, End, RunFor, Schedule, Submit, run_programs

@@ -55,7 +55,6 @@ def student():
 TUTORIAL = "docs/tutorial.md", "TEA = gb.Genesis", "def seller", "def careful_buyer"
 BOTS = {
     "readme's app": Bot(taught("main", "README.md", "gb.join_market"), "KWH", 1, limit=3),
-    "readme's buyer": Bot(taught("buyer", "README.md", "def buyer"), "TEA", 1, limit=1),
     "careful buyer": Bot(taught("careful_buyer", *TUTORIAL), "TEA-EUR", 5, limit=5),
     "seller": Bot(taught("seller", *TUTORIAL), "TEA-EUR", 1),
     "testing guide": Bot(taught("bot", "docs/guides/testing.md", "def bot"), "TEA", 3, limit=2),

@@ -49,16 +49,10 @@ def test_property_test_passes() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
-def test_property_test_fails_without_the_client_id() -> None:
-    with pytest.raises(AssertionError, match="THE INVARIANT FAILS"):
-        run_property_test(PROPERTY_TEST.replace("client_id=1, ", ""), examples=100)
-
-
-@pytest.mark.long
-def test_property_test_warns_if_the_buyer_does_nothing() -> None:
-    with pytest.warns(UserWarning, match="may test nothing"):
-        run_property_test(re.sub("await peer.submit.*", "pass", PROPERTY_TEST), examples=1)
+def test_property_test_fails_if_peers_do_not_repair_lost_pushes() -> None:
+    broken = PROPERTY_TEST.replace("(schedule, genesis)", "(schedule, genesis, repair=False)")
+    with pytest.raises(gb.NotConverged):
+        run_property_test(broken, examples=5)
 
 
 def test_documented_make_targets_exist() -> None:
@@ -73,5 +67,5 @@ def run_property_test(code: str, *, examples: int) -> None:
     """Run the README's test on fixed examples, without shrinking."""
     faster = f"phases=[Phase.generate], derandomize=True, max_examples={examples}"
     names: dict[str, Any] = {"__name__": "readme", "Phase": Phase}
-    exec(code.replace("@settings(", f"@settings({faster}, "), names)
-    names["test_buys_once"]()
+    exec(re.sub(r"max_examples=\d+", faster, code), names)
+    names["test_peers_converge"]()

@@ -148,12 +148,6 @@ def case(load):
 
 
 @case
-def buyer_of_the_readme():
-    page = printed("README.md", "def buyer")
-    return network(page.genesis), player(page.genesis, page.buyer, invariant=page.at_most_once)
-
-
-@case
 def joining_bot_of_the_readme():
     page = printed("README.md", "gb.join_market")
     return network(GENESIS, peers=2), player(GENESIS, page.main, invariant=buys_at_most_three)
