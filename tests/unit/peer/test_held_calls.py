@@ -1,6 +1,7 @@
 """``exposure`` and ``cancel_orders`` cover the calls that wait for a retry or for a listing."""
 
 from contextlib import asynccontextmanager
+from datetime import timedelta
 from decimal import Decimal
 from functools import partial
 
@@ -18,7 +19,7 @@ FINER = gb.ListMarket(gb.Market("TEA", lot_size="0.1"))
 
 
 def bid(quantity, market="TEA"):
-    return gb.LimitOrder(market, "buy", price=10, quantity=quantity)
+    return gb.LimitOrder(market, "buy", price=10, quantity=quantity, expires=timedelta(hours=1))
 
 
 async def start_call(nursery, peer, command, **options):
@@ -78,23 +79,11 @@ async def test_call_that_waits_for_a_finer_lot_is_exposed_once_throughout():
 
 
 @pytest.mark.long
-async def test_cancel_orders_covers_an_early_call_last_and_spares_a_later_call():
-    async with early_call() as (bot, other):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(bot.cancel_orders)
-            await trio.sleep(0.1)
-            assert not bot.orders()
-            await bot.submit(bid(3))
-            await other.approve(FINER, wait=True)
-        await trio.sleep(1)
-        assert [order.quantity for order in bot.orders()] == [3]
-
-
-@pytest.mark.long
-async def test_cancel_orders_warns_within_its_timeout_if_the_listing_does_not_come(caplog):
+async def test_cancel_orders_warns_of_an_early_call_and_does_not_wait_for_it(caplog):
     async with early_call() as (bot, _):
         await bot.cancel_orders("JAM")
         assert "has not covered" not in caplog.text
-        with trio.fail_after(1):
-            assert len(await bot.cancel_orders("TEA")) == 1
+        called_s = trio.current_time()
+        assert len(await bot.cancel_orders("TEA")) == 1
+        assert trio.current_time() < called_s + 0.1
         assert "cancel_orders has not covered an order in TEA" in caplog.text
