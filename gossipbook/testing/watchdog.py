@@ -22,6 +22,7 @@ from trio.lowlevel import current_clock, currently_ki_protected
 
 from gossipbook.sim.advice import advise
 from gossipbook.testing.activity import current_program, package_of, program_line
+from gossipbook.util.printing import print_to_stderr
 
 STALL_S = 5.0
 """The real time between two looks at the virtual clock. A whole run usually takes under 1 s."""
@@ -130,7 +131,7 @@ def _warn(text: str, frames: Iterable[FrameType]) -> None:
     advise(text, stacklevel=1)
     if capture := _pytest_capture(frames):
         with capture.global_and_fixture_disabled():
-            print(f"\nwarning: {text}", file=sys.stderr, flush=True)
+            print_to_stderr(f"\nwarning: {text}")
 
 
 def _pytest_capture(frames: Iterable[FrameType]) -> Any:

@@ -3,14 +3,19 @@
 These functions send nothing and never use DNS, so they do not block.
 """
 
+from __future__ import annotations
+
 import errno
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import ip_address
+from typing import TYPE_CHECKING
 
 from gossipbook.transport.address import host_of
-from gossipbook.transport.tcp import Resolved
+
+if TYPE_CHECKING:  # a peer without sockets need not load that module
+    from gossipbook.transport.tcp import Resolved
 
 _ELSEWHERE = "192.0.2.1"  # reserved for documentation, so it has no route of its own
 
