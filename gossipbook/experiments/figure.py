@@ -24,8 +24,8 @@ from typing import Any, NamedTuple
 from gossipbook.experiments import axes
 from gossipbook.experiments.measures import GOSSIP_ROUNDS, MODELS, REFERENCES
 from gossipbook.experiments.rows import MISSING, Row
-from gossipbook.experiments.scenario import ScenarioError
-from gossipbook.experiments.show import View, grouped, is_list, setting_of
+from gossipbook.experiments.scenario import ScenarioError, canonical
+from gossipbook.experiments.show import View, grouped, is_list
 from gossipbook.experiments.summary import Summary, describe_intervals, pooled, summarize
 from gossipbook.experiments.worlds import tables
 
@@ -305,11 +305,11 @@ def _legend_entry(text: str) -> str:
     return f"\N{ZERO WIDTH SPACE}{text}" if text.startswith("_") else text
 
 
-def _draw_points(panel: Any, view: View, line: Line, places: dict[Any, float]) -> list[Summary]:
+def _draw_points(panel: Any, view: View, line: Line, places: dict[float, Any]) -> list[Summary]:
     """Draw summaries against a setting. Categories are not joined."""
     points = {}
-    for value, place in places.items():
-        group = [row for row in line.rows if setting_of(row, view.x) == value]
+    for place, value in places.items():
+        group = [row for row in line.rows if canonical(row.get(view.x)) == canonical(value)]
         if summary := view.summarize(group, line.name):
             points[place] = summary
     if line.name in MODELS:
@@ -449,7 +449,7 @@ def _has_references(view: View, names: list[str]) -> bool:
 
 
 def _draw_references(
-    panel: Any, view: View, rows: Sequence[Row], smallest: int, largest: int
+    panel: Any, view: View, rows: Sequence[Row], smallest: float, largest: float
 ) -> None:
     """Draw the view's theoretical reference curves. The push gossip model gets one curve for each
     fan-out that occurs in ``rows``.

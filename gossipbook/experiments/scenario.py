@@ -90,8 +90,7 @@ class Scenario:
         )
         distinct: dict[str, Settings] = {}
         for settings in combinations:
-            values = [(name, _canonical(settings[name])) for name in sorted(settings)]
-            distinct.setdefault(str(values), settings)
+            distinct.setdefault(canonical(sorted(settings.items())), settings)
         return list(distinct.values())
 
     def respelt_settings(self) -> list[str]:
@@ -102,7 +101,7 @@ class Scenario:
         return [
             name
             for name, given in values.items()
-            if len(set(map(str, given))) > 1 and all(value == given[0] for value in given)
+            if len(set(map(str, given))) > 1 and len(set(map(canonical, given))) == 1
         ]
 
     def with_seeds(self, seeds: int) -> Scenario:
@@ -298,6 +297,18 @@ def may_be_measure(name: str) -> bool:
     return name in ("genesis", "load.programs", "repair") or name.startswith(PARAMS)
 
 
+def canonical(value: Any) -> str:
+    """Return the text by which a study compares a setting's values.
+
+    0 and 0.0 are one value, whose runs a summary would otherwise take for further seeds. False is
+    another, although Python finds it equal: TOML has no null, so it often stands for "no limit".
+    """
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(canonical, value))}]"
+    is_whole = isinstance(value, float) and value.is_integer()
+    return repr(int(value) if is_whole else value)
+
+
 def _checked_table(world: str, table: Mapping[str, Any]) -> Settings:
     return {name: _checked(world, name, value) for name, value in flat(table).items()}
 
@@ -333,16 +344,6 @@ def _is_plain(value: Any) -> bool:
     if isinstance(value, list):
         return all(map(_is_plain, value))
     return isinstance(value, str | int | float)
-
-
-def _canonical(value: Any) -> Any:
-    """Give equal values, such as 0 and 0.0, one spelling. A summary groups them, and would take
-    their runs for further seeds.
-    """
-    if isinstance(value, list):
-        return [_canonical(item) for item in value]
-    is_whole = isinstance(value, int | float) and value % 1 == 0
-    return int(value) if is_whole else value
 
 
 def _merged(document: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:

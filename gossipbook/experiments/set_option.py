@@ -39,7 +39,7 @@ def with_set_options(scenario: Scenario, options: Iterable[str]) -> Scenario:
             texts = [word for word, value in zip(words, values, strict=True) if value == word]
             warnings += [_warning(name, word, usual) for word in texts]
         if _types(usual) == {bool}:
-            values = [bool(value) if value in (0, 1) else value for value in values]
+            values = [_as_truth_value(name, value, text) for value in values]
         changes.append((name, values))
     changed = scenario.with_values(changes)
     return replace(changed, notices=[*changed.notices, *filter(None, warnings)])
@@ -71,6 +71,14 @@ def _read(name: str, word: str, usual: Sequence[Any]) -> Any:
     if word in ("True", "False"):
         raise ScenarioError(f"--set {name}={word}: write {word.lower()}")
     return word
+
+
+def _as_truth_value(name: str, value: Any, text: str) -> Any:
+    """Read 0 and 1 as truth values, unless the option's ``text`` has both, as in ``false,0,5``."""
+    if value not in (0, 1):
+        return value
+    is_spelt_out = json.dumps(bool(value)) in map(str.strip, text.split(","))
+    return value if is_spelt_out and _is_own(name) else bool(value)
 
 
 def _warning(name: str, word: str, usual: Sequence[Any]) -> str | None:

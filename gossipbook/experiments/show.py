@@ -26,7 +26,13 @@ from gossipbook.experiments.measures import (
     is_range,
 )
 from gossipbook.experiments.rows import CENSORED, LABELS, MISSING, NAMESAKES, Row
-from gossipbook.experiments.scenario import ScenarioError, flat, is_setting, known_settings
+from gossipbook.experiments.scenario import (
+    ScenarioError,
+    canonical,
+    flat,
+    is_setting,
+    known_settings,
+)
 from gossipbook.experiments.series import (
     check_series,
     is_series,
@@ -481,30 +487,25 @@ def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, 
     """Group rows by the given settings. Numbers and ranges ascend. Cases, commits and other values
     keep the order in which they were given.
     """
-    groups: dict[tuple[Any, ...], list[Row]] = {}
+    groups: dict[str, list[Row]] = {}
     for row in rows:
-        groups.setdefault(tuple(setting_of(row, name) for name in names), []).append(row)
-    given = {name: list(dict.fromkeys(setting_of(row, name) for row in rows)) for name in names}
+        groups.setdefault(canonical([row.get(name) for name in names]), []).append(row)
+    given = {name: [*dict.fromkeys(canonical(row.get(name)) for row in rows)] for name in names}
 
     def rank(name: str, value: Any) -> _Rank:
         numbers = numbers_of(name, value)
         if numbers:
             return _Rank(is_category=False, position=numbers)
-        return _Rank(is_category=True, position=(given[name].index(value),))
+        return _Rank(is_category=True, position=(given[name].index(canonical(value)),))
 
-    keys = sorted(groups, key=lambda values: list(map(rank, names, values)))
-    return [(values, groups[values]) for values in keys]
+    keyed = [(tuple(_frozen(own[0].get(name)) for name in names), own) for own in groups.values()]
+    return sorted(keyed, key=lambda group: list(map(rank, names, group[0])))
 
 
 def numbers_of(setting: str, value: Any) -> tuple[float, ...]:
     """Return a setting's number, or the ends of its range, or nothing for a category."""
     items = value if is_range(setting) and isinstance(value, tuple) else (value,)
     return items if all(map(is_number, items)) else ()
-
-
-def setting_of(row: Row, name: str) -> Any:
-    """Return a row's setting as a hashable value."""
-    return _frozen(row.get(name))
 
 
 def _frozen(value: Any) -> Any:

@@ -331,3 +331,10 @@ def test_setting_of_an_event_is_labelled_by_its_action_and_if_need_be_its_number
         "time of flood (s)",
         "time of event 3 (s)",
     ]
+
+
+def test_zero_and_false_each_have_a_point() -> None:
+    rows = [row(params__limit=limit, hops=hops) for limit, hops in [(False, 9), (0, 1), (5, 6)]]
+    (panel,) = drawn(rows, {"x": "params.limit", "y": ["hops"]}).axes
+    assert [label.get_text() for label in panel.get_xticklabels()] == ["0", "5", "False"]
+    assert list(panel.lines[0].get_ydata()) == [1, 6, 9]

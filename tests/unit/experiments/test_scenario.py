@@ -148,4 +148,4 @@ def test_equal_values_run_once_as_they_are_first_spelt(name: str) -> None:
     values = [0, 0.0, -0.0, 1.0, 1, True, "1", 0.5, [2], [2.0], float("inf")]
     for document in {"sweep": {name: values}}, {"cases": [{name: value} for value in values]}:
         found = [settings[name] for settings in from_mapping(document).combinations()]
-        assert str(found) == "[0, 1.0, '1', 0.5, [2], inf]"
+        assert str(found) == "[0, 1.0, True, '1', 0.5, [2], inf]"

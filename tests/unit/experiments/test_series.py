@@ -131,3 +131,13 @@ def test_only_events_of_all_runs_are_marked_and_only_on_an_axis_of_seconds(x, ma
     rows = [row(**events, at__1__s=s, volume=[1, 2], **{x: [0, 4]}) for s in (2, 3)]
     (panel,) = results(rows).figure(x=x).axes
     assert [text.get_text() for text in panel.texts] == marked
+
+
+def test_summary_and_table_tell_a_truth_value_from_the_equal_number(capsys):
+    limits = [False, 0, 0.0, [True], [1]]
+    rows = [row(params__limit=limit, total=total) for total, limit in enumerate(limits)]
+    found = [(line["params.limit"], line["median"]) for line in results(rows).summary("total")]
+    assert str(found) == "[(0, 1.5), (False, 0), ((True,), 3), ((1,), 4)]"
+    print_table(view_of(rows, {"y": "total"}), rows)
+    lines = capsys.readouterr().out.splitlines()[1:5]
+    assert [line.split()[0] for line in lines] == ["0", "False", "[True]", "[1]"]

@@ -31,6 +31,8 @@ def changed(option):
         ('params.share=".5",.5', [".5", 0.5]),
         ("params.strict=FALSE,off,No,F,0,True", [False] * 5 + [True]),
         ("params.strict=0,1", [False, True]),
+        ("params.strict=false,0,5", [False, 0, 5]),
+        ("members=false,0", [False, False]),
         ("params.country=NO,007", ["NO", "007"]),
         ("params.rounds=1_0", [10]),
         ("params.limit=off,+4", ["off", 4]),
