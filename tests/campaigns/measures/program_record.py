@@ -4,7 +4,7 @@ It observes the peers' drivers, and uses neither the adapter nor the watchers of
 """
 
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import wraps
 from math import inf
 from unittest.mock import patch
@@ -24,10 +24,11 @@ AFTERMATH_S = 2
 
 @dataclass
 class Call:
-    """A call of ``submit``. It has no receipts if it has raised."""
+    """A call of ``submit``, or a failed ``cancel_orders``. It has no receipts if it has raised."""
 
     at_us: int
     life: Life
+    task: trio.lowlevel.Task = field(default_factory=trio.lowlevel.current_task)
     end_us: float = inf
     receipts: list | None = None
 
@@ -40,6 +41,7 @@ def recording_programs():
         for owner, name, wrapper in [
             (Driver, "_execute", record.step),
             (gb.Peer, "submit", record.submit),
+            (gb.Peer, "cancel_orders", record.cancel_orders),
             (LiveCluster, "_start_all", record.start),
             (LiveCluster, "crash", record.crash),
             (LiveCluster, "leave", record.leave),
@@ -96,6 +98,20 @@ class ProgramRecord:
             call.end_us = _now_us()
         call.receipts = result if isinstance(result, list) else [result]
         return result
+
+    async def cancel_orders(self, cancel_orders, peer, *arguments, **options):
+        """Date the submits back to this call. Record its failure, unless one of them has."""
+        whole, first = Call(_now_us(), self._lives[peer._driver]), len(self.calls)
+        try:
+            whole.receipts = await cancel_orders(peer, *arguments, **options)
+        finally:
+            whole.end_us = _now_us()
+            submits = [call for call in self.calls[first:] if call.task is whole.task]
+            for call in submits:
+                call.at_us = whole.at_us
+            if whole.receipts is None and all(call.receipts for call in submits):
+                self.calls.append(whole)
+        return whole.receipts
 
     async def start(self, start_all, *arguments):
         await start_all(*arguments)

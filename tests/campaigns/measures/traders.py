@@ -27,6 +27,8 @@ async def quoting(peer):
 
 
 async def batching(peer):
+    with suppress(*REFUSALS):
+        await peer.cancel_orders()  # after a restart, this waits before it submits
     while True:
         await _think()
         with suppress(*REFUSALS):

@@ -88,6 +88,11 @@ def bidder(peers, timeout_s=inf, retry=True):
     return {1: partial(bid, timeout_s=timeout_s, retry=retry)}
 
 
+async def bid_or_cancel(peer):
+    with suppress(gb.OwnHeadUnconfirmed):
+        await (peer.cancel_orders() if peer.orders("TEA") else bid(peer, inf, retry=False))
+
+
 async def fail(peer):
     raise ValueError("a bug")
 
@@ -176,6 +181,16 @@ def test_submit_that_waits_in_vain_for_over_a_second_is_censored(params, events,
     found = measured(bidder, params=params, at=at, **network)
     assert found["final_s"] == [found["drained_s"], *censored]
     assert (found["orders"], found["not_final"]) == (1, 0)
+
+
+@pytest.mark.parametrize(("heal_s", "least_s", "most_s"), [(2.5, 1.5, 5), (7, inf, inf)])
+def test_cancel_orders_is_timed_with_its_wait_before_the_submit(heal_s, least_s, most_s):
+    at = [{"s": 0.8, "do": "split"}, {"s": 0.9, "do": "crash", "count": 2}]
+    at += [{"s": 1, "do": "restart"}, {"s": heal_s, "do": "heal"}]
+    network = {"peers": 2, "witnesses": 1, "load.seconds": 7.0, "watch": ["finality"]}
+    found = measured(only, params={"program": "bid_or_cancel", "index": 1}, at=at, **network)
+    _, cancel_s = found["final_s"]
+    assert least_s <= cancel_s <= most_s
 
 
 def test_write_that_outlasts_its_peer_is_censored():
