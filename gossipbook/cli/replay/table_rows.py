@@ -9,7 +9,7 @@ from typing import NamedTuple
 import click
 
 from gossipbook.cli.common.output import printable
-from gossipbook.cli.replay.csv_records import record_at
+from gossipbook.cli.replay.csv_records import SEPARATORS, record_at
 from gossipbook.errors import UsageError
 from gossipbook.util.text import is_comment, too_long
 
@@ -20,6 +20,11 @@ LISTED_LINES = 10
 MAX_ROW_LENGTH = 65_536  # each cell of a possible header is compared with every known name
 WHOLE_CANCEL = "a cancel removes the whole order"
 OTHER_ORDER = "it differs from the order, which is found by its id"
+
+_SPREADSHEET_ERROR = re.compile(
+    rf"\s*(#[^\s{SEPARATORS}]{{1,20}}[!?]|#\w/\w|#NV|#{{3,255}}) *[{SEPARATORS}]"
+)
+"""A first cell such as #VALUE!, #NAME? or #N/A, also translated, or the ### of a narrow column."""
 
 
 class Row(NamedTuple):
@@ -69,16 +74,24 @@ class Request(NamedTuple):
 
 class Warnings:
     """A collection of warnings about a file. Each distinct warning is printed once, with the first
-    few of its line numbers. One about an ignored cell has them all.
+    few of its line numbers. One about an ignored cell or a spreadsheet's error has them all.
     """
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._lines: dict[str, list[int]] = defaultdict(list)
         self._ignored: dict[tuple[Column, str], list[int]] = defaultdict(list)
+        self._errors: dict[str, list[int]] = defaultdict(list)
 
     def add(self, line: int, warning: str) -> None:
         self._lines[warning].append(line)
+
+    def add_comment(self, line: int, text: str) -> None:
+        """Record that a line is left out because it begins with #. It may be a damaged row."""
+        if error := _SPREADSHEET_ERROR.match(text):
+            self._errors[error[1]].append(line)
+        else:
+            self.add(line, "left out: comment")
 
     def add_ignored(self, line: int, column: Column, reason: str) -> None:
         """Record that a row is replayed without one of its filled cells."""
@@ -87,6 +100,9 @@ class Warnings:
     def print(self) -> None:
         for warning, lines in self._lines.items():
             self._print(warning, lines, LISTED_LINES)
+        for error, lines in self._errors.items():
+            warning = f"left out: begins with the spreadsheet error {error!r}; correct that cell"
+            self._print(warning, lines, len(lines))
         for (column, reason), lines in self._ignored.items():
             self._print(f"column {column} is ignored: {reason}", sorted(lines), len(lines))
 
@@ -110,7 +126,7 @@ def warn_of_title(lines: Sequence[str], end: int, warnings: Warnings) -> None:
     """Warn that the lines above the table are skipped. The table begins at line index ``end``."""
     for index in range(end):
         if is_comment(lines[index]):
-            warnings.add(index + 1, "left out: comment")
+            warnings.add_comment(index + 1, lines[index])
         elif re.search(r"\w", lines[index]):
             warnings.add(index + 1, "left out: above the table")
 
@@ -145,7 +161,7 @@ def rows_from(
         line = start + 1
         if is_comment(lines[start]):
             if not is_row(start):
-                warnings.add(line, "left out: comment")
+                warnings.add_comment(line, lines[start])
                 start += 1
                 continue
             warnings.add(line, "read as a row; for a comment, put a space after the #")

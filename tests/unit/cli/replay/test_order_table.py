@@ -444,6 +444,21 @@ def test_lobster_file_is_recognized_below_a_header(replay: Replay, text: str) ->
     assert outcome.reports[0]["trades"] == [[-3, 11, 990, 20]]
 
 
+@pytest.mark.parametrize("error", ["#VALUE!", "#DIV/0!", "#NAME?", "#N/A", "#¡REF!", "#####"])
+def test_each_lobster_row_with_a_spreadsheet_error_is_named(replay: Replay, error: str) -> None:
+    damaged = f"{error},1,12,5,990,1\n"
+    outcome = replay(damaged + "# Look!, a comment\n" + MESSAGES + damaged * 10)
+    assert outcome.status == 0
+    assert "line 2: left out: comment" in outcome.stderr
+    lines = "lines 1, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+    assert f"{lines}: left out: begins with the spreadsheet error '{error}'" in outcome.stderr
+
+
+def test_order_with_a_spreadsheet_error_is_named(replay: Replay) -> None:
+    outcome = replay("price;side;qty\n10;buy;1\n#NV;buy;1")
+    assert "line 3: left out: begins with the spreadsheet error '#NV'" in outcome.stderr
+
+
 def test_rejected_lobster_message_is_reported(replay: Replay) -> None:
     outcome = replay(MESSAGES + "1.3,1,11,5,980,1")
     assert "t.csv: line 3: rejected: an order with this id is still open" in outcome.stderr
