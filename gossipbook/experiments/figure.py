@@ -107,18 +107,22 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
     return figure
 
 
-def draw_grid(title: str, parts: Sequence[Part], *, width_in: float) -> Any:
-    """Return a matplotlib figure with a titled panel for each part, two in a row."""
+def draw_grid(
+    title: str, parts: Sequence[Part], *, width_in: float, columns: int = GRID_COLUMNS
+) -> Any:
+    """Return a matplotlib figure with a titled panel for each part, ``columns`` in a row."""
     from gossipbook.experiments.print_figure import new_figure
 
-    grid_rows = ceil(len(parts) / GRID_COLUMNS)
-    whole_in = GRID_COLUMNS * width_in
+    if len(parts) == 1:
+        columns = 1
+    grid_rows = ceil(len(parts) / columns)
+    whole_in = columns * width_in
     figure = new_figure(whole_in, GRID_PANEL_IN * grid_rows)
     figure.get_layout_engine().set(hspace=0.06, wspace=0.05)
     summaries = []
     tallest_in = 0.0
     for number, (view, rows) in enumerate(parts, 1):
-        panel = figure.add_subplot(grid_rows, GRID_COLUMNS, number)
+        panel = figure.add_subplot(grid_rows, columns, number)
         summaries += _draw(panel, view, view.y[0], rows, width_in)
         added_in = _add_heading(panel, view.title, _fixed_settings(view, rows), width_in)
         added_in += _add_inner_legend(panel, width_in) + _x_axis_in(panel)

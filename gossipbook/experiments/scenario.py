@@ -110,6 +110,23 @@ class Scenario:
             raise ScenarioError(f"seeds = {seeds!r}; give at least 1")
         return replace(self, seeds=seeds)
 
+    def with_cases(self, wanted: Sequence[str]) -> Scenario:
+        """Return a copy with only the cases or panels of these names. Raises ScenarioError."""
+        runs = self.combinations()
+        known = list(dict.fromkeys(run["case"] for run in runs if run.get("case")))
+        for name in wanted:
+            if name not in known:
+                remedy = f"use one of {known}" if known else "this scenario names none, so omit it"
+                raise ScenarioError(f"unknown case {name!r}{_suggestion(name, known)}; {remedy}")
+        # A value that another case has too may be meant for that one, and so need not be used.
+        others = [run for run in runs if run.get("case") not in wanted]
+        given = [item for item in self.given if not any(item in run.items() for run in others)]
+        if "case" in self.sweep:
+            swept = [name for name in known if name in wanted]
+            return replace(self, sweep=self.sweep | {"case": swept}, given=given)
+        cases = [case for case in self.cases if (self.settings | case).get("case") in wanted]
+        return replace(self, cases=cases, given=given)
+
     def with_values(self, changes: Iterable[tuple[str, list[Any]]]) -> Scenario:
         """Return a copy that sweeps the given settings over the given values.
 

@@ -149,3 +149,25 @@ def test_equal_values_run_once_as_they_are_first_spelt(name: str) -> None:
     for document in {"sweep": {name: values}}, {"cases": [{name: value} for value in values]}:
         found = [settings[name] for settings in from_mapping(document).combinations()]
         assert str(found) == "[0, 1.0, True, '1', 0.5, [2], inf]"
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        {"cases": [{"case": "few"}, {"case": "many"}, {}]},
+        {"case": "many", "cases": [{"case": "few"}, {}]},
+        {"panels": [{"case": "few"}, {"case": "many"}]},
+        {"sweep": {"case": ["few", "many"]}},
+    ],
+)
+def test_case_is_selected_wherever_it_is_named(document) -> None:
+    whole = from_mapping(document)
+    assert [run["case"] for run in whole.with_cases(["many"]).combinations()] == ["many"]
+    with pytest.raises(ScenarioError, match=r"did you mean many.*use one of \['few', 'many'\]"):
+        whole.with_cases(["few", "mayn"])
+
+
+def test_selected_case_must_use_only_the_settings_that_no_other_has() -> None:
+    cases = [{"case": "ring", "topology": "ring"}, {"case": "overlay", "levels": 5}]
+    selected = from_mapping({"degree": 6, "cases": cases}).with_cases(["overlay"])
+    assert selected.given == [("case", "overlay"), ("levels", 5)]
