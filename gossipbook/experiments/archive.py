@@ -58,11 +58,23 @@ def archive_code(commit: str | None = None, user_files: Files | None = None) -> 
         package = _files(ROOT, "gossipbook")
     else:
         name, package = _package_of(commit)
+    files = _files_of_run(package, user_files or {})
+    return Code(name or __version__, _digest(files), _zipped(files))
+
+
+def current_digest(scenario: Scenario, *, results: Path) -> str:
+    """Return the digest that the scenario's archive would have now."""
+    return _digest(_files_of_run(_files(ROOT, "gossipbook"), _user_files(scenario, results)))
+
+
+def _files_of_run(package: Files, user_files: Files) -> Files:
     # Of the runner, only the harnesses affect a row, and they are always today's.
     library = {path: data for path, data in package.items() if not path.startswith(RUNNER)}
-    files = (user_files or {}) | library | _harnesses()
-    digest = sha256(repr(sorted(files.items())).encode()).hexdigest()[:12]
-    return Code(name or __version__, digest, _zipped(files))
+    return user_files | library | _harnesses()
+
+
+def _digest(files: Files) -> str:
+    return sha256(repr(sorted(files.items())).encode()).hexdigest()[:12]
 
 
 def import_path(scenario: Scenario) -> list[str]:
