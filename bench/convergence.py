@@ -1,6 +1,8 @@
-"""Convergence benchmarks: a shortcut to the scenarios spread, loss, partition and bytes.
+"""A shortcut to four scenarios, each with a figure of its own: spread, loss, partition and bytes.
 
-For the figure of the README, use ``python -m bench run convergence`` instead.
+This is not ``python -m bench run convergence``, which draws the README's panels, and times how soon
+the books are equal. These scenarios add an order's delivery times, hops and bytes, and have no
+corruption. With --peers or --loss, only spread runs, with two seeds unless you give --seeds.
 
 python -m bench.convergence --peers 500 --loss 0.05      time until 500 peers converge
 python -m bench.convergence [--small] [--only NAME ...] [--seeds N] [--output DIR] [--json FILE]
@@ -9,9 +11,10 @@ python -m bench.convergence [--small] [--only NAME ...] [--seeds N] [--output DI
 import argparse
 import json
 import sys
+from dataclasses import replace
 from pathlib import Path
 
-from gossipbook.experiments.command_line import parser, stored_rows
+from gossipbook.experiments.command_line import parser, run_scenario, selected_scenario, stored_rows
 from gossipbook.experiments.rows import without_infinity
 from gossipbook.experiments.scenario import ScenarioError
 
@@ -20,7 +23,11 @@ EXPERIMENTS = ("spread", "loss", "partition", "bytes")
 
 def main(arguments: list[str] | None = None) -> None:
     """Run the selected scenarios, or only ``spread`` if ``--peers`` or ``--loss`` is given."""
-    own_parser = argparse.ArgumentParser(prog="python -m bench.convergence", description=__doc__)
+    own_parser = argparse.ArgumentParser(
+        prog="python -m bench.convergence",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     own_parser.add_argument(
         "--small", action="store_true", help="up to 100 peers, two seeds (1 min)"
     )
@@ -57,11 +64,14 @@ def main(arguments: list[str] | None = None) -> None:
     for name in options.only or EXPERIMENTS:
         saved = ["--save", f"{options.output}/convergence-{name}.png"] if options.output else []
         run_options = parser().parse_args(["run", name, *command, *saved])
+        rows = stored_rows(run_options)
         try:
-            complete &= run_options.act(run_options)
+            # The only notice would be that our own sweep replaces the scenario's sizes.
+            selected = replace(selected_scenario(run_options), notices=())
+            complete &= run_scenario(selected, rows, run_options)
         except ScenarioError as error:
             own_parser.error(str(error))
-        results[name] = stored_rows(run_options).latest(lists=True)
+        results[name] = rows.latest(lists=True)
     if options.json is not None:
         options.json.write_text(
             json.dumps({"convergence": without_infinity(results)}, indent=2) + "\n"

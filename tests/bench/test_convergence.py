@@ -12,7 +12,7 @@ from gossipbook.experiments import command_line
 @pytest.mark.long
 @pytest.mark.soak
 def test_peers_and_loss_options_run_the_spread_scenario(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(command_line, "RESULTS", tmp_path)
     raw = tmp_path / "raw.json"
@@ -24,6 +24,7 @@ def test_peers_and_loss_options_run_the_spread_scenario(
     found = [(row["peers"], row["link.loss"], len(row["all_s"])) for row in rows]
     assert found == [(2, 0.1, 20), (3, 0.1, 20)]
     assert (tmp_path / "convergence-spread.png").exists()
+    assert "sweep" not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
