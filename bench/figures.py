@@ -9,9 +9,8 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from gossipbook.experiments.command_line import parser
-from gossipbook.experiments.scenario import Scenario, load
-from gossipbook.experiments.set_option import with_set_options
+from gossipbook.experiments.command_line import parser, selected_scenario
+from gossipbook.experiments.scenario import Scenario
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +27,7 @@ class Table:
     def scenario(self) -> Scenario:
         """Return the command's scenario, with one case for each compared row."""
         options = parser().parse_args(["run", *shlex.split(self.command)])
-        whole = with_set_options(load(options.scenario, small=options.small), options.set)
+        whole = selected_scenario(options)
         cases = [
             settings
             for settings in whole.combinations()
@@ -38,6 +37,10 @@ class Table:
 
 
 TABLES = [
+    Table("convergence --case size", ["equal_s"], {"peers": [32, 100]}),
+    Table("convergence --case loss", ["equal_s"], {"link.loss": [0.4]}),
+    Table("convergence --case heal", ["caught_up_s"], {"at.1.s": [4, 6, 8]}),
+    Table("convergence --case corruption", ["corruption_detected_s"], {"resting": [100, 1000]}),
     Table(
         "guests",
         ["final_s", "final_p95_s", "order_bytes"],
@@ -59,6 +62,7 @@ TABLES = [
         ["all_s", "taken_back_0s"],
     ),
     Table("survivors", ["all_s"], {"case": ["90 % crash", "90 % crash at rest"]}),
+    Table("churn --seeds 2", ["worst_final_s", "slowest_stop_s"], {"case": ["the autopilot"]}),
     Table("quiet", ["frames_per_s"]),
     Table("narrow", ["final_s"], {"case": ["single orders"]}),
     Table("protocols", ["bytes_per_delivery", "all_s"], {"push": ["default"]}),

@@ -136,7 +136,7 @@ def _label(case: Settings, scenario: Scenario) -> str:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m bench.regressions", description=__doc__)
-    names = [table.scenario().name for table in TABLES]
+    names = list(dict.fromkeys(table.scenario().name for table in TABLES))
     add = parser.add_argument
     add("--against", required=True, metavar="COMMIT", help="usually the last release")
     add("--only", nargs="+", choices=names, default=names, metavar="NAME", help="these scenarios")

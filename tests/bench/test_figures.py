@@ -19,7 +19,6 @@ IN_REAL_TIME = {
 NOT_COMPARED = {
     *IN_REAL_TIME,
     "Counted work",  # has a comparison of its own
-    "Members that come and go",  # needs the autopilot, which 0.10 lacks
 }
 
 each_table = pytest.mark.parametrize("table", TABLES, ids=lambda table: table.command.split()[0])

@@ -57,3 +57,9 @@ def test_list_begins_with_convergence_and_has_every_scenario_in_a_group(
     assert (lines[0], listed[0]) == ("Start here", "convergence")
     assert sorted(listed) == scenario.names()
     assert "Other" not in lines, "give each built-in scenario a `group`"
+
+
+def test_convergence_has_the_default_protocol_except_in_its_panel_of_fanouts() -> None:
+    runs = scenario.load("convergence").combinations()
+    changed = {run["case"] for run in runs if any(name.startswith("gossip.") for name in run)}
+    assert changed == {"fan-out"}
