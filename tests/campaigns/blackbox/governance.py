@@ -108,9 +108,15 @@ class GoverningPlayer(Player):
     """Plays a schedule together with a ``Governance``, and counts what happens."""
 
     def __init__(
-        self, plan: Governance, history: History, tap: Tap, counts: Counter[str], *arguments
+        self,
+        plan: Governance,
+        history: History,
+        tap: Tap,
+        counts: Counter[str],
+        *arguments,
+        **options,
     ) -> None:
-        super().__init__(*arguments)
+        super().__init__(*arguments, **options)
         self._plan, self._history, self._tap, self._counts = plan, history, tap, counts
         self._approved_s: dict[gb.PeerId, float] = {}
 

@@ -187,8 +187,8 @@ async def _answer_requests(peer):
 class _MishapPlayer(Player):
     """Plays a schedule, and then the mishaps that have to hit a listing or a close."""
 
-    def __init__(self, run, *arguments):
-        super().__init__(*arguments)
+    def __init__(self, run, *arguments, **options):
+        super().__init__(*arguments, **options)
         self._counts = run.counts
         offsets_s = [it.seconds for it in self._schedule.faults if type(it) is testing.ClockOffset]
         # What was dated by a fast clock becomes final only at that time.

@@ -92,9 +92,9 @@ class RoundsPlayer(Player):
     """Plays a schedule together with ``Rounds``, and records what the witnesses meant."""
 
     def __init__(
-        self, plan: Rounds, history: History, tap: Tap, counts: Counter[str], *arguments
+        self, plan: Rounds, history: History, tap: Tap, counts: Counter[str], *arguments, **options
     ) -> None:
-        super().__init__(*arguments)
+        super().__init__(*arguments, **options)
         self._plan, self._history, self._tap, self._counts = plan, history, tap, counts
         self._has_faults = True
         self._revision_count = 0  # the most that any peer has had
