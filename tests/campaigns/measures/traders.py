@@ -27,8 +27,9 @@ async def quoting(peer):
 
 
 async def batching(peer):
-    with suppress(*REFUSALS):
-        await peer.cancel_orders()  # after a restart, this waits before it submits
+    if not peer.can_submit:  # after a restart, so this call waits before it submits
+        with suppress(*REFUSALS):
+            await peer.cancel_orders()
     while True:
         await _think()
         with suppress(*REFUSALS):
