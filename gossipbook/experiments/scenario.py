@@ -20,7 +20,7 @@ from typing import Any
 from gossipbook.errors import UsageError
 from gossipbook.experiments.python_values import MOST_RUNS, Converter, takes_function
 from gossipbook.experiments.worlds import module_of
-from gossipbook.experiments.worlds._settings import PARAMS
+from gossipbook.experiments.worlds._settings import PARAMS, SWITCHES
 from gossipbook.util.toml import read_table
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -90,7 +90,10 @@ class Scenario:
         )
         distinct: dict[str, Settings] = {}
         for settings in combinations:
-            distinct.setdefault(canonical(sorted(settings.items())), settings)
+            switches = {
+                name: bool(settings[name]) for name in SWITCHES if settings.get(name) in (0, 1)
+            }
+            distinct.setdefault(canonical(sorted((settings | switches).items())), settings)
         return list(distinct.values())
 
     def respelt_settings(self) -> list[str]:

@@ -151,6 +151,12 @@ def test_equal_values_run_once_as_they_are_first_spelt(name: str) -> None:
         assert str(found) == "[0, 1.0, True, '1', 0.5, [2], inf]"
 
 
+@pytest.mark.parametrize("name", ["repair", "link.tcp"])
+def test_number_beside_its_truth_value_is_no_further_run_of_a_switch(name: str) -> None:
+    runs = from_mapping({"sweep": {name: [False, True, 0, 1]}}).combinations()
+    assert str([settings[name] for settings in runs]) == "[False, True]"
+
+
 @pytest.mark.parametrize(
     "document",
     [
