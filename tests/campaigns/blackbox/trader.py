@@ -220,7 +220,10 @@ class Trader:
 
     @contextmanager
     def _attempt(self, intent: Intent) -> Iterator[Attempt]:
-        attempt = Attempt(retries=random.random() < 0.5)
+        if intent.client_id is None:
+            attempt = Attempt(retries=len(self._history.intents) % 2 == 0)
+        else:
+            attempt = Attempt(retries=random.random() < 0.5)
         intent.attempts.append(attempt)
         # A restarted peer may have lost the seal of a listing.
         is_behind = len(self._peer.genesis.revisions) < intent.revision_count
