@@ -64,6 +64,24 @@ async def test_founder_hosts_from_the_first_line_after_a_restart():
         assert terms(ann) == (6, None) and seated(cluster) == [1]
 
 
+async def test_open_request_is_not_reported_as_undone_and_can_be_repeated():
+    async with club(2) as cluster:
+        ann, bob = cluster.peers
+        guest = key(20).peer_id
+        await bob.approve(gb.Name(bob.peer_id, "amy"))
+        ann.running.autopilot.requests.check = None  # so that the requests stay open
+        for change, undoing in [
+            (gb.Admit(guest, witness=False), gb.Remove(guest)),
+            (gb.Name(bob.peer_id, "zed"), gb.Name(bob.peer_id, "amy")),
+        ]:
+            for _ in range(2):
+                with trio.move_on_after(0.5) as timeout:
+                    await bob.approve(change)
+                assert timeout.cancelled_caught
+            with pytest.raises(gb.UsageError):
+                await bob.approve(undoing, wait=True)
+
+
 async def test_ignored_request_names_the_witnesses_and_never_takes_effect():
     async with club(2) as cluster:
         ann, bob = cluster.peers
