@@ -411,6 +411,18 @@ def test_taught_bot_loads_and_runs(load):
 
 
 @pytest.mark.long
+def test_taker_gets_time_although_it_has_signed_by_a_fast_clock_after_the_faults():
+    _, play = buy_cheap_offers_of_the_trading_guide()
+    faults = testing.ClockOffset(0, seconds=45), testing.Crash(0), testing.Crash(1)
+    restarts = testing.End(1, catch_up=True), testing.End(2)
+    steps = testing.RunFor(2_000), *map(testing.Begin, faults), *restarts, testing.RunFor(300)
+    link = gb.Link(latency=(0.005, 0.05))
+    assert play(
+        testing.Schedule(2, link, steps=steps, witnesses=1, seed=4053491028, reaction_ms=5_000)
+    )
+
+
+@pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.power
 @pytest.mark.parametrize("load", CASES)
