@@ -132,6 +132,20 @@ async def test_standby_that_ties_the_clocks_does_not_move_the_time_of_most_witne
         await place_promptly(cluster.peers[0])
 
 
+async def test_orders_wait_while_the_time_catches_up_after_a_fast_member_has_left():
+    async with testing.open_cluster(GENESIS, 4, witnesses=1, autopilot=True) as cluster:
+        for index in 2, 3:
+            cluster.set_clock_offset(index, 8)
+        await trio.sleep(40)
+        for peer in cluster.peers:
+            await peer.place(ORDER)
+        await cluster.leave(3)
+        await trio.sleep(1)
+        with trio.fail_after(12):
+            for peer in cluster.peers[:3]:
+                await peer.place(ORDER)
+
+
 async def test_fixed_witnesses_do_not_follow_one_fast_clock():
     async with club(2, witnesses=2, autopilot=False) as cluster:
         cluster.set_clock_offset(1, 20)
