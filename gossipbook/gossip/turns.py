@@ -18,7 +18,8 @@ So the end that accepted the link sends first. The end that dialled sends only i
 
 A peer is thus fed by the links that it has chosen, and all its other links back them up. As in
 Plumtree (Leitao et al., 2007), a dialler begins to wait once the link has pushed it a duplicate.
-That shows another path for some entry, but not for the next, so only a peer with many links waits.
+That shows another path for some entry, but not for the next, so a peer with few links waits only
+with an entry that the other end probably has, as in the example.
 """
 
 from collections import deque

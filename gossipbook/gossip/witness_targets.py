@@ -10,8 +10,8 @@ in case their copy was lost.
 These rules come before those of ``targets.py``:
 
 - An author pushes its own entries to all linked witnesses, whatever the ``fanout``.
-- A witness's entries are not forwarded within its mesh (``overlay/mesh.py``). Only a few of those
-  links get their head, as a *hint*.
+- A witness's entries are not forwarded within its *mesh*, the witnesses that are all linked to each
+  other (``overlay/mesh.py``). Only a few of those links get their head, as a *hint*.
 - A sole witness (``SoleWitness.hub``) pushes each entry, before the seal, to all links that rely on
   it. So those peers, too, send each other only hints.
 """

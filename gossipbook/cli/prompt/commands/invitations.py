@@ -31,7 +31,8 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
     """Print a command with which guests join.
 
     This peer approves whoever runs it, as a member that is not a witness. Keep it secret. It
-    ends when it is used up, expires or is revoked, and when this peer stops.
+    ends when it is used up, expires or is revoked, and when this peer stops. With the autopilot, a
+    guest can do all that you can, so invite only people whom you trust.
 
     \b
     invite fay              for one guest, who must take this name
