@@ -231,6 +231,16 @@ class ClockSync(Component):
             self._remeasure()  # other peers may follow our corrected time
         self._apply_scheduler.schedule_release()  # its deadline depends on the correction
 
+    def may_step_back(self) -> bool:
+        """Return whether volunteers decide the network's time. They keep one of two middle clocks,
+        so that time steps back when a member with a fast clock leaves.
+        """
+        if not self._replica.sealed.membership.is_majority:
+            return False
+        return self.breaks_ties or any(
+            link.has(Capability.VOLUNTEER) for link in self._member_links()
+        )
+
     def _tie_winner_us(self, offsets_us: list[int], voters: list[Link]) -> int | None:
         """Return one of two middle clocks that cannot meet halfway, if both sides can keep it."""
         earlier_us, later_us = sorted(middle_offsets_us(offsets_us))

@@ -23,7 +23,7 @@ class Harness:
         self.clock.update([0])
         standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED
         guard = SigningGuard(self.author.author, self.replica, standing)
-        clock_check = ClockCheck(self.author.author, self.replica, self.clock)
+        clock_check = ClockCheck(self.author.author, self.replica, self.clock, lambda: False)
         self.own = OwnLog(
             self.author.keypair, self.replica, clock_check, GossipConfig(), guard, lambda _: None
         )

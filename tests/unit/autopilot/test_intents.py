@@ -67,11 +67,13 @@ async def test_founder_hosts_from_the_first_line_after_a_restart():
 async def test_open_request_is_not_reported_as_undone_and_can_be_repeated():
     async with club(2) as cluster:
         ann, bob = cluster.peers
-        guest = key(20).peer_id
+        guest, member = key(20).peer_id, key(21).peer_id
+        await bob.approve(gb.Admit(member, witness=False))
         await bob.approve(gb.Name(bob.peer_id, "amy"))
         ann.running.autopilot.requests.check = None  # so that the requests stay open
         for change, undoing in [
             (gb.Admit(guest, witness=False), gb.Remove(guest)),
+            (gb.Remove(member), gb.Admit(member, witness=False)),
             (gb.Name(bob.peer_id, "zed"), gb.Name(bob.peer_id, "amy")),
         ]:
             for _ in range(2):

@@ -146,6 +146,17 @@ async def test_orders_wait_while_the_time_catches_up_after_a_fast_member_has_lef
                 await peer.place(ORDER)
 
 
+async def test_fixed_witnesses_refuse_at_once_after_their_fast_clocks_are_set_right():
+    async with club(3, witnesses=3, autopilot=False) as cluster:
+        for offset_s in 45, 0:
+            await cluster.peers[0].place(ORDER)
+            for index in 1, 2:
+                cluster.set_clock_offset(index, offset_s)
+            await trio.sleep(12)
+        with trio.fail_after(1), pytest.raises(gb.ClockError):
+            await cluster.peers[0].submit(ORDER)
+
+
 async def test_fixed_witnesses_do_not_follow_one_fast_clock():
     async with club(2, witnesses=2, autopilot=False) as cluster:
         cluster.set_clock_offset(1, 20)
