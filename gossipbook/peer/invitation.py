@@ -20,9 +20,8 @@ ANY_NAME = "NAME"
 """The placeholder in a printed command, for the guest to replace."""
 
 _PUNCTUATION = " .,;!?'\"`*<>()‘’‚“”„«»。"
-_BEFORE_ADDRESS = re.compile(
-    rf"^(.*gossipbook join ?)?(https?://|[{_PUNCTUATION}])*", re.IGNORECASE
-)
+_BEFORE_ADDRESS = rf"(?i)^(.*gossipbook join ?)?(https?://|[{_PUNCTUATION}])*"
+"""Not compiled here, since every peer loads this module, and few read an invitation."""
 _LOOK_ALIKES = str.maketrans("018", "olb")  # base32 lacks these digits, so they are misreadings
 
 
@@ -91,7 +90,7 @@ def _without_strays(text: str) -> str:
     visible = "".join(character for character in text if category(character) != "Cf")
     line = "".join(part.strip().lstrip("> ") for part in visible.splitlines())
     spaced = " ".join(line.split()).partition(" --as ")[0]
-    return _BEFORE_ADDRESS.sub("", spaced).rstrip(f"{_PUNCTUATION}/")
+    return re.sub(_BEFORE_ADDRESS, "", spaced).rstrip(f"{_PUNCTUATION}/")
 
 
 def lost_key_request(name: str) -> str:
