@@ -1,9 +1,10 @@
-"""A volunteer hands over however its block ends, and its stop fits into Docker's 10 s."""
+"""A volunteer hands over however its block ends, and on fast lines within Docker's 10 s."""
 
 from contextlib import suppress
 
 import pytest
 import trio
+from support.club import club, place_promptly
 from support.protocol_driver import key
 from support.task_backends import TaskStore, TaskTransport
 from support.virtual_time import virtual_time
@@ -51,6 +52,26 @@ async def test_blocked_handover_ends_within_8_s_with_a_warning(has_halted, caplo
             stopped_s = trio.current_time()
         assert trio.current_time() - stopped_s < 8.01
         assert "the market now needs this peer" in caplog.text
+
+
+async def test_handover_on_a_slow_line_may_take_longer():
+    async with club(2) as cluster:
+        cluster.set_link(gb.Link((1.2, 1.2)))
+        await trio.sleep(30)
+        stopped_s = trio.current_time()
+        await cluster.leave(0)
+        assert trio.current_time() - stopped_s > 10
+        await place_promptly(cluster.peers[1])
+
+
+async def test_blocked_handover_on_a_slow_line_still_ends():
+    async with club(2) as cluster:
+        cluster.set_link(gb.Link((0.2, 0.2)))
+        await trio.sleep(30)
+        cluster.set_store_failing(0, True)
+        stopped_s = trio.current_time()
+        await cluster.leave(0)
+        assert 10 <= trio.current_time() - stopped_s < 13
 
 
 async def test_handover_that_begins_late_on_a_failing_link_ends_within_8_s(caplog):
