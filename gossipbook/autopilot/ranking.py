@@ -5,13 +5,14 @@ its lid stops the market, although a server is running. If it goes to a peer beh
 volunteers cannot reach it. Nobody declares which machine stays on, so each peer has to judge by
 what it has seen.
 
-For example, Ann founds a market on her laptop, and a server joins. She ranks first until she closes
-her lid for lunch. From then on the server has been there for longer, and ranks first.
+For example, Ann founds a market on her laptop, and Bob and a server join. She ranks first until she
+closes her lid for lunch, and is demoted. From then on the server has been there for longer, and
+ranks above her.
 
 Peers are compared by these criteria, in this order:
 
-1. A witness of the genesis that has never been away or demoted comes first, so that a host's
-   program keeps its seat.
+1. A witness of the genesis that has never been demoted comes first, even after a restart or a
+   sleep. Its program may rely on the seat, for example to change the witnesses by hand.
 2. A peer that can be dialled comes before one that cannot.
 3. Among equals, the peer with the longer *tenure* comes first. That is its uptime, as far as this
    peer has observed it.
@@ -34,6 +35,7 @@ from gossipbook.framework.interface import PUBLIC, Dial, LinkUp
 from gossipbook.identity import PeerId
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
+from gossipbook.sync.past_witnesses import PastWitnesses
 from gossipbook.util.limits import drop_oldest
 
 STARTING_US = 2_000_000
@@ -60,15 +62,15 @@ class _Tenure:
 class Ranking(Component):
     """Tracks the tenures of this peer and the linked ones, and orders them."""
 
-    def __init__(self, context: Context, *, peering: Peering, is_store_lost: bool) -> None:
+    def __init__(self, context: Context, *, peering: Peering, past: PastWitnesses) -> None:
         super().__init__(context)
         self._peering = peering
+        self._past = past
         self._own = _Tenure(since_us=0)
         self._tenures: dict[PeerId, _Tenure] = {}
         self._membership = self._replica.sealed.membership
         self._seated = list(self._membership.witnesses)  # in the order of their promotions
-        has_past = is_store_lost or self._replica.sealed.number or peering.remembered_addresses()
-        self._founders = set(() if has_past else self._seated)  # that have never been away
+        self._founders = past.never_demoted()
         peering.link_lost_callbacks.append(self._on_link_lost)
         self._outbox.standstill_callbacks.append(self._on_standstill)
 
@@ -110,7 +112,6 @@ class Ranking(Component):
     def _on_standstill(self, paused_us: int) -> None:
         if paused_us + self._outbox.clock.jump_us > GRACE_US:
             self._own = _Tenure(since_us=self._outbox.now_us + WAKING_US)
-            self._founders.discard(self._own_id)
 
     # ---------------------------------------------------------------- links
 
@@ -132,7 +133,6 @@ class Ranking(Component):
             if tenure.process == up.process and not was_away:
                 tenure.unlinked_us = None
                 return tenure
-            self._founders.discard(up.peer_id)
         return _Tenure(since_us=now_us, process=up.process)
 
     def dial_back(self, volunteers: Collection[PeerId]) -> None:
@@ -170,7 +170,8 @@ class Ranking(Component):
         self._membership = after
         self._seated = [key for key in self._seated if key in after.witnesses]
         self._seated += [key for key in after.witnesses if key not in self._seated]
-        self._founders &= set(after.witnesses)
+        if after.witnesses != before.witnesses:
+            self._founders &= self._past.never_demoted()
         if self._own_id not in before.witnesses:
             return  # these changes may be old ones, with which we are catching up
         now_us = self._outbox.now_us

@@ -1,8 +1,10 @@
-"""Past witnesses: which of the present members have held a seat, according to the checkpoints.
+"""Past witnesses: who has held a seat, and who has never lost one, according to the checkpoints.
 
 A key that has replaced a witness's counts as the same member. While a trusted checkpoint leaves a
 gap in the handovers, any member may have held a seat.
 """
+
+from collections.abc import Iterator
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.identity import PeerId
@@ -10,13 +12,18 @@ from gossipbook.sync.checkpoints import Checkpoints
 
 
 class PastWitnesses(Component):
-    """Scans the chain of certificates, which may be long, only after it has changed."""
+    """Scans the chain of certificates, which may be long."""
 
     def __init__(self, context: Context, *, checkpoints: Checkpoints) -> None:
         super().__init__(context)
         self._checkpoints = checkpoints
         self._scanned: object = None  # the position for which the result holds
         self._members = frozenset[PeerId]()
+
+    def never_demoted(self) -> set[PeerId]:
+        """Return the witnesses of the genesis that no known checkpoint shows without a seat."""
+        founders = {*self._replica.genesis.witnesses} & {*self._replica.sealed.membership.witnesses}
+        return {key for key in founders if all(key in seated for seated in self._witness_sets())}
 
     def members(self) -> frozenset[PeerId]:
         """Return the present keys of the members that are, were or may have been witnesses."""
@@ -28,11 +35,16 @@ class PastWitnesses(Component):
 
     def _scan(self) -> frozenset[PeerId]:
         replica = self._replica
-        keys = {key for kept in replica.checkpoints for key in kept.witnesses}  # also uncertified
-        for certificate in self._checkpoints.certificates.values():
-            keys.update(certificate.witnesses)
+        keys = {key for seated in self._witness_sets() for key in seated}
         if self._checkpoints.open_gap is not None:
             keys.update(replica.sealed.members or ())
         latest = (replica.roster.directory.keys_of(key)[0] for key in keys)
         members = filter(replica.may_write, latest)
         return frozenset(key for key in members if not replica.is_closed(key))
+
+    def _witness_sets(self) -> Iterator[tuple[PeerId, ...]]:
+        for certificate in self._checkpoints.certificates.values():
+            if certificate.witnesses:  # the placeholder of a gap has none
+                yield certificate.witnesses
+        for checkpoint in self._replica.checkpoints:  # also those without a certificate
+            yield checkpoint.witnesses

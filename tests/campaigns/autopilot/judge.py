@@ -25,6 +25,7 @@ class Judge:
         self._club, self._counts = club, counts
         self._seals = {}
         self._witnesses = None
+        self.was_founder_demoted = False
         self._positions = {}  # at which each member was last checked
         self._reads = {}  # each member's latest seal number, and the final rows that it read then
         self._skipped = set()  # the ids of the trades that some member has only in its ledger
@@ -42,6 +43,7 @@ class Judge:
         witnesses = self._club.witnesses()
         if witnesses != self._witnesses:
             self._witnesses = witnesses
+            self.was_founder_demoted |= self._club.members[0] not in witnesses
             self._counts["changes"] += 1
             self._club.note(f"the witnesses are {witnesses}")
         others = [member for member in witnesses if not member.is_volunteer]

@@ -36,6 +36,12 @@ async def night_with_a_server(story):
         await leave(story, rival)
         await arrive(story, [rival])
         await story.settle()
+    founder = club.members[0]
+    if founder is not server and not judge.was_founder_demoted:  # so it still ranks first
+        await _quit(story, founder)
+        await arrive(story, [founder])
+        await story.settle()
+        story.counts["founders that hand over to a server"] += 1
     await trio.sleep(NOTICED_S)
     laptops = _shuffled(story, [member for member in club.healthy if member is not server])
     for laptop in laptops:

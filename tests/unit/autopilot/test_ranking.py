@@ -1,10 +1,13 @@
 """Who gets the last seat, and that it then stays there."""
 
+from contextlib import asynccontextmanager
+
 import pytest
 import trio
 from support.club import club, place_promptly, seated
 from support.virtual_time import virtual_time
 
+import gossipbook as gb
 from gossipbook.framework.interface import PUBLIC
 
 pytestmark = [virtual_time, pytest.mark.long]
@@ -42,9 +45,38 @@ async def settled_seats(cluster):
     return seated(cluster, SERVER)
 
 
+@asynccontextmanager
+async def pair_with_a_reseated_founder():
+    async with club(2) as cluster:
+        for index in LAPTOP, SERVER:
+            await cluster.leave(index)
+            await cluster.restart(index)
+            await trio.sleep(30)
+        assert seated(cluster) == [LAPTOP]
+        yield cluster
+
+
+@pytest.mark.parametrize("be_away", [nap, pause, reboot])
+async def test_founder_that_was_never_demoted_can_change_the_witnesses_after_an_absence(be_away):
+    async with club(2) as cluster:
+        await be_away(cluster, LAPTOP)
+        assert await settled_seats(cluster) == [LAPTOP]
+        founder, other = cluster.peers
+        await founder.approve(gb.Admit(other.peer_id, witness=True))
+
+
+async def test_founder_that_restarts_before_its_demotion_keeps_the_last_seat():
+    async with club(3) as cluster:
+        await cluster.crash(LAPTOP)
+        await cluster.restart(LAPTOP)
+        await trio.sleep(30)
+        await cluster.leave(2)
+        assert await settled_seats(cluster) == [LAPTOP]
+
+
 @pytest.mark.parametrize("be_away", [nap, pause, reboot])
 async def test_sole_witness_that_was_away_yields_to_the_one_that_stayed(be_away):
-    async with club(2) as cluster:
+    async with pair_with_a_reseated_founder() as cluster:
         await be_away(cluster, LAPTOP)
         assert await settled_seats(cluster) == [SERVER]
 
@@ -76,7 +108,7 @@ async def test_witness_that_was_surplus_keeps_its_tenure():
 
 
 async def test_server_that_has_only_dialled_is_dialled_back(monkeypatch):
-    async with club(2) as cluster:
+    async with pair_with_a_reseated_founder() as cluster:
         book = cluster.peers[LAPTOP].running.address_book
         monkeypatch.setattr(book, "candidates", lambda *_: [])  # the server is always faster
         await nap(cluster, LAPTOP)
@@ -84,7 +116,7 @@ async def test_server_that_has_only_dialled_is_dialled_back(monkeypatch):
 
 
 async def test_two_that_each_take_the_other_for_the_senior_do_not_oscillate():
-    async with club(2) as cluster, trio.open_nursery() as nursery:
+    async with pair_with_a_reseated_founder() as cluster, trio.open_nursery() as nursery:
         nursery.start_soon(reboot, cluster, SERVER)
         await reboot(cluster, LAPTOP)
         assert len(await settled_seats(cluster)) == 1
@@ -114,17 +146,18 @@ async def test_founder_behind_a_router_fills_the_seats_and_keeps_its_own():
         assert await settled_seats(cluster) == [0]
 
 
-async def test_founder_keeps_its_seat_through_a_short_pause():
-    async with club(2) as cluster:
+async def test_sole_witness_keeps_its_seat_through_a_short_pause():
+    async with pair_with_a_reseated_founder() as cluster:
         await nap(cluster, LAPTOP, 5, stops_clock=False)
         assert await settled_seats(cluster) == [LAPTOP]
 
 
 async def test_guest_does_not_outrank_the_witness_that_has_just_woken_to_admit_it():
-    async with club(1) as cluster:
-        await nap(cluster, LAPTOP)
+    async with club(2) as cluster:
+        await cluster.leave(LAPTOP)
+        await nap(cluster, SERVER)
         await cluster.join()
-        assert await settled_seats(cluster) == [LAPTOP]
+        assert await settled_seats(cluster) == [SERVER]
 
 
 @pytest.mark.parametrize(("scope", "is_dialable"), [("private", True), (PUBLIC, False)])
