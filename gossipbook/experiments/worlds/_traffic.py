@@ -26,7 +26,7 @@ from typing import Any
 from gossipbook.experiments.worlds import Measures
 from gossipbook.experiments.worlds._new_entries import NewEntries
 from gossipbook.experiments.worlds._uptimes import Uptimes
-from gossipbook.experiments.worlds._watching import Submit, share
+from gossipbook.experiments.worlds._watching import Submit, awaits_seals, share
 from gossipbook.log.entry import encode_run
 
 PURPOSES = {
@@ -170,7 +170,7 @@ class Traffic:
         now_us = self._cluster.now_us
         if (sent_bytes := self._count()["control"]) != self._control_bytes:
             self._control_bytes, self._last_control_us = sent_bytes, now_us
-        if not (self._expects_copies() or self._expects_control()):
+        if not (self._expects_copies() or self._expects_control() or self._expects_branch()):
             self._add_late_control()
             self._is_closed = True
         elif now_us >= deadline_us:
@@ -186,6 +186,10 @@ class Traffic:
         gossipers = getattr(self._cluster, "_gossipers", None)  # an older package lacks these
         has_timers = getattr(gossipers, "has_timers", False)
         return bool(has_timers or self._cluster.now_us < self._last_control_us + QUIET_US)
+
+    def _expects_branch(self) -> bool:
+        """Return whether a seal may yet choose a branch of a fork that some peers have to fetch."""
+        return not all(peer.correct for peer in self._cluster.peers) and awaits_seals(self._cluster)
 
     def _add_late_control(self) -> None:
         """Add the gossipers' messages that have followed the last copy."""
