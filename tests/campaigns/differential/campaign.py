@@ -42,7 +42,7 @@ def check_program(program: Program, package_of: Callable[[str], ModuleType]) -> 
 def compare(program: Program, release: str, *, old: Results, new: Results) -> Counter[str]:
     """Count the equal and the corrected results. Raises ChangedResult for any other."""
     counts = Counter[str]()
-    corrections = [correction for correction in CORRECTIONS if release in correction.releases]
+    corrections = [each for each in CORRECTIONS if each.is_announced_after(release)]
     for place in new | old:
         difference = Difference(program, place, old.get(place, ABSENT), new.get(place, ABSENT))
         if difference.old == difference.new:

@@ -1,6 +1,6 @@
 """The wrong results of earlier releases, which are the only ones that may differ from today's.
 
-A row recognizes its fault as narrowly as it can, and quotes the changelog's announcement.
+A row recognizes its fault as narrowly as it can, and counts only if it quotes the changelog.
 """
 
 from collections.abc import Callable
@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from campaigns.differential.player import Place
 from campaigns.differential.programs import Program, Step
+from campaigns.e2e.machines import TODAY
 
 
 class Difference(NamedTuple):
@@ -28,6 +29,11 @@ class Correction(NamedTuple):
     explains: Callable[[Difference], bool]
     changes_state: bool = False
     """Whether the program's later results may differ too, and so cannot be compared."""
+
+    def is_announced_after(self, release: str) -> bool:
+        changelog = " ".join((TODAY / "CHANGELOG.md").read_text().split())
+        since_then, _ = changelog.split(f"## {release}.0 ")
+        return release in self.releases and self.announcement in since_then
 
 
 CORRECTIONS: tuple[Correction, ...] = ()

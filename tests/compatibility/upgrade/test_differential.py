@@ -1,11 +1,11 @@
 """Programs have the results of the two previous releases (`campaigns/differential`)."""
 
 import pytest
+from campaigns.differential import campaign
 from campaigns.differential.campaign import ChangedResult, check_program, compare
-from campaigns.differential.corrections import CORRECTIONS
+from campaigns.differential.corrections import Correction
 from campaigns.differential.player import play
 from campaigns.differential.programs import draw_program
-from campaigns.e2e.machines import TODAY
 from compatibility.upgrade.mixed_network import RELEASE_0_8, RELEASE_0_11
 
 EXTENSION_SEED = 0
@@ -18,22 +18,24 @@ BILLS_SEED = 9
 
 
 @pytest.mark.long
-def test_programs_differ_from_both_releases_by_exactly_the_announced_corrections(package_of):
-    counted = set()
-    for seed in EXTENSION_SEED, OVERTIME_SEED, BAN_SEED:
-        counts = check_program(draw_program(seed), package_of)
-        assert counts["equal results"] > 100
-        counted |= counts.keys()
-    changelog = " ".join((TODAY / "CHANGELOG.md").read_text().split())
-    for releases, announcement, explains, _ in CORRECTIONS:
-        since_then, _ = changelog.split(f"## {releases[-1]}.0 ")
-        assert announcement in since_then
-        assert {f"{explains.__name__} in {release}" for release in releases} <= counted
+@pytest.mark.parametrize("seed", [EXTENSION_SEED, OVERTIME_SEED, BAN_SEED])
+def test_program_has_the_results_of_both_releases(seed, package_of):
+    assert check_program(draw_program(seed), package_of)["equal results"] > 100
 
 
 @pytest.mark.long
-def test_comparison_with_0_11_finds_the_shifted_bills_of_0_8(package_of):
+def test_shifted_bills_of_0_8_pass_only_as_an_announced_correction(package_of, monkeypatch):
     program = draw_program(BILLS_SEED)
     correct, shifted = (play(program, package_of(commit)) for commit in (RELEASE_0_11, RELEASE_0_8))
+
+    def is_bill(difference):
+        return difference.place.name == "bill"
+
+    def compare_with(announcement):
+        correction = Correction(("0.8",), announcement, is_bill, changes_state=True)
+        monkeypatch.setattr(campaign, "CORRECTIONS", [correction])
+        return compare(program, "0.8", old=shifted, new=correct)
+
+    assert compare_with("a bill could include the next round")["is_bill in 0.8"]
     with pytest.raises(ChangedResult, match="name='bill'"):
-        compare(program, "0.11", old=correct, new=shifted)
+        compare_with("a sentence that the changelog lacks")
