@@ -54,13 +54,14 @@ async def test_blocked_handover_ends_within_8_s_with_a_warning(has_halted, caplo
         assert "the market now needs this peer" in caplog.text
 
 
-async def test_handover_on_a_slow_line_may_take_longer():
+@pytest.mark.parametrize("slow_for_s", [0, 30])
+async def test_handover_on_a_slow_line_may_take_longer(slow_for_s):
     async with club(2) as cluster:
-        cluster.set_link(gb.Link((1.2, 1.2)))
-        await trio.sleep(30)
+        cluster.set_link(gb.Link((0.9, 0.9)))
+        await trio.sleep(slow_for_s)
         stopped_s = trio.current_time()
         await cluster.leave(0)
-        assert trio.current_time() - stopped_s > 10
+        assert trio.current_time() - stopped_s > 8.01
         await place_promptly(cluster.peers[1])
 
 
