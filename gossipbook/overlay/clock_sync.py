@@ -120,6 +120,7 @@ class ClockSync(Component):
         self._member_links = member_links
         self.breaks_ties = False
         """Whether this peer runs the autopilot, and so keeps one of two middle clocks."""
+        self._has_seen_volunteer = False
         self._reported_skew_us: int | None = None
         self._measured: list[ClockOffset] = []
         self._is_following = False  # whether a measured voter offers its corrected time
@@ -237,9 +238,13 @@ class ClockSync(Component):
         """
         if not self._replica.sealed.membership.is_majority:
             return False
-        return self.breaks_ties or any(
-            link.has(Capability.VOLUNTEER) for link in self._member_links()
-        )
+        return self.breaks_ties or self._has_seen_volunteer
+
+    def on_volunteer(self, link: Link) -> None:
+        """Remember that a member runs the autopilot. It withdraws its flag while it cannot sign,
+        which is just when the time has stepped back.
+        """
+        self._has_seen_volunteer = self._has_seen_volunteer or link in self._member_links()
 
     def _tie_winner_us(self, offsets_us: list[int], voters: list[Link]) -> int | None:
         """Return one of two middle clocks that cannot meet halfway, if both sides can keep it."""

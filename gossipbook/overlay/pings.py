@@ -221,6 +221,8 @@ class Pings(Component):
 
     def record_flags(self, link: Link, ping: Ping) -> None:
         link.flags, link.mesh = flags_in(ping.token), mesh_in(ping.token)
+        if link.has(Capability.VOLUNTEER):
+            self._clock_sync.on_volunteer(link)
 
     def answer(self, link: Link, ping: Ping) -> None:
         self._outbox.send(link.id, self._pong(link, ping.token))

@@ -146,6 +146,21 @@ async def test_orders_wait_while_the_time_catches_up_after_a_fast_member_has_lef
                 await peer.place(ORDER)
 
 
+async def test_plain_member_waits_too_while_no_volunteer_can_sign():
+    async with club(3, witnesses=3) as cluster:
+        cluster._options["autopilot"] = False
+        plain = await cluster.join()
+        await trio.sleep(10)
+        for offset_s in 28, 0:
+            await cluster.peers[0].place(ORDER)
+            for index in 1, 2:
+                cluster.set_clock_offset(index, offset_s)
+            await trio.sleep(12)
+        assert not cluster.peers[plain].can_submit
+        with trio.fail_after(28):
+            await cluster.peers[plain].submit(ORDER)
+
+
 async def test_fixed_witnesses_refuse_at_once_after_their_fast_clocks_are_set_right():
     async with club(3, witnesses=3, autopilot=False) as cluster:
         for offset_s in 45, 0:
