@@ -54,9 +54,10 @@ async def test_blocked_handover_ends_within_8_s_with_a_warning(has_halted, caplo
         assert "the market now needs this peer" in caplog.text
 
 
-@pytest.mark.parametrize("slow_for_s", [0, 30])
-async def test_handover_on_a_slow_line_may_take_longer(slow_for_s):
+@pytest.mark.parametrize(("fast_for_s", "slow_for_s"), [(0, 30), (0, 0), (5.7, 0), (8.1, 0)])
+async def test_handover_on_a_slow_line_may_take_longer(fast_for_s, slow_for_s):
     async with club(2) as cluster:
+        await trio.sleep(fast_for_s)
         cluster.set_link(gb.Link((0.9, 0.9)))
         await trio.sleep(slow_for_s)
         stopped_s = trio.current_time()
