@@ -11,8 +11,8 @@ ranks above her.
 
 Peers are compared by these criteria, in this order:
 
-1. A witness of the genesis that has never been demoted comes first, even after a restart or a
-   sleep. Its program may rely on the seat, for example to change the witnesses by hand.
+1. A witness of the genesis that has never been demoted comes first, even if it has crashed or
+   slept. Its program may rely on the seat, for example to change the witnesses by hand.
 2. A peer that can be dialled comes before one that cannot.
 3. Among equals, the peer with the longer *tenure* comes first. That is its uptime, as far as this
    peer has observed it.
