@@ -3,6 +3,8 @@
 from unittest.mock import patch
 
 import pytest
+from campaigns.byzantine.acts import Usurp
+from campaigns.byzantine.case import Case, World
 from campaigns.byzantine.drawing import draw_case_without_tcp
 from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import replaced, wrapped
@@ -97,7 +99,6 @@ SABOTAGES = {
         51,
         "double vote",
     ),
-    "guest does not wait": (await_only_proven_addresses, 2464, "fork"),
     "no recheck": (certify_without_recheck, 4, "ledger"),
     "advice ignores unanimity": (replaced(events, "can_recover", ignore_unanimity), 16, "advice"),
 }
@@ -110,3 +111,13 @@ def test_drawn_case_finds_removed_rule(monkeypatch, name):
     sabotage(monkeypatch)
     with pytest.raises(Exception, match=f"^{violation}"):
         play(draw_case_without_tcp(seed)).check()
+
+
+def test_shrunk_case_finds_a_guest_that_does_not_wait(monkeypatch):
+    """Few draws reach this race, and each new limit of the product changes the draws."""
+    world = World(liar="member", clock_step_s=0.3, has_guests=True, incidents=("power_cut",))
+    case = Case(seed=2464, world=world, acts=(Usurp(),))
+    play(case).check()
+    await_only_proven_addresses(monkeypatch)
+    with pytest.raises(Exception, match=r"^fork"):
+        play(case).check()
