@@ -9,6 +9,7 @@ The library uses the standard ``logging`` module (``gossipbook.*``), and is sile
 import json
 import logging
 import re
+import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -139,16 +140,22 @@ class JsonLines(logging.Formatter):
 
 
 class ToFile(WatchedFileHandler):
-    """A handler that survives a rotation after which its file cannot be created. The base class
-    would raise that error in whichever task of the peer is logging.
+    """A handler that falls back to stderr while its file cannot be written, as after a rotation
+    that has moved the folder.
     """
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
             super().emit(record)
-        except OSError as error:
+        except OSError:  # which older Pythons raise in whichever task of the peer is logging
+            self.handleError(record)
+
+    def handleError(self, record: logging.LogRecord) -> None:
+        if isinstance(error := sys.exception(), OSError):
             print_to_stderr(f"the log file {self.baseFilename} cannot be written: {error.strerror}")
             print_to_stderr(self.format(record))
+        else:
+            super().handleError(record)
 
 
 class ToStderr(logging.Handler):
