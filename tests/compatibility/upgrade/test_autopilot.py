@@ -1,8 +1,14 @@
-"""Volunteers of 0.11 and of this version share the seats, and hand over to each other."""
+"""Volunteers of 0.12 and of this version share the seats, and hand over to each other."""
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_11, mixed_network
+from compatibility.upgrade.mixed_network import (
+    KEYS,
+    NAMES,
+    RELEASE_0_11,
+    RELEASE_0_12,
+    mixed_network,
+)
 from support.guests import final_reply, invite
 from support.virtual_time import virtual_time
 
@@ -11,7 +17,7 @@ from gossipbook.transport.join_frames import Refusal, Welcome
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_11
+RELEASE = RELEASE_0_12
 
 
 def autopilot_market(old, folder, members):
@@ -51,10 +57,11 @@ async def test_sole_seat_passes_to_this_version_and_back(old, tmp_path):
 
 
 @pytest.mark.parametrize("released", [("alice", "dave"), ("bob", "carol")], ids=" and ".join)
-async def test_seats_settle_although_the_versions_rank_volunteers_differently(
-    old, released, tmp_path
+async def test_seats_settle_although_0_11_ranks_volunteers_differently(
+    package_of, released, tmp_path
 ):
     """The founder has been away, and so is no longer the longest volunteer."""
+    old = package_of(RELEASE_0_11)
     async with autopilot_market(old, tmp_path, NAMES[:4]) as network:
         for name in *NAMES[:4], "alice":
             await network.start(old if name in released else gb, name, autopilot=True)
@@ -69,7 +76,10 @@ async def test_seats_settle_although_the_versions_rank_volunteers_differently(
         await network.trade("alice", "bob")
 
 
-async def test_call_and_guest_fail_for_good_with_the_name_of_a_released_witness(old, tmp_path):
+async def test_call_and_guest_fail_for_good_with_the_name_of_a_witness_of_0_11(
+    package_of, tmp_path
+):
+    old = package_of(RELEASE_0_11)
     async with autopilot_market(old, tmp_path, NAMES[:2]) as network:
         await network.start(old, "alice", autopilot=True)
         await network.start(gb, "bob", autopilot=True)
