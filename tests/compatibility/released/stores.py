@@ -85,6 +85,14 @@ def named(path: Path) -> str:
     return f"{path.parent.name}/{path.name.removesuffix('.gz').removesuffix('.db')}"
 
 
+def record_and_replay(store: Path) -> tuple[dict[str, Any], list[str]]:
+    """Record a new tape, and return the report of its replay and the lines of its trades."""
+    tape, trades = store.with_name("new.tape"), store.with_name("trades.csv")
+    command("record", store, "--output", tape)
+    report = json.loads(command("replay", tape, "--json", "--trades", trades))
+    return report, trades.read_text().splitlines()
+
+
 def command(*arguments: object) -> str:
     """Run a subcommand in this process, and return its stdout."""
     result = CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])

@@ -13,7 +13,15 @@ from typing import Any
 
 import pytest
 from compatibility.released.contents import contents, differences, holdings, member_differences
-from compatibility.released.stores import CONTINUED_STORES, HERE, command, load_store, named, unpack
+from compatibility.released.stores import (
+    CONTINUED_STORES,
+    HERE,
+    command,
+    load_store,
+    named,
+    record_and_replay,
+    unpack,
+)
 from compatibility.released.write import KEYS, READ_AT_S, clock_from, limit
 from compatibility.released.write_continued import NEW_MARKET, WITNESSES
 from support.trio_peers import until
@@ -74,14 +82,6 @@ def test_archive_file_keeps_the_history_from_before_the_continuation(
     assert trades == recorded["trades"]
     released_tape = json.loads(command("replay", packed.with_suffix(".tape"), "--json"))
     assert differences(recorded["replay"], released_tape) == []
-
-
-def record_and_replay(store: Path) -> tuple[dict[str, Any], list[str]]:
-    """Record a new tape, and return the report of its replay and the lines of its trades."""
-    tape, trades = store.with_name("new.tape"), store.with_name("trades.csv")
-    command("record", store, "--output", tape)
-    report = json.loads(command("replay", tape, "--json", "--trades", trades))
-    return report, trades.read_text().splitlines()
 
 
 # ------------------------------------------------------------------ stores that end at a listing
