@@ -63,6 +63,7 @@ TABLES = [
     ),
     Table("survivors", ["all_s"], {"case": ["90 % crash", "90 % crash at rest"]}),
     Table("churn --seeds 2", ["worst_final_s", "slowest_stop_s"], {"case": ["the autopilot"]}),
+    Table("manykeys", ["key_bytes"], {"case": ["join, 400 keys", "state sync, 1,000 keys"]}),
     Table("quiet", ["frames_per_s"]),
     Table("narrow", ["final_s"], {"case": ["single orders"]}),
     Table("protocols", ["bytes_per_delivery", "all_s"], {"push": ["default"]}),

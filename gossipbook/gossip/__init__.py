@@ -18,7 +18,8 @@ which only add finality: a first reading can skip whatever mentions them or thei
 Modules, in reading order::
 
     push            push.py, targets.py, turns.py
-    pull            anti_entropy.py, fetching.py, requests.py, downloads.py, departure.py
+    pull            anti_entropy.py, fetching.py, requests.py, head_pacing.py, downloads.py,
+                    departure.py
     comparison      divergence.py, forks.py
     with witnesses  witness_targets.py
     released paths  config.py, events.py, interface.py, outbox.py (re-exports only)

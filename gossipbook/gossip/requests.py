@@ -10,12 +10,16 @@ For each author, a few chunks are requested from different links. Each request h
 stays within the length that its link claims to hold. This module only plans; ``fetching`` sends the
 requests.
 
+A log whose links are all busy is tried again shortly. With thousands of logs that would take
+quadratic time, so many logs wait in a *queue* at each link that claims them, of which only the
+front is tried. A liar's invented logs thus delay no other link.
+
 A late response may be queued on a slow line, which a duplicate would only congest further. So a
 request is repeated only when it is proven lost or overdue, unless it is *small*
 (``Requests.is_small``) and consensus waits for it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
@@ -36,6 +40,12 @@ BUSY_US = 100_000
 """The delay before missing entries are requested again when all suitable links are busy. A link is
 busy if it has the maximum number of requests in flight.
 """
+
+NEXT_CHUNK_US = 10_000
+"""The delay before the queues are served again, if a link's window has taken a whole chunk."""
+
+MAX_POLLED_LOGS = 32
+"""If more logs than this are due at once, those that find their links busy are queued."""
 
 PROBE_ENTRIES = 16
 """The number of entries in the first request for an author's log, when the size of that author's
@@ -94,6 +104,8 @@ class Requests:
     _due_us: dict[PeerId, int] = field(default_factory=dict)  # by author: when to request
     _wanted: dict[PeerId, int] = field(default_factory=dict)  # by author: the target length
     in_flight: dict[PeerId, list[Range]] = field(default_factory=dict)
+    _queues: dict[LinkId, dict[PeerId, None]] = field(default_factory=dict)
+    _queues_due_us: int = _NEVER_US  # when the queues are served next
     _link_load: dict[LinkId, int] = field(default_factory=dict)  # entries in flight
     _answered_us: dict[LinkId, int] = field(default_factory=dict)  # time of the latest response
     _expiry_us: int = _NEVER_US  # a lower bound on the earliest deadline
@@ -124,13 +136,27 @@ class Requests:
         return True
 
     def _set_wake(self) -> None:
-        wake_us = min(min(self._due_us.values(), default=_NEVER_US), self._expiry_us)
+        due_us = min(self._due_us.values(), default=_NEVER_US)
+        wake_us = min(due_us, self._expiry_us, self._queues_due_us)
         self.wake_us = None if wake_us == _NEVER_US else wake_us
 
     @property
     def authors(self) -> list[PeerId]:
         """The authors with missing entries, whether requested yet or not."""
-        return list(self._due_us | self.in_flight)
+        authors: dict[PeerId, object] = {**self._due_us, **self.in_flight}
+        for queue in self._queues.values():
+            authors.update(queue)
+        return list(authors)
+
+    def has_queue(self, link: LinkId) -> bool:
+        """Return whether logs are queued until the link has room for a request."""
+        return bool(self._queues.get(link))
+
+    def dequeue(self, link: LinkId, now_us: int, *, keep: Container[PeerId] = ()) -> None:
+        """Plan the logs in a link's queue anew, because it now claims only those in ``keep``."""
+        for author in [author for author in self._queues.get(link, ()) if author not in keep]:
+            self._leave_queues(author)
+            self.want(author, now_us)
 
     def requested_bytes(self) -> dict[LinkId, int]:
         """Return the expected number of bytes in flight on each link."""
@@ -237,6 +263,8 @@ class Requests:
         for author in orphaned:
             self._keep(author, lambda request: request.link != link)
             self.want(author, now_us)
+        self.dequeue(link, now_us)
+        self._queues.pop(link, None)
         self._link_load.pop(link, None)
         self._answered_us.pop(link, None)
 
@@ -281,7 +309,8 @@ class Requests:
                     sources.append(_Source(link, end, offered))
             return sources
 
-        for author in [author for author, due in self._due_us.items() if due <= now_us]:
+        def request_log(author: PeerId) -> list[LinkId]:
+            """Plan the requests for one log. Return the busy links for which the rest must wait."""
             ranges = self.in_flight.get(author, [])
             claimed = claims(author)
             first = have(author)
@@ -289,7 +318,7 @@ class Requests:
                 first = _first_to_request(ranges, first, partial(next_missing, author))
                 sources = sources_from(first, author, claimed)
                 if not sources:
-                    break
+                    return [link for link, end in claimed if end > first]
                 link, end, offered = self._random.choice(sources)
                 count = min(end - first, room[link], _gap(ranges, first), offered.max_entries)
                 request = Range(
@@ -307,15 +336,46 @@ class Requests:
                 planned.setdefault(link, []).append((author, first, count))
                 ranges.append(request)
                 self.in_flight[author] = ranges
-            if len(ranges) >= config.fetches_per_author or all(end <= first for _, end in claimed):
-                del self._due_us[author]  # rescheduled when a request completes or expires
-                del self._wanted[author]
-            else:
-                self._due_us[author] = now_us + BUSY_US  # every link is busy
+            return []  # rescheduled when a request completes or expires
+
+        if now_us >= self._queues_due_us:
+            self._serve_queues(request_log, now_us)
+        self._serve_due(request_log, now_us)
+        if self._queues and any(room[link] <= 0 for link in planned):
+            self._queues_due_us = min(self._queues_due_us, now_us + NEXT_CHUNK_US)
         in_flight = chain.from_iterable(self.in_flight.values())
         self._expiry_us = min(map(self._deadline_us, in_flight), default=_NEVER_US)
         self._set_wake()
         return planned
+
+    def _serve_due(self, request_log: Callable[[PeerId], list[LinkId]], now_us: int) -> None:
+        authors = [author for author, due_us in self._due_us.items() if due_us <= now_us]
+        for author in authors:
+            busy_links = request_log(author)
+            if busy_links and (len(authors) <= MAX_POLLED_LOGS or author in self.in_flight):
+                self._due_us[author] = now_us + BUSY_US
+                continue
+            del self._due_us[author]
+            del self._wanted[author]
+            for link in busy_links:
+                self._queues.setdefault(link, {})[author] = None
+                self._queues_due_us = min(self._queues_due_us, now_us + BUSY_US)
+
+    def _serve_queues(self, request_log: Callable[[PeerId], list[LinkId]], now_us: int) -> None:
+        for link, queue in self._queues.items():
+            for author in list(queue):
+                busy_links = request_log(author)
+                if link in busy_links and author not in self.in_flight:
+                    break  # it has no room for the others either
+                self._leave_queues(author)
+                if busy_links:
+                    self.want(author, now_us + BUSY_US)
+        self._queues = {link: queue for link, queue in self._queues.items() if queue}
+        self._queues_due_us = now_us + BUSY_US if self._queues else _NEVER_US
+
+    def _leave_queues(self, author: PeerId) -> None:
+        for queue in self._queues.values():
+            queue.pop(author, None)
 
     def _room(self, link: LinkId) -> int:
         """Return how many entries to request from a link at once: ``chunk_entries``, or fewer if

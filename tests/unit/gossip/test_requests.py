@@ -230,3 +230,44 @@ def check_plan(harness: Harness, requests: list[tuple[int, PeerId, int, int]]) -
         ranges = sorted((first, count) for _, by, first, count in harness.requests if by == author)
         assert len(ranges) <= CONFIG.fetches_per_author
         assert all(a + n <= b for (a, n), (b, _) in pairwise(ranges))
+
+
+def want_many(harness: Harness, numbers: range, links: list[int]) -> list[PeerId]:
+    authors = [PeerId(number.to_bytes(32, "big")) for number in numbers]
+    for author in authors:
+        harness.lengths[author], harness.claimed[author] = 0, dict.fromkeys(links, 1)
+        harness.fetcher.want(author, 0)
+    return authors
+
+
+def test_many_logs_are_each_visited_about_twice_even_behind_those_of_a_silent_link() -> None:
+    visits = []
+
+    class Counted(dict):
+        def __getitem__(self, author):
+            visits.append(author)
+            return super().__getitem__(author)
+
+    harness = Harness()
+    harness.claimed = Counted()
+    want_many(harness, range(500), [1])
+    served = want_many(harness, range(500, 1_000), [2])
+    for _ in range(50):  # a plan has one chunk of ten entries for each link
+        now_us = harness.fetcher.wake_us
+        harness.fetcher.expired(now_us, lambda *_: True)
+        for link, author, _, _ in harness.plan(now_us):
+            if link == 2:
+                harness.fetcher.arrived(author, link, 0, 1, now_us)
+                harness.lengths[author] = 1
+    assert all(harness.lengths[author] for author in served)
+    assert len(visits) < 2_000
+
+
+def test_logs_in_the_queue_of_a_lost_link_move_to_another() -> None:
+    harness = Harness()
+    authors = want_many(harness, range(100), [1])
+    harness.plan(0)
+    harness.claimed = {author: {2: 1} for author in authors}
+    harness.fetcher.remove_link(1, 0)
+    assert len(harness.plan(0)) == 10 and sorted(harness.fetcher.authors) == authors
+    assert harness.fetcher.has_queue(2) and not harness.fetcher.has_queue(1)
