@@ -1,9 +1,11 @@
-"""How many peers are dialled at once."""
+"""Which peers are dialled, and how many at once."""
 
-from support.protocol_driver import Peer, key, outputs_of
+import pytest
+from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import Dial, Learn
+from gossipbook.framework.interface import Dial, DialFailed, Learn, LinkDown, TimerFired
+from gossipbook.overlay.peering import Peers
 
 
 def test_pending_dials_count_towards_the_link_target():
@@ -11,3 +13,60 @@ def test_pending_dials_count_towards_the_link_target():
     peer.link(1, 2, None, dialled=False)
     learned = [Learn(b"peer%d" % number, key(number).peer_id) for number in range(3, 7)]
     assert [len(outputs_of(peer.handle(learn), Dial)) for learn in learned] == [1, 1, 1, 0]
+
+
+def dead_addresses(numbers):
+    return Peers(tuple((key(number).peer_id, b"dead%d" % number) for number in numbers))
+
+
+def dials_of(peer, outputs, *, seconds):
+    """Let every dial time out after 3 s. Return the dialled addresses, in order."""
+    addresses = []
+    for _ in range(seconds // 3):
+        dials = outputs_of(outputs, Dial)
+        addresses += [dial.address for dial in dials]
+        peer.now_us += 3_000_000
+        outputs = [out for link in peer.protocol.links for out in peer.receive(link.id, ping())]
+        for dial in dials:
+            outputs += peer.handle(DialFailed(dial.address))
+        outputs += peer.handle(TimerFired())
+    return addresses
+
+
+def test_throttled_peer_dials_the_first_address_of_the_latest_gossip():
+    peer = Peer()
+    peer.link(1, 2, b"server", dialled=True)
+    peer.receive(1, dead_addresses(range(100, 130)))
+    for number in range(100, 130):
+        peer.handle(DialFailed(b"dead%d" % number))
+    outputs = peer.receive(1, dead_addresses(range(130, 160)))
+    outputs += peer.receive(1, dead_addresses([150, *range(160, 200)]))
+    assert b"dead150" in dials_of(peer, outputs, seconds=150)[:2]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("dialled", [True, False])
+def test_lost_regular_is_dialled_twice_a_minute_among_many_dead_addresses(dialled):
+    peer = Peer()
+    peer.link(1, 2, b"server", dialled=True)
+    peer.link(2, 3, b"regular", dialled=dialled)
+    for number in range(30, 250):
+        peer.protocol.address_book.restore(key(number).peer_id, b"dead%d" % number)
+    peer.now_us += 60_000_000
+    outputs = peer.handle(LinkDown(2, "reset")) + peer.receive(1, dead_addresses(range(10, 30)))
+    assert 28 <= dials_of(peer, outputs, seconds=1_200).count(b"regular") <= 55
+
+
+def test_lasting_newcomer_is_introduced_once_to_older_links_that_it_may_be_unable_to_dial():
+    peer = Peer()
+    peer.link(1, 2, None, dialled=False)
+    peer.link(2, 3, b"server", dialled=True)
+    dials_of(peer, [], seconds=30)
+    peer.link(3, 4, b"newcomer", dialled=False)
+    outputs = []
+    for _ in range(60):
+        peer.now_us += 1_000_000
+        for link in (1, 2, 3):
+            outputs += peer.receive(link, ping())
+        outputs += peer.handle(TimerFired())
+    assert sent_messages(outputs, Peers, 1).count(Peers(((key(4).peer_id, b"newcomer"),))) == 1
