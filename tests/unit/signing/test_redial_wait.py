@@ -1,0 +1,127 @@
+"""After a lost store in an open network, a stranger's answer does not let a peer sign."""
+
+import pytest
+import trio
+from support.protocol_driver import key
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+
+pytestmark = pytest.mark.long
+
+ANN, BOB, VISITOR = 1, 2, 3
+ORDER = gb.LimitOrder("TEA", "buy", price=1, quantity=1)
+
+
+class Shop:
+    def __init__(self, **terms):
+        self.genesis = gb.Genesis("shop", [gb.Market("TEA")], **terms)
+        self.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=(0.01, 0.03)))
+
+    def open(self, number, *contacts, **options):
+        transport = self.network.transport(f"at-{number}")
+        bootstrap = [f"at-{contact}" for contact in contacts]
+        options |= {"transport": transport, "bootstrap": bootstrap, "seed": number}
+        return gb.open_peer(self.genesis, key(number), **options)
+
+    async def trade_and_leave(self, bob):
+        """Ann gives Bob one entry. After her goodbye, he redials her in 30 s."""
+        async with self.open(ANN, alone=True) as ann:
+            await ann.submit(ORDER)
+            await gb.wait_until_equal([ann, bob])
+
+
+async def seconds_to_submit(peer):
+    began = trio.current_time()
+    await peer.submit(ORDER)
+    return trio.current_time() - began
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@virtual_time
+async def test_submit_beside_a_visitor_waits_for_the_peer_that_holds_the_log(is_restarted, caplog):
+    shop, store = Shop(), gb.MemoryStore()
+    async with shop.open(4, BOB), shop.open(BOB, ANN) as bob:
+        await shop.trade_and_leave(bob)
+        shop.network.partition([f"at-{ANN}", f"at-{VISITOR}"])
+        if is_restarted:
+            async with shop.open(ANN, rejoin=True, store=store), shop.open(VISITOR, ANN):
+                await trio.sleep(2)
+        async with (
+            shop.open(ANN, rejoin=True, store=store) as ann,
+            shop.open(VISITOR, ANN),
+            trio.open_nursery() as nursery,
+        ):
+            nursery.start_soon(ann.submit, ORDER)
+            await trio.sleep(15)
+            assert "waits up to 44 s" in ann.submit_obstacle and not ann.caught_up
+            shop.network.heal()
+            await trio.sleep(25)
+            assert bob.depth("TEA")[0][0].quantity == 2 and not bob.proofs()
+    assert caplog.text.count("waits up to 44 s") == 1
+
+
+@virtual_time
+async def test_wait_ends_although_the_only_visitor_has_left():
+    shop = Shop()
+    async with shop.open(ANN, rejoin=True) as ann:
+        async with shop.open(VISITOR, ANN):
+            await trio.sleep(1)
+        assert 42 < await seconds_to_submit(ann) < 44
+
+
+@virtual_time
+async def test_further_visitors_do_not_prolong_the_wait():
+    shop = Shop()
+    async with shop.open(ANN, rejoin=True) as ann:
+        for number in range(10, 19):
+            assert not ann.can_submit
+            async with shop.open(number, ANN):
+                await trio.sleep(5)
+        assert ann.can_submit
+
+
+@virtual_time
+async def test_named_peer_that_holds_the_log_shortens_the_wait():
+    shop = Shop()
+    async with shop.open(BOB, ANN) as bob:
+        await shop.trade_and_leave(bob)
+        async with shop.open(ANN, BOB, rejoin=True) as ann:
+            assert 3 < await seconds_to_submit(ann) < 4
+
+
+@pytest.mark.parametrize(
+    ("terms", "rejoin", "limit_s"),
+    [
+        ({}, False, 1),
+        ({"members": [key(ANN).peer_id, key(BOB).peer_id], "witnesses": []}, True, 1),
+        ({"witnesses": [key(BOB).peer_id]}, True, 5),
+    ],
+    ids=["no rejoin", "listed members", "a witness answers"],
+)
+@virtual_time
+async def test_other_starts_with_an_empty_store_await_no_redials(terms, rejoin, limit_s):
+    shop = Shop(**terms)
+    async with shop.open(BOB, alone=True), shop.open(ANN, BOB, rejoin=rejoin) as ann:
+        assert await seconds_to_submit(ann) < limit_s
+
+
+@pytest.mark.parametrize("has_traded", [False, True])
+@virtual_time
+async def test_intact_store_does_not_wait(has_traded):
+    shop, store = Shop(), gb.MemoryStore()
+    async with shop.open(BOB, alone=True):
+        async with shop.open(ANN, BOB, store=store) as ann:
+            await (ann.submit(ORDER) if has_traded else ann.wait_until_caught_up())
+        contacts = [] if has_traded else [BOB]
+        async with shop.open(ANN, *contacts, store=store, rejoin=True) as ann:
+            assert await seconds_to_submit(ann) < 1
+
+
+@virtual_time
+async def test_sole_witness_beside_a_visitor_makes_no_seal_until_the_wait_is_over():
+    shop = Shop(witnesses=[key(ANN).peer_id])
+    async with shop.open(ANN, rejoin=True), shop.open(VISITOR, ANN) as visitor:
+        began = trio.current_time()
+        await visitor.place(ORDER)
+        assert 43 < trio.current_time() - began < 46
