@@ -1,4 +1,4 @@
-"""A stall names whom to call, and a sole witness learns that it lacks the autopilot."""
+"""What a program prints unasked: whom to call in a stall, a missing autopilot, and a fork."""
 
 import io
 import json
@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from contextlib import asynccontextmanager, contextmanager, redirect_stderr
 from functools import partial
+from itertools import product
 from pathlib import Path
 from unittest.mock import patch
 
@@ -178,3 +179,41 @@ async def test_founders_program_is_told_only_if_its_market_had_the_option(
         async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0", autopilot=autopilot):
             pass
     assert caplog.text.count(OMITTED) == had_autopilot
+
+
+async def see_two_forks(transport, witnesses=(), handlers=()):
+    """Return what Ann's program prints when Bob and then Eve sign their first entries twice."""
+    genesis, stderr = gb.Genesis("open", [TEA], witnesses=witnesses), io.StringIO()
+    with program_with(stderr, handlers):
+        async with member(transport, "ann", genesis=genesis) as ann:
+            for name, price in product(["bob", "eve"], [1, 2]):
+                options = {"transport": transport(f"{name} {price}"), "alone": True}
+                async with gb.open_peer(genesis, KEYS[name], **options) as forker:
+                    forker._driver.log.explains_next_fork = False  # it shares Ann's stderr
+                    await forker.submit(gb.LimitOrder("TEA", "buy", price=price, quantity=1))
+                    forker.join("ann")
+                    await trio.sleep(3)
+            assert len(ann.proofs()) == 2
+    return stderr.getvalue()
+
+
+@virtual_time
+async def test_first_fork_without_witnesses_is_printed():
+    assert await see_two_forks(users_transport()) == (
+        f"gossipbook: {MEMBERS['bob'].hex()[:8]} signed two conflicting versions of its log; its "
+        "orders from number 1 on are void. This network has no witnesses, so anybody's past "
+        "trades may have changed\n"
+    )
+
+
+@virtual_time
+async def test_fork_is_only_logged_if_logging_is_configured():
+    log = io.StringIO()
+    assert not await see_two_forks(users_transport(), handlers=[logging.StreamHandler(log)])
+    assert log.getvalue().count("past trades may have changed") == 1
+
+
+@virtual_time
+async def test_fork_is_not_printed_with_witnesses_or_in_a_simulation():
+    assert "void" not in await see_two_forks(users_transport(), witnesses=[MEMBERS["dan"]])
+    assert not await see_two_forks(gb.MemoryNetwork().transport)

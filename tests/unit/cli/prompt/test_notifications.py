@@ -203,3 +203,10 @@ async def test_peer_event_produces_notice(
         (notice,) = news.of_peer(event)
         assert (notice.kind, notice.line.tone) == (kind, tone)
         assert text in notice.line.text
+
+
+@pytest.mark.parametrize("witnesses", [[], [ME]], ids=["no witnesses", "a witness"])
+async def test_fork_notice_mentions_past_trades_only_without_witnesses(witnesses) -> None:
+    async with gb.open_peer(GENESIS.changed(witnesses=witnesses), keypair(1)) as peer:
+        (notice,) = News(peer, Names(peer), lambda notice: None).of_peer(forked(ALICE))
+    assert ("past trades may have changed" in str(notice)) == (not witnesses)
