@@ -1,15 +1,16 @@
-"""The guide's simplest market runs as printed, and outlives all its first peers."""
+"""The guide's simplest market runs as printed, and outlives its first peers and their stores."""
 
-import os
 import re
 import socket
-import subprocess
-import sys
-import time
 from contextlib import ExitStack
 
 import pytest
+import trio
+from support.plain_market import EXAMPLE, Terminals, lose_store
 from support.programs import ROOT
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
 
 PAGE = (ROOT / "docs/guides/trading_program.md").read_text("utf-8")
 GUIDE = PAGE.partition("## Equal peers")[2].partition("### Four witnesses")[0]
@@ -17,38 +18,66 @@ GUIDE = PAGE.partition("## Equal peers")[2].partition("### Four witnesses")[0]
 
 
 def test_guide_prints_the_example():
-    assert (ROOT / "examples/plain_market.py").read_text().endswith(f'"""\n\n{PROGRAM}')
+    assert EXAMPLE.read_text().endswith(f'"""\n\n{PROGRAM}')
 
 
 @pytest.mark.long
 def test_market_keeps_all_orders_while_its_first_peers_leave_and_new_ones_join(tmp_path):
-    (tmp_path / "market.py").write_text(PROGRAM)
-    commands = dict(re.findall(r"(?m)^    (\w+)\$ python (.*)", with_free_ports(GUIDE)))
-    options = {"cwd": tmp_path, "env": os.environ | {"PYTHONPATH": str(ROOT)}}
-    running = {}
+    addresses = commands_of(with_free_ports(GUIDE))
+    with Terminals(tmp_path) as terminals:
+        for name in "ann", "bob":
+            terminals.start(name, *addresses[name])
+        terminals.wait_until_equal(order_count=20)
+        for leaver, newcomer in ("ann", "cat"), ("bob", "dan"):
+            terminals.kill(leaver)
+            terminals.start(newcomer, *addresses[newcomer])
+            terminals.wait_until_equal()
 
-    def start(name, *, order_count):
-        with open(tmp_path / name, "w") as output:
-            words = [sys.executable, *commands[name].split()]
-            running[name] = stack.enter_context(subprocess.Popen(words, stdout=output, **options))
-        stack.callback(running[name].kill)
-        deadline = time.monotonic() + 120
-        while not agree_on(order_count):
-            assert time.monotonic() < deadline
-            assert all(process.poll() is None for process in running.values())
-            time.sleep(0.05)
 
-    def agree_on(order_count):
-        lines = {(tmp_path / name).read_text().strip().rpartition("\n")[2] for name in running}
-        return len(lines) == 1 and lines.pop().startswith(f"{order_count} orders, root ")
+def test_lasting_peers_name_each_other():
+    addresses = commands_of(GUIDE)
+    lasting = [addresses[name] for name in ("ann", "bob", "cat")]
+    assert all(set(named) == {own for own, *_ in lasting} for named in lasting)
 
-    with ExitStack() as stack:
-        start("ann", order_count=10)
-        start("bob", order_count=20)
-        running.pop("ann").kill()
-        start("cat", order_count=30)
-        running.pop("bob").kill()
-        start("dan", order_count=40)
+
+@pytest.mark.long
+@virtual_time
+@pytest.mark.parametrize("is_interrupted", [False, True], ids=["one start", "interrupted"])
+@pytest.mark.parametrize("visitors", [[]], ids=["alone"])
+async def test_lost_store_costs_no_order_even_if_its_peer_names_nobody(
+    visitors, is_interrupted, tmp_path, monkeypatch
+):
+    """Only Bob has Ann's orders, and he returns 20 s after her."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(gb, "TlsTransport", gb.MemoryNetwork(seed=1).transport)
+    lines = {}
+
+    async def run(name, duration_s):
+        program = {"print": lambda line, flush: lines.update({name: line})}
+        exec(PROGRAM.partition("trio.run")[0], program)
+        with trio.move_on_after(duration_s):
+            await program["main"](name, name, [] if name == "ann" else ["ann"])
+
+    async with trio.open_nursery() as nursery:
+        for name in "ann", "bob":
+            nursery.start_soon(run, name, 10)
+    lose_store(tmp_path, "ann")
+    async with trio.open_nursery() as nursery:
+        for name in visitors:
+            nursery.start_soon(run, name, 100)
+        if is_interrupted:
+            await run("ann", 20)
+        nursery.start_soon(run, "ann", 80)
+        await trio.sleep(20)
+        await run("bob", 60)
+    (line,) = set(lines.values())
+    assert line.startswith(f"{40 + 10 * len(visitors)} orders")
+
+
+def commands_of(guide):
+    """Return the addresses in each peer's command, beginning with its own."""
+    commands = re.findall(r"(?m)^    (\w+)\$ python market.py \1 (.*)", guide)
+    return {name: addresses.split() for name, addresses in commands}
 
 
 def with_free_ports(text):

@@ -482,7 +482,7 @@ def run(genesis, bot, schedule, *, others=None, check=None, **options):
 def printed(path, *phrases, **names):
     """Return what an example defines, or the blocks of a page that contain these phrases.
 
-    A ``main`` that only opens a peer takes that peer instead, which makes it a program.
+    A ``main`` that ends in a peer's block takes that peer instead, which makes it a program.
     """
     source = (ROOT / path).read_text("utf-8")
     if phrases:
@@ -492,7 +492,7 @@ def printed(path, *phrases, **names):
     module.body = [node for node in module.body if not isinstance(node, ast.Expr)]  # trio.run
     for node in module.body:
         match node:
-            case ast.AsyncFunctionDef(name="main", body=[ast.AsyncWith(body=body)]):
+            case ast.AsyncFunctionDef(name="main", body=[*_, ast.AsyncWith(body=body)]):
                 node.args, node.body = ast.parse("def main(peer): ...").body[0].args, body
     names = {"__name__": "taught", "print": lambda *_, **__: None} | names
     exec(compile(module, f"<{path}>" if phrases else ROOT / path, "exec"), names)
