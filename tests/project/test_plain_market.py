@@ -43,7 +43,7 @@ def test_lasting_peers_name_each_other():
 @pytest.mark.long
 @virtual_time
 @pytest.mark.parametrize("is_interrupted", [False, True], ids=["one start", "interrupted"])
-@pytest.mark.parametrize("visitors", [[]], ids=["alone"])
+@pytest.mark.parametrize("visitors", [[], ["dan"]], ids=["alone", "beside a visitor"])
 async def test_lost_store_costs_no_order_even_if_its_peer_names_nobody(
     visitors, is_interrupted, tmp_path, monkeypatch
 ):
