@@ -22,7 +22,7 @@ from campaigns.table import CAMPAIGNS, GROUPS
 
 PROGRAM = "python -m tests.campaigns"
 OWN_OPTIONS = {
-    "size": (int, "schedules, black-box: schedules per seed; autopilot: first members"),
+    "size": (int, "schedules, black-box: schedules per seed; autopilot, open: first peers"),
     "shrink": (int, "black-box, byzantine: 0 reports a failing case as it was drawn"),
     "only": (str, "a fuzz target, a prefix of crash scripts, or incidents separated by commas"),
     "replay": (

@@ -43,6 +43,7 @@ IN_PROCESS = SIMULATOR | {
         "folders.campaign:play_short_story", "6,005 seeds: up to three steps"
     ),
     "autopilot": Campaign("autopilot.campaign:play_story", "volunteers come and go, for days"),
+    "open": Campaign("open.campaign:play_life", "an open network outlives its first peers"),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
     "requests": Campaign("byzantine.requester:play_seed", "a member floods the autopilot"),
 }

@@ -1,0 +1,78 @@
+"""The campaign that plays the life of an open network, with no witness or one.
+
+A seed draws a world and its episodes, and the judge checks the regulars after each. Every life has
+visitors, replaces all its first regulars, and then has a partition. To add an episode, write an
+async function of a ``Network``, and give it a weight below. Keep a failing seed in
+``test_open_lives.py``.
+"""
+
+import random
+from collections import Counter
+
+import trio
+from campaigns.autopilot.world import weighted
+from campaigns.open import episodes
+from campaigns.open.network import Network
+from campaigns.open.world import draw_world
+
+from gossipbook.testing.cluster import unwrapping_groups
+from gossipbook.testing.determinism import run_deterministically
+from gossipbook.testing.timeline import Timeline
+
+EPISODES = {
+    episodes.lost_store: 3,
+    episodes.sleep: 2,
+    episodes.restart: 2,
+    episodes.move: 2,
+    episodes.visitors: 1,
+    episodes.replacement: 1,
+    episodes.partition: 1,
+}
+MANY_KEYS_SHARE = 0.2
+LIMIT_S = 24 * episodes.HOUR_S
+
+
+def play_life(seed, *, size=None):
+    """Play the seed's life, with ``size`` regulars if that is given. Raises Violation."""
+    draw = random.Random(f"life {seed}")
+    world = draw_world(draw, size)
+    counts = play(draw_plot(draw, world), world, seed)
+    counts[f"lives of {world.size} regulars"] += 1
+    return counts + Counter({"lives with a witness": int(world.has_witness)})
+
+
+def draw_plot(draw, world):
+    plot = draw.choice([[episodes.turnover], [episodes.replacement] * world.size])
+    plot += [episodes.visitors, *(weighted(draw, EPISODES) for _ in range(3))]
+    draw.shuffle(plot)
+    plot += [episodes.partition, weighted(draw, EPISODES)]
+    if draw.random() < MANY_KEYS_SHARE:
+        plot.append(episodes.many_keys)  # last, since it makes every later join expensive
+    return plot
+
+
+def play(plot, world, seed=0):
+    """Found a network, play the episodes of ``plot``, and return counts. Raises Violation."""
+    timeline, counts = Timeline(), Counter()
+
+    async def main():
+        async with trio.open_nursery() as nursery:
+            network = Network(world, nursery, timeline, random.Random(seed))
+            try:
+                for episode in [episodes.founding, *plot]:
+                    timeline.add(f"episode: {episode.__name__}")
+                    await episode(network)
+                    await network.judge.check(network.regulars)
+            finally:
+                for machine in network.machines:
+                    if machine.is_up:
+                        machine.kill()
+            counts.update(network.counts)
+
+    try:
+        with unwrapping_groups():
+            assert run_deterministically(main, seed=seed, limit_s=LIMIT_S), "the life never ends"
+    except Exception as error:
+        error.add_note(f"{world}\n{timeline}")
+        raise
+    return counts + Counter(f"episodes of {episode.__name__}" for episode in plot)

@@ -1,0 +1,124 @@
+"""An open network of real peers, on the machines of ``gossipbook.testing``.
+
+*Regulars* run for long, and the judge watches them. *Visitors* have a one-time key, and stay for
+seconds. The address of a machine that has left may go to a later one.
+"""
+
+from collections import Counter
+from enum import Enum
+from itertools import count
+
+import trio
+from campaigns.open.judge import MARKET, Judge
+
+import gossipbook as gb
+from gossipbook.testing.cluster import _PoweredNetwork
+from gossipbook.testing.disk import Disk
+from gossipbook.testing.host import Host
+
+EPOCH_S = 1_800_000_000
+WRITE_S = 0.002
+CHECKPOINT_EVERY = 64
+"""So few that newcomers need a state sync."""
+REUSED_SHARE = 0.25
+
+
+class Ending(Enum):
+    GOODBYE = "shuts down"
+    KILL = "is killed"  # its connections close, without a goodbye
+    POWER_CUT = "loses power"
+
+
+class Machine(Host):
+    contacts = ()
+    """The addresses that its command line names."""
+    is_dialable = True
+
+
+class Network:
+    def __init__(self, world, nursery, timeline, draw):
+        self.world, self.timeline, self.draw = world, timeline, draw
+        self.lines = _PoweredNetwork(seed=draw.getrandbits(32), link=world.link)
+        self.counts = Counter()
+        self.judge = Judge(timeline, self.counts)
+        self.machines, self._free_addresses = [], []
+        self._nursery, self._verifier, self._numbers = nursery, gb.Verifier(), count()
+        founder = self.new_machine([])
+        self.regulars = [founder]
+        """The oldest first."""
+        self.witness = founder if world.has_witness else None
+        terms = {"witnesses": [founder.keypair.peer_id], "checkpoint_every": CHECKPOINT_EVERY}
+        self.genesis = gb.Genesis("open", [gb.Market(MARKET)], **(terms if self.witness else {}))
+
+    def others(self, *machines):
+        return [regular for regular in self.regulars if regular not in machines]
+
+    def new_key(self):
+        return gb.Keypair.from_seed(self.draw.randbytes(32))
+
+    def new_machine(self, among, *, is_dialable=True):
+        """Return a machine that has not started yet, and names one of the machines ``among``."""
+        index, disk = len(self.machines), Disk(gb.MemoryStore, lambda: WRITE_S)
+        machine = Machine(index, self.new_key(), disk, self.timeline, None, trio.Event())
+        machine.address, machine.is_dialable = self.new_address(), is_dialable
+        if among:
+            machine.contacts = [self.draw.choice(addresses(among))]
+        self.machines.append(machine)
+        return machine
+
+    def new_address(self):
+        if self._free_addresses and self.draw.random() < REUSED_SHARE:
+            self.counts["reused addresses"] += 1
+            return self._free_addresses.pop(self.draw.randrange(len(self._free_addresses)))
+        return f"at-{next(self._numbers)}"
+
+    def free(self, address):
+        self._free_addresses.append(address)
+
+    async def start(self, machine, *, contacts=None, rejoin=False):
+        """Start a peer. Without ``contacts``, it names those that are usual in this world."""
+        if contacts is None:
+            if self.world.names_all and machine in self.regulars:
+                machine.contacts = addresses(self.others(machine))
+            contacts = machine.contacts
+        role = "regular" if machine in self.regulars else "visitor"
+        where = machine.address if machine.is_dialable else f"{machine.address} (NAT)"
+        self.timeline.add(f"{role} starts at {where}, and names {[*contacts]}", machine.index)
+        self.lines.unpowered.discard(machine.address.encode())
+        self.lines.set_dialable(machine.address, machine.is_dialable)
+        opening = gb.open_peer(
+            self.genesis,
+            machine.keypair,
+            transport=self.lines.transport(machine.address),
+            bootstrap=contacts,
+            store=machine.disk,
+            rejoin=rejoin,
+            clock=lambda: EPOCH_S + trio.current_time(),
+            config=self.world.config,
+            seed=self.draw.getrandbits(32),
+            verifier=self._verifier,
+        )
+        await self._nursery.start(machine.run, opening)
+        machine.start_soon(self.judge.watch, machine)
+
+    async def stop(self, machine, ending=None):
+        """End a peer. Afterwards, its address either refuses dials or is silent."""
+        ending = ending or self.draw.choice(list(Ending))
+        self.timeline.add(ending.value, machine.index)
+        if ending is Ending.POWER_CUT:
+            self.lines.unpowered.add(machine.address.encode())
+        if ending is Ending.GOODBYE:
+            await machine.stop()
+        else:
+            machine.kill()
+        await machine.wait_until_exited()
+
+    async def retire(self, machine, ending=None):
+        await self.stop(machine, ending)
+        self.regulars = self.others(machine)
+        self.free(machine.address)
+
+
+def addresses(machines):
+    """Return the addresses of those machines that are not behind NAT."""
+    return [machine.address for machine in machines if machine.is_dialable]

@@ -1,0 +1,83 @@
+"""Open networks pass a few lives, and the judge rejects broken ones."""
+
+import pytest
+import trio
+from campaigns.blackbox.history import Violation
+from campaigns.open import episodes, judge
+from campaigns.open.campaign import play, play_life
+from campaigns.open.network import Ending
+from campaigns.open.world import LARGE, World
+
+pytestmark = pytest.mark.long
+
+FAULTS_OF_0_12 = {
+    11: "dead addresses keep a partition open",
+    372: "the heads of many keys crowd out a download",
+    3: "a visitor confirms a lost store",
+    13: "a laptop never hears of the successors",
+}
+"""Seeds that fail on the code of that release. A change of the draws needs new ones."""
+
+
+@pytest.mark.parametrize("seed", FAULTS_OF_0_12)
+def test_life_that_once_failed_passes(seed):
+    assert play_life(seed)["visits"]
+
+
+@pytest.mark.soak
+def test_large_halves_without_their_first_peers_meet_again_after_hours():
+    async def long_partition(network):
+        await episodes.partition(network, 2 * episodes.HOUR_S)
+
+    play([episodes.turnover, episodes.visitors, long_partition], World(size=LARGE))
+
+
+def test_seed_repeats_its_life():
+    lives = []
+
+    async def record(network):
+        lives.append((str(network.timeline), network.lines.counters))
+
+    for _ in range(2):
+        play([episodes.visitors, episodes.move, record], World(size=2))
+    assert lives[0] == lives[1]
+
+
+async def lasting_partition(network):
+    network.lines.partition([network.regulars[0].address])
+
+
+async def lost_store_without_rejoin(network):
+    founder = network.regulars[0]
+    await lasting_partition(network)
+    await network.stop(founder)
+    founder.disk.wipe()
+    await network.start(founder)
+    await network.judge.place(founder)
+    network.lines.heal()
+    await trio.sleep(judge.LIMIT_S)
+
+
+async def departure_with_an_unsent_order(network):
+    await lasting_partition(network)
+    await network.judge.trade(network.regulars[0])
+    await network.retire(network.regulars[0], Ending.POWER_CUT)
+
+
+async def join_without_a_line(network):
+    network.lines.partition([regular.address for regular in network.regulars])
+    await episodes.replacement(network)
+
+
+@pytest.mark.parametrize(
+    ("episode", "rule"),
+    [
+        (lasting_partition, judge.EQUAL_BOOKS),
+        (lost_store_without_rejoin, judge.NO_FORK),
+        (departure_with_an_unsent_order, judge.NO_LOST_ORDER),
+        (join_without_a_line, judge.JOIN),
+    ],
+)
+def test_judge_rejects_a_life_that_breaks_a_rule(episode, rule):
+    with pytest.raises(Violation, match=rule):
+        play([episode], World(size=3))
