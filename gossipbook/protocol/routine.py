@@ -6,7 +6,7 @@ such as a test in virtual time, may hold it with ``interface.HoldRoutine``.
 
 from gossipbook.framework.interface import Output, Send, SetTimer
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.overlay.peering import Peers
+from gossipbook.overlay.peer_exchange import Peers
 from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.protocol.messages import kind_of
 

@@ -35,7 +35,7 @@ from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.merkle import hash_bytes
 from gossipbook.overlay.capabilities import Capability
-from gossipbook.overlay.peering import MAX_PEERS, Peers
+from gossipbook.overlay.peer_exchange import MAX_PEERS, Peers
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.approval_payload import CONSENT, REPEAT_REQUEST, Withdrawal, encode_change
 from gossipbook.replica.names.roster import MAX_STATEMENTS

@@ -25,14 +25,13 @@ from gossipbook.book.payload import Instruction
 from gossipbook.errors import RemoteError
 from gossipbook.framework import interface
 from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import Address, LinkId
+from gossipbook.framework.interface import MAX_ADDRESS_BYTES, Address, LinkId
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import EntryId, decode_run
 from gossipbook.log.verification import Verifier
-from gossipbook.overlay.peering import MAX_ADDRESS_BYTES
 from gossipbook.overlay.pings import Pong
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.machine import GossipProtocol

@@ -85,7 +85,7 @@ def test_private_advertised_host_is_replaced_by_observed_public_ip():
 
 def scoped_peer():
     peer = Peer(config=GossipConfig(peers_sample=16))
-    peer.protocol._peering.scopes = Scopes(scope_of)
+    peer.protocol._peering.exchange.scopes = Scopes(scope_of)
     return peer
 
 
@@ -134,7 +134,7 @@ ZONED = Scopes(scope_of, without_zone, localize)
 )
 def test_link_local_address_is_shared_only_in_its_zone_and_without_it(scope, expected):
     peer = Peer()
-    peer.protocol._peering.scopes = ZONED
+    peer.protocol._peering.exchange.scopes = ZONED
     for at, address in enumerate(
         [b"[fe80::1%eth0]:1", b"[fe80::2%wlan0]:1", b"[2001:db8::3%eth0]:1"]
     ):
@@ -155,7 +155,7 @@ def test_link_local_address_is_shared_only_in_its_zone_and_without_it(scope, exp
 )
 def test_received_link_local_address_takes_the_zone_of_its_link(scope, expected):
     peer = Peer()
-    peer.protocol._peering.scopes = ZONED
+    peer.protocol._peering.exchange.scopes = ZONED
     peer.handle(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
     sent = (key(9).peer_id, b"[fe80::1]:1"), (key(10).peer_id, b"[fe80::2%wlan0]:1")
     peer.receive(1, Peers(sent))
@@ -165,7 +165,7 @@ def test_received_link_local_address_takes_the_zone_of_its_link(scope, expected)
 def test_hints_of_a_seeking_witness_are_sent_without_zone_and_localized_on_receipt():
     cluster, sent = gb.sim.Cluster(GENESIS, peers=3, witnesses=2, dialable=(2,)), []
     for peer in cluster.peers:
-        peer.running._peering.scopes = Scopes(
+        peer.running._peering.exchange.scopes = Scopes(
             without_zone=lambda address: address.partition(b"%")[0],
             localize=lambda address, _: address and address + b"%own",
         )

@@ -5,7 +5,7 @@ from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Dial, DialFailed, Learn, LinkDown, TimerFired
-from gossipbook.overlay.peering import Peers
+from gossipbook.overlay.peer_exchange import Peers
 
 
 def test_pending_dials_count_towards_the_link_target():

@@ -12,7 +12,7 @@ import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import DropLink, Send, SetTimer, TimerFired
 from gossipbook.overlay.capabilities import Capability, ping_token
-from gossipbook.overlay.peering import Peers
+from gossipbook.overlay.peer_exchange import Peers
 from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.protocol.messages import Block, decode_message
 

@@ -6,7 +6,7 @@ from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import DropLink, Learn
 from gossipbook.overlay.capabilities import Capability, flags_in
-from gossipbook.overlay.peering import Peers
+from gossipbook.overlay.peer_exchange import Peers
 from gossipbook.overlay.pings import Ping
 
 LOWER, HIGHER = 2, 3  # the numbers of keys that sort before and after the peer's own
