@@ -52,7 +52,7 @@ class OpenStore(Protocol):
 
     @property
     def stored(self) -> StoredState:
-        """The content of the store when it was opened."""
+        """The content of the store when it was opened. It may omit what was pruned since."""
 
     async def write(self, write: Write) -> None:
         """Persist the write atomically.

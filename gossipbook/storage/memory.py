@@ -17,7 +17,7 @@ from gossipbook.errors import StoreError, WriteRolledBack
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry
-from gossipbook.replica.stored import StoredState, Write
+from gossipbook.replica.stored import StoredState, Write, without_pruned
 from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.util.plain import plain
 
@@ -99,6 +99,7 @@ class OpenMemoryStore:
         """Store the write, after the simulated disk delay."""
         await self._wait_for_disk()
         self._store._kept.add(write)
+        self.stored = without_pruned(self.stored, write)
 
     async def go_on(self, genesis: Genesis, write: Write) -> None:
         """Switch to the continued network ``genesis``, replacing the stored logs with ``write``."""

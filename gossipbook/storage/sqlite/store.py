@@ -36,7 +36,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.stored import StoredState, Write
+from gossipbook.replica.stored import StoredState, Write, without_pruned
 from gossipbook.storage.environment import NO_ROOM, condition_of, explain
 from gossipbook.storage.member_names import save_names
 from gossipbook.storage.sqlite.database import LogFile
@@ -223,6 +223,7 @@ class OpenSqliteStore:
             with suppress(StoreError):
                 await self.ledger.create()
         await self._worker.run(partial(self._write, write))
+        self.stored = without_pruned(self.stored, write)
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
         """Return whether a write that raised WriteUndecided is durable. Raises WriteUndecided again

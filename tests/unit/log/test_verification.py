@@ -5,7 +5,7 @@ import gc
 from reference.authors import TestAuthor, at, fresh
 
 from gossipbook.log.entry import Entry
-from gossipbook.log.verification import Verifier
+from gossipbook.log.verification import UnsharedVerifier, Verifier
 
 
 def forged(entry: Entry, signature: bytes) -> Entry:
@@ -70,3 +70,10 @@ def test_cache_drops_unreferenced_entries() -> None:
     assert len(verifier._verified) == 0
     verifier.check([fresh(author.entries[0])])
     assert verifier.checked_count == 2
+
+
+def test_unshared_verifier_rejects_a_forgery_and_caches_nothing() -> None:
+    entry = TestAuthor(1).write()
+    verifier = UnsharedVerifier()
+    assert verifier.check([entry, forged(entry, b"s" * 64)]) == [entry, None]
+    assert len(verifier._verified) == 0
