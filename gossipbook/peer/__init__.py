@@ -8,7 +8,8 @@ Modules, in reading order::
     the driver's disk tasks     writer.py, ledger_io.py
     how a task waits            waiting.py
     what the calls wait for     conditions.py, approving.py
-    notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py
+    notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py,
+                                continuation_notices.py
     private addresses           address_advice.py
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py

@@ -18,7 +18,7 @@ async def follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: Peer
     """Migrate a store to the successor of its network. Witnesses that run release 0.3 list a market
     by ending the current network and starting a successor.
     """
-    genesis, write, _ = listed_network(
+    genesis, write, *_ = listed_network(
         replica_of(genesis, opened.stored, owner), opened.stored.peers
     )
     if not hasattr(opened, "go_on"):

@@ -6,6 +6,7 @@ witness gives its last word (signed final vote state), and one peer creates the 
 continuation (``ListMarket``).
 """
 
+import logging
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
@@ -32,6 +33,9 @@ from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
 from gossipbook.util.disk import sync_descriptor, sync_folder
 from gossipbook.util.plain import plain_arguments
+from gossipbook.util.visible_warnings import print_if_unconfigured
+
+log = logging.getLogger("gossipbook.storage")
 
 
 @plain_arguments
@@ -78,7 +82,9 @@ def continue_network(
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
 
-    The members' names and key successions carry over.
+    The members' names and key successions carry over. In a network without witnesses, no trade,
+    position or resting order changes. With witnesses, the tentative orders are sealed as after any
+    stall, and a warning says how many trades that has rolled back.
 
     Start this peer first, because the other peers fetch the state from it. The other peers start
     with the new network file and their existing stores.
@@ -106,6 +112,10 @@ def continue_network(
             with closing(LedgerFile(ledger_path(file.path))) as ledger:
                 ledger.put(following.blocks)
             file.go_on(following.genesis, following.write, is_founder=True)
+            first, first_seal = following.write.checkpoint, following.genesis.first_seal
+            for warning in following.losses.warnings(first, first_seal=first_seal):
+                log.warning(warning)
+                print_if_unconfigured(warning, log.name)
         # Last, so that the file never describes a network that has not begun.
         os.replace(temporary, network_file)
         sync_folder(temporary.parent)
@@ -118,6 +128,8 @@ def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> in
     If the peer has lost its votes, the value also records that loss. A retry after a crash then
     cannot derive a last word from incomplete votes.
     """
+    if not genesis.witnesses:
+        return LAST_WORD_SIGNED_VOTES_LOST  # without another replay of the whole history
     try:
         last_word_in(genesis, stored, owner)
     except UsageError:

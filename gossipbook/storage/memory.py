@@ -12,7 +12,8 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from gossipbook.continuation.migration import follow, is_same_lineage
+from gossipbook.continuation.losses import Losses
+from gossipbook.continuation.migration import OTHER_GENESIS, follow, is_same_lineage
 from gossipbook.errors import StoreError, WriteRolledBack
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
@@ -64,15 +65,17 @@ class MemoryStore:
             raise StoreError(
                 _owner_mismatch_message(stored_genesis, self._peer_id, genesis, peer_id)
             )
+        losses = None
         if genesis.follows(stored_genesis.network_id):
             following = follow(stored_genesis, self._kept, peer_id, genesis)
             self._ledger.add(following.blocks)
             self._begin(genesis, following.write)
+            losses = following.losses
         self._genesis = self._genesis or genesis
         self._peer_id = peer_id
         self._open = True
         try:
-            yield OpenMemoryStore(self)
+            yield OpenMemoryStore(self, losses)
         finally:
             self._open = False
 
@@ -84,7 +87,8 @@ class MemoryStore:
 class OpenMemoryStore:
     """A ``MemoryStore`` in use."""
 
-    def __init__(self, store: MemoryStore) -> None:
+    def __init__(self, store: MemoryStore, losses: Losses | None = None) -> None:
+        self._continuation_losses = losses  # which ``open_peer`` reports
         self._store = store
         self.stored = store._kept.copy()
         self.ledger = store._ledger
@@ -127,7 +131,7 @@ def _owner_mismatch_message(
         return (
             f"the store holds logs of network {stored_genesis.network_id.hex()[:16]}, not of "
             f"{genesis.name!r} ({genesis.network_id.hex()[:16]}); open the store with its original "
-            "genesis"
+            f"genesis. {OTHER_GENESIS}"
         )
     return (
         f"the store belongs to peer {short(owner_id)}, not to {short(peer_id)}; open the store "

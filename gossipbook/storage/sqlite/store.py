@@ -30,6 +30,7 @@ from typing import Literal
 
 import trio
 
+from gossipbook.continuation.losses import Losses
 from gossipbook.continuation.migration import follow, is_same_lineage
 from gossipbook.errors import StoreError, UsageError, WriteRolledBack, WriteUndecided
 from gossipbook.genesis import Genesis
@@ -118,6 +119,7 @@ class OpenSqliteStore:
         self._worker = worker
         self._written_checkpoint: Checkpoint | None = None  # of the latest write, if any
         self._is_durable = True  # whether all readable data is on disk
+        self._continuation_losses: Losses | None = None  # which ``open_peer`` reports
         self.before_write: Callable[[], Awaitable[None]] | None = None
         """A function that may delay each write, or raise WriteRolledBack."""
         self.stored = StoredState()
@@ -189,6 +191,7 @@ class OpenSqliteStore:
                 raise StoreError(
                     f"{self._path} cannot be migrated to the next network: {explain(error)}"
                 ) from error
+        self._continuation_losses = moved.losses
         log.warning(
             "%s was migrated to the continuation of %r; its previous content is kept in a copy",
             self._path,

@@ -1,0 +1,64 @@
+"""What a continuation takes from a store: tentative trades, and entries that it does not include.
+
+A network file holds only hashes of the first state. A follower that cannot compute that state from
+its own store may hold more than it, or less, and learns which only when it has fetched the state.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from gossipbook.identity import PeerId
+from gossipbook.log.frontier import Head
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.replica import Replica
+from gossipbook.util.plurals import plural
+
+OLD_TRADES = "A store file's copy, STORE.until-N, has the old trades (docs/operations/recovery.md)"
+
+
+@dataclass(frozen=True, slots=True)
+class Losses:
+    """What one store may have lost by moving to a continuation."""
+
+    busted_count: int = 0
+    """The number of tentative trades that the closing seals have rolled back."""
+    heads: Mapping[PeerId, Head] = field(default_factory=dict)
+    """The heads of the logs with unsealed entries, which the continuation may lack."""
+
+    @staticmethod
+    def of(replica: Replica) -> "Losses":
+        """Return the losses of a replica of the old network, after any closing seals."""
+        heads = {author: replica.head(author) for author in replica.unsealed_authors()}
+        return Losses(replica.busted_count, heads)
+
+    def warnings(self, state: Checkpoint | None, *, first_seal: int) -> list[str]:
+        """Describe the losses, given the continuation's oldest checkpoint that is known, if any."""
+        warnings = []
+        if count := self.busted_count:
+            warnings.append(
+                f"the continuation has rolled back {count:,} tentative {plural('trade', count)}, "
+                f"for example because orders expired before they were sealed. {OLD_TRADES}"
+            )
+        if lack := self._lack(state, first_seal):
+            warnings.append(
+                f"the new network {lack} that this store held, so past trades, positions and open "
+                "orders may have changed. An author that follows with its own store signs its "
+                f"missing orders again, and they are matched anew. {OLD_TRADES}"
+            )
+        return warnings
+
+    def _lack(self, state: Checkpoint | None, first_seal: int) -> str | None:
+        if state is None:
+            return "has not been fetched yet, and may lack entries" if self.heads else None
+        begins, count, is_uncertain = state.begins, 0, False
+        for author, head in self.heads.items():
+            begin = begins.get(author)
+            if begin is None or begin.length < head.length:
+                count += head.length - (begin.length if begin else 0)
+            elif begin.length == head.length:
+                is_uncertain |= begin.head_id != head.head_id
+            else:  # after the first state, the log may have grown in the new network
+                is_uncertain |= state.number > first_seal
+        if count:
+            return f"lacks {count:,} {'entry' if count == 1 else 'entries'}"
+        return "may lack entries" if is_uncertain else None
