@@ -23,6 +23,9 @@ from gossipbook.util.limits import drop_oldest
 ORDERED_PEERS = 8
 """The number of peers whose order the store preserves."""
 
+REORDER_US = 300_000_000
+"""How often the order is saved while no address is new. Renewals of links keep changing it."""
+
 
 class StoredAddresses(Component):
     """Decides which addresses of linked peers are persisted, and in which order."""
@@ -32,17 +35,30 @@ class StoredAddresses(Component):
         self._write_queue = write_queue
         self._book = book
         self._first_link_us: int | None = None
+        self._reorder_us = 0
+        self._is_held = False
         self.by_peer: dict[PeerId, Address] = {}
         """The stored addresses, in the order of their last writes."""
 
     def restore(self, stored: Mapping[PeerId, Address]) -> None:
         """Add the addresses from the store to the address book."""
         self.by_peer.update(stored)
-        newest = list(reversed(self.by_peer))[: self._config.address_book_limit]
+        room = max(0, self._config.address_book_limit - len(self._book))
+        newest = list(islice(reversed(self.by_peer), room))
         owners = {self.by_peer[peer_id]: peer_id for peer_id in reversed(newest)}
         for address, peer_id in owners.items():
             self._book.restore(peer_id, address)
         self._book.standings.presume(newest[:ORDERED_PEERS])
+
+    def hold(self) -> None:
+        """Keep new addresses out of the store until ``release``."""
+        self._is_held = True
+
+    def release(self) -> None:
+        if self._is_held:
+            self._is_held = False
+            for peer_id, address in self.by_peer.items():
+                self._write_queue.add_peer(peer_id, address)
 
     def offer(self, peer_id: PeerId, address: Address) -> None:
         """Store a linked peer's address, unless the peer may still be a brief visitor."""
@@ -54,12 +70,16 @@ class StoredAddresses(Component):
         are_we_visiting = now_us < self._first_link_us + LASTING_US  # nobody can be lasting yet
         if are_we_visiting or len(self.by_peer) < ORDERED_PEERS or not self._is_visitor(peer_id):
             self._write(peer_id, address)
+            self._reorder_us = now_us
 
-    def save_order(self) -> None:
+    def save_order(self, *, at_once: bool) -> None:
         """Write the best peers again, unless they are the last ones in the store."""
         standings = self._book.standings
         if len(self.by_peer) <= ORDERED_PEERS or standings.age_us < LASTING_US:
             return
+        if self._outbox.now_us < self._reorder_us and not at_once:
+            return
+        self._reorder_us = self._outbox.now_us + REORDER_US
         lasting = [key for key in standings.best_linked() if standings.rank(key).is_lasting]
         best = [key for key in lasting + standings.best_absent() if key in self.by_peer]
         del best[ORDERED_PEERS:]
@@ -77,4 +97,5 @@ class StoredAddresses(Component):
         self.by_peer.pop(peer_id, None)
         self.by_peer[peer_id] = address
         drop_oldest(self.by_peer, self._config.address_book_limit)
-        self._write_queue.add_peer(peer_id, address)
+        if not self._is_held:
+            self._write_queue.add_peer(peer_id, address)

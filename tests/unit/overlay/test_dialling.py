@@ -57,6 +57,12 @@ def test_lost_regular_is_dialled_twice_a_minute_among_many_dead_addresses(dialle
     assert 28 <= dials_of(peer, outputs, seconds=1_200).count(b"regular") <= 55
 
 
+def test_full_store_loses_its_worst_address_to_a_bootstrap_address():
+    peer = Peer(b"named", config=GossipConfig(address_book_limit=3))
+    peer.protocol._peering.exchange.stored.restore({key(n).peer_id: b"%d" % n for n in (2, 3, 4)})
+    assert [*peer.protocol.address_book.addresses_by_peer.values()] == [b"3", b"4"]
+
+
 def test_lasting_newcomer_is_introduced_once_to_older_links_that_it_may_be_unable_to_dial():
     peer = Peer()
     peer.link(1, 2, None, dialled=False)

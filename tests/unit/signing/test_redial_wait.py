@@ -111,11 +111,29 @@ async def test_other_starts_with_an_empty_store_await_no_redials(terms, rejoin, 
 async def test_intact_store_does_not_wait(has_traded):
     shop, store = Shop(), gb.MemoryStore()
     async with shop.open(BOB, alone=True):
-        async with shop.open(ANN, BOB, store=store) as ann:
+        async with shop.open(ANN, BOB, store=store, rejoin=True) as ann:
             await (ann.submit(ORDER) if has_traded else ann.wait_until_caught_up())
-        contacts = [] if has_traded else [BOB]
-        async with shop.open(ANN, *contacts, store=store, rejoin=True) as ann:
+        async with shop.open(ANN, store=store, rejoin=True) as ann:
             assert await seconds_to_submit(ann) < 1
+
+
+@virtual_time
+async def test_second_process_that_keeps_signing_is_reported_in_the_usual_time():
+    shop = Shop()
+
+    async def keep_signing(peer):
+        while True:
+            await peer.submit(ORDER)
+            await trio.sleep(1)
+
+    options = {"transport": shop.network.transport(), "bootstrap": [f"at-{BOB}"], "rejoin": True}
+    async with shop.open(BOB), shop.open(ANN, BOB) as first, trio.open_nursery() as nursery:
+        nursery.start_soon(keep_signing, first)
+        await trio.sleep(5)
+        async with gb.open_peer(shop.genesis, key(ANN), **options) as second:
+            with trio.fail_after(7), pytest.raises(gb.OwnHeadUnconfirmed, match="another process"):
+                await second.submit(ORDER)
+        nursery.cancel_scope.cancel()
 
 
 @virtual_time
