@@ -12,8 +12,8 @@ from support.programs import ROOT
 
 from gossipbook.storage.offline_peer import open_ledger
 
-PAGE = (ROOT / "docs/guides/trading_program.md").read_text("utf-8")
-GUIDE = PAGE.partition("### Four witnesses")[2]
+PAGE = (ROOT / "docs/guides/equal_peers.md").read_text("utf-8")
+GUIDE = PAGE.partition("## Four witnesses")[2]
 
 
 @pytest.mark.long

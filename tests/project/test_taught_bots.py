@@ -263,7 +263,7 @@ def quote_and_record_fills_of_the_trading_guide():
 
 @case
 def plain_equal_peer():
-    page = printed(TRADING_GUIDE, 'gb.Genesis("exchange"')
+    page = printed("docs/guides/equal_peers.md", 'gb.Genesis("exchange"')
 
     def check(peers):
         authors = [command.command_id.author for command in peers[0].commands("TEA")]

@@ -1,6 +1,7 @@
 """Runs the guide's simplest market, ``examples/plain_market.py``, in real processes."""
 
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -15,15 +16,16 @@ ORDERS_PER_START = 10
 class Terminals(ExitStack):
     """The running programs, by name. Their keys, stores and output are in ``folder``."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, program=EXAMPLE):
         super().__init__()
         self._folder = folder
+        self._program = program
         self._running = {}
         self.order_count = 0
         """The number of orders that all starts so far must place."""
 
     def start(self, name, *addresses, prefix=()):
-        command = [*prefix, sys.executable, EXAMPLE, name, *addresses]
+        command = [*prefix, sys.executable, self._program, name, *addresses]
         options = {"cwd": self._folder, "env": os.environ | {"PYTHONPATH": str(ROOT)}}
         with open(self._folder / f"{name}.out", "w") as output:
             process = self.enter_context(subprocess.Popen(command, stdout=output, **options))
@@ -35,6 +37,13 @@ class Terminals(ExitStack):
         process = self._running.pop(name)
         process.kill()
         process.wait()
+
+    def interrupt_all(self):
+        """Press Ctrl-C in each terminal."""
+        while self._running:
+            _, process = self._running.popitem()
+            process.send_signal(signal.SIGINT)
+            process.wait(timeout=60)
 
     def wait_until_equal(self, *names, order_count=None, timeout_s=120):
         """Wait until these terminals show one root and this count, and return the seconds that it
@@ -52,8 +61,12 @@ class Terminals(ExitStack):
                 assert process.poll() is None, f"{name} has exited"
             time.sleep(0.05)
 
+    def view(self, name):
+        """Return the book that the terminal has printed last, with its status line."""
+        return (self._folder / f"{name}.out").read_text().strip().rpartition("\n\n")[2]
+
     def _last_line(self, name):
-        return (self._folder / f"{name}.out").read_text().strip().rpartition("\n")[2]
+        return self.view(name).rpartition("\n")[2]
 
 
 def lose_store(folder, name):
