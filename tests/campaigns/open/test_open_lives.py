@@ -18,13 +18,14 @@ FAULTS_OF_0_12 = {
 }
 """Seeds that fail on the code of that release. A change of the draws needs new ones."""
 
-FAULTS_OF_MOVES = {
+LATER_FAULTS = {
     96: "a witness that has moved is taken for one behind NAT, and forks after a lost store",
     90: "a laptop hears of a lasting peer's new address too late",
+    168680638043: "a laptop never hears of a peer that joined just after it",
 }
 
 
-@pytest.mark.parametrize("seed", FAULTS_OF_0_12 | FAULTS_OF_MOVES)
+@pytest.mark.parametrize("seed", FAULTS_OF_0_12 | LATER_FAULTS)
 def test_life_that_once_failed_passes(seed):
     assert play_life(seed)["visits"]
 
