@@ -3,7 +3,6 @@
 import csv
 import re
 import socket
-import time
 from contextlib import ExitStack
 
 import pytest
@@ -102,8 +101,6 @@ def test_adding_a_witness_keeps_trades_positions_and_books(tmp_path):
             for name in names:
                 terminals.start(name, *addresses[name])
             terminals.wait_until_equal(order_count=order_count)
-            for name in names:
-                wait_until_stored(tmp_path, name, root=terminals.view(name).split()[-1])
             terminals.interrupt_all()
         states = [stored_state(tmp_path, name) for name in names]
         for name, (book, _, _) in zip(names, states, strict=True):
@@ -161,17 +158,6 @@ async def test_calls_that_the_guide_lists_need_witnesses():
         for call in calls.values():
             with pytest.raises(gb.NoFinality):
                 await call()
-
-
-def wait_until_stored(folder, name, *, root):
-    """A peer writes the orders of others a moment after it shows them."""
-    deadline = time.monotonic() + 60
-    while True:
-        with open_ledger(folder / f"{name}.db") as opened:
-            if opened.peer.root.hex().startswith(root):
-                return
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 def stored_state(folder, name):

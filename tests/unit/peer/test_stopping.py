@@ -115,3 +115,22 @@ async def test_cancel_orders_does_not_wait_for_the_backpressure_on_queued_orders
             assert peer.statistics().queued_submits == 1
             with trio.fail_after(0.05):
                 assert len(await peer.cancel_orders()) == 2
+
+
+@virtual_time
+async def test_cancelled_peer_stores_the_orders_that_it_has_shown():
+    genesis = gb.Genesis("shop", [gb.Market("TEA")])
+    network, store = gb.MemoryNetwork(), gb.MemoryStore()
+    options = {"transport": network.transport(), "bootstrap": ["ann"], "store": store}
+    async with gb.open_peer(
+        genesis, gb.Keypair.generate(), transport=network.transport("ann")
+    ) as ann:
+        with trio.CancelScope() as scope:
+            async with gb.open_peer(genesis, gb.Keypair.generate(), **options) as bob:
+                await trio.sleep(5)
+                await ann.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+                await gb.wait_until_equal([ann, bob])
+                assert len(store) == 0
+                scope.cancel()
+                await trio.sleep_forever()
+    assert len(store) == 1
