@@ -102,7 +102,7 @@ class Log:
         return entry
 
 
-def sample_log(count: int, batch: int, seed: int) -> Iterator[Entry]:
+def sample_log(count: int, batch: int, seed: int, *, gap_ms: int = 1) -> Iterator[Entry]:
     """Yield the commands of ``order_flow`` in signed entries, oldest first.
 
     Each author's last entry may have fewer than ``batch`` commands.
@@ -111,5 +111,5 @@ def sample_log(count: int, batch: int, seed: int) -> Iterator[Entry]:
     for number, ((author, _, _), instruction) in enumerate(order_flow(count, batch, seed)):
         logs[author].basket.append(instruction)
         if len(logs[author].basket) == batch:
-            yield logs[author].write(EPOCH_MS + number)
-    yield from (log.write(EPOCH_MS + count) for log in logs.values() if log.basket)
+            yield logs[author].write(EPOCH_MS + number * gap_ms)
+    yield from (log.write(EPOCH_MS + count * gap_ms) for log in logs.values() if log.basket)

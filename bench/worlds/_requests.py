@@ -143,9 +143,9 @@ class PeerRequests:
     def _submits(self, batch: int, seed: int, **options: Any) -> _Submitter:
         return _Submitter(self.peer, random_orders(self.peer, seed), batch, **options)
 
-    async def start_reading(self) -> Answer:
+    async def start_reading(self, *, history: bool = True) -> Answer:
         """Start a subscriber that reads every update, and maintains the traded quantity."""
-        await self._nursery.start(self._read)
+        await self._nursery.start(self._read, history)
         return {}
 
     async def watch(self) -> Answer:
@@ -240,8 +240,10 @@ class PeerRequests:
                 elif not isinstance(event, gb.CaughtUp | gb.FellBehind):
                     self._events.append(repr(event))
 
-    async def _read(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        async with self.peer.subscribe(buffer=100_000) as updates:
+    async def _read(
+        self, history: bool, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        async with self.peer.subscribe(history=history, buffer=100_000) as updates:
             task_status.started()
             async for update in updates:
                 self._traded += _traded(update.events) - _traded(update.undone)

@@ -11,7 +11,17 @@ from gossipbook.experiments.command_line import main
 from gossipbook.experiments.measures import CAPTIONS
 from gossipbook.experiments.worlds._settings import PYTHON_FILE, RunSettings
 
-IN_CI = ["convergence", "capacity", "faults", "finality", "fork", "network", "relay", "topologies"]
+IN_CI = [
+    "convergence",
+    "capacity",
+    "faults",
+    "finality",
+    "fork",
+    "million",
+    "network",
+    "relay",
+    "topologies",
+]
 OTHERS = [name for name in scenario.names() if name not in IN_CI]
 
 

@@ -1,0 +1,225 @@
+"""The rare events of an old market without witnesses, on three processes with TLS and stores.
+
+Ann's store is seeded with signed entries of one command each, dated ten to a second. Then:
+
+    join       Bob fetches them all, while Ann trades
+    restart    Bob is killed, and starts from his store
+    return     Cat, away since the first second, brings one order of that time, and fetches the rest
+    continue   Ann becomes the sole witness of a continuation, and the others follow
+
+Each stage must end with equal books, and prints its measures, because a full run takes long.
+"""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from time import monotonic, process_time
+from typing import Any
+
+import trio
+
+import gossipbook as gb
+from bench.worlds import Measures
+from bench.worlds._logs import AUTHORS, EPOCH_MS, GENESIS, MARKET, SYMBOL, Log, sample_log
+from bench.worlds._peer_processes import PeerProcess, PeerProcesses, open_processes
+from bench.worlds._requests import Answer, keypair_of
+from gossipbook.book.payload import to_instructions
+from gossipbook.experiments.worlds._platform import peak_memory_bytes, resident_bytes
+from gossipbook.log.entry import Entry
+from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.stored import Write
+from gossipbook.storage.continuation import continue_network
+from gossipbook.storage.sqlite.database import LogFile
+
+SETTINGS: dict[str, Any] = {"orders": 1_000_000, "directory": ""}
+
+ORDERS_PER_S = 10
+LIMIT_S = 3_600
+POLL_S = 0.2
+OLD_ORDER = gb.LimitOrder(SYMBOL, "buy", price=65_000, quantity=1)
+"""It takes the first asks of the history, so later trades change."""
+
+
+def run(settings: dict[str, Any], seed: int) -> Measures:
+    with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
+        folder, cat = Path(name), keypair_of("cat")
+        history = sample_log(settings["orders"], 1, seed, gap_ms=1_000 // ORDERS_PER_S)
+        old_entry = Log(cat).write(EPOCH_MS, to_instructions(OLD_ORDER, GENESIS, cat.peer_id))
+        _seed_store(folder, "ann", history)
+        _seed_store(folder, "cat", iter([old_entry]))
+        return trio.run(_play, folder)
+
+
+def _seed_store(folder: Path, name: str, entries: Iterator[Entry]) -> None:
+    with closing(LogFile(folder / f"{name}.db", GENESIS, keypair_of(name).peer_id)) as file:
+        file.load()
+        while chunk := list(islice(entries, 10_000)):
+            file.append(Write(chunk, clock_high_water=chunk[-1].hlc))
+
+
+async def _play(folder: Path) -> Measures:
+    measures: Measures = {}
+    async with open_processes(folder, GENESIS) as processes:
+        story = _Story(processes)
+        await story.open("ann", alone=True)
+        stages = {
+            "join": story.join,
+            "restart": story.restart,
+            "return": story.bring_old_order,
+            "continue": story.continue_network,
+            "follow": story.follow,
+        }
+        for name, stage in stages.items():
+            began_s = monotonic()
+            with trio.fail_after(LIMIT_S):
+                found = await stage()
+            found[f"{name}_wall_s"] = monotonic() - began_s
+            print(*[f"{key}={value:.1f}" for key, value in found.items()], file=sys.stderr)
+            measures |= found
+    return measures
+
+
+class _Story:
+    """The running peers, and the stages, each of which returns its measures."""
+
+    def __init__(self, processes: PeerProcesses) -> None:
+        self._processes = processes
+        self._peers: dict[str, PeerProcess] = {}
+        self._bootstrap: list[str] = []
+        self._last_state: Answer = {}
+
+    async def open(self, name: str, **options: Any) -> None:
+        peer = self._peers[name] = await self._processes.start(name)
+        options |= {"listen": "127.0.0.1:0", "bootstrap": self._bootstrap}
+        opened = await peer.ask("open", limit_s=LIMIT_S, **options)
+        self._bootstrap = self._bootstrap or [opened["address"]]
+        await _call(peer, "usage")  # returns once the history is matched
+
+    async def join(self) -> Answer:
+        ann = self._peers["ann"]
+        before = await _call(ann, "usage")
+        await ann.ask("start_trading", orders_per_s=ORDERS_PER_S)
+        await self.open("bob")
+        await _call(self._peers["bob"], "catch_up", entries=before["entries"])
+        traded = await ann.ask("stop_trading")
+        assert not traded["failures"], traded["failures"]
+        server, joiner = await self._equal_books()
+        return {
+            "join_cpu_s": joiner["cpu_s"],
+            "serve_cpu_s": server["cpu_s"] - before["cpu_s"],
+            "join_matched_times": joiner["applied"] / joiner["entries"],
+            "join_links_lost": joiner["links_lost"],
+            "joined_mb": await _call(self._peers["bob"], "resident_mb"),
+            "stored_mb": (self._processes.folder / "bob.db").stat().st_size / 1e6,
+        }
+
+    async def restart(self) -> Answer:
+        self._peers["bob"].kill()
+        await self._peers["bob"].wait()
+        await self.open("bob")
+        await self._peers["bob"].ask("submit", count=1, limit_s=LIMIT_S)
+        _, bob = await self._equal_books()
+        memory_mb = await _call(self._peers["bob"], "resident_mb")
+        return {"restart_cpu_s": bob["cpu_s"], "restarted_mb": memory_mb}
+
+    async def bring_old_order(self) -> Answer:
+        await self._peers["ann"].ask("start_reading", history=False)
+        ann_before, bob_before = await self._equal_books()
+        await self.open("cat")
+        await _call(self._peers["cat"], "catch_up", entries=ann_before["entries"] + 1)
+        ann, bob, cat = await self._equal_books()
+        return {
+            "return_cpu_s": cat["cpu_s"],
+            "return_links_lost": cat["links_lost"],
+            "late_cpu_s": bob["cpu_s"] - bob_before["cpu_s"],
+            "late_matched_times": (bob["applied"] - bob_before["applied"]) / bob["entries"],
+            "late_subscribed_cpu_s": ann["cpu_s"] - ann_before["cpu_s"],
+            "late_subscribed_peak_mb": ann["peak_mb"],
+        }
+
+    async def continue_network(self) -> Answer:
+        self._last_state = await _call(self._peers["ann"], "trading_state")
+        for peer in self._peers.values():
+            await peer.end()
+        self._bootstrap = []
+        operator = await self._processes.start("operator")
+        measures: Answer = await _call(operator, "add_witness", folder=str(self._processes.folder))
+        await operator.end()
+        return measures
+
+    async def follow(self) -> Answer:
+        genesis = self._processes.genesis = gb.Genesis.load(self._processes.folder / "next.network")
+        checkpoint = CheckpointCertificate.first(genesis).name(genesis.network_id)
+        await self.open("ann", alone=True)
+        async with trio.open_nursery() as nursery:
+            for name in ("bob", "cat"):
+                nursery.start_soon(partial(self.open, name, checkpoint=checkpoint))
+        await self._equal_books()
+        for peer in self._peers.values():
+            assert await _call(peer, "trading_state") == self._last_state, "trades have changed"
+        placed = await self._peers["bob"].ask("submit", count=1, until_final=True, limit_s=LIMIT_S)
+        assert not placed["failures"], placed["failures"]
+        _, bob, _ = await self._equal_books()
+        return {
+            "follow_cpu_s": bob["cpu_s"],
+            "follow_peak_mb": bob["peak_mb"],
+            "continued_mb": await _call(self._peers["ann"], "resident_mb"),
+        }
+
+    async def _equal_books(self) -> list[Answer]:
+        """Wait until all peers have equal logs and books, and return the ``usage`` of each."""
+        while True:
+            answers = [await _call(peer, "usage") for peer in self._peers.values()]
+            assert not any(answer["bans"] for answer in answers), "a correct peer was banned"
+            if len({answer["roots"] for answer in answers}) == 1:
+                return answers
+            await trio.sleep(POLL_S)
+
+
+async def _call(peer: PeerProcess, function: str, **arguments: Any) -> Any:
+    return await peer.ask("call", function=f"old_market:{function}", limit_s=LIMIT_S, **arguments)
+
+
+# ==================================================================== in a peer's process
+
+
+async def usage(peer: gb.Peer) -> Answer:
+    """Return the peer's roots, and what its process has used so far."""
+    statistics = peer.statistics()
+    return {
+        "roots": (peer.frontier_root + peer.root).hex(),
+        "entries": peer.entry_count,
+        "applied": statistics.applied_commands,
+        "links_lost": statistics.gossip.links_lost,
+        "bans": statistics.gossip.refused_messages,
+        "cpu_s": process_time(),
+        "peak_mb": peak_memory_bytes() / 1e6,
+    }
+
+
+async def resident_mb(_: gb.Peer) -> float:
+    return resident_bytes() / 1e6
+
+
+async def catch_up(peer: gb.Peer, entries: int) -> None:
+    while peer.entry_count < entries:
+        await trio.sleep(POLL_S)
+    await peer.wait_until_caught_up()
+
+
+async def trading_state(peer: gb.Peer) -> Answer:
+    """Return the price levels and the positions, which a continuation must preserve."""
+    positions = [peer.position(SYMBOL, author=author.peer_id) for author in AUTHORS]
+    return {"depth": repr(peer.depth(SYMBOL, levels=100_000)), "positions": repr(positions)}
+
+
+async def add_witness(_: None, folder: str) -> Answer:
+    terms = gb.Genesis(GENESIS.name, [MARKET], witnesses=[keypair_of("ann").peer_id])
+    continue_network(Path(folder, "ann.db"), Path(folder, "next.network"), terms)
+    return {"continue_cpu_s": process_time(), "continue_peak_mb": peak_memory_bytes() / 1e6}
