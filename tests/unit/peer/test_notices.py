@@ -20,6 +20,7 @@ from support.virtual_time import real_time, run_in_virtual_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
+from gossipbook.peer import notices
 from gossipbook.services.health import warnings
 from gossipbook.services.json_fields import stall_fields
 
@@ -217,3 +218,21 @@ async def test_fork_is_only_logged_if_logging_is_configured():
 async def test_fork_is_not_printed_with_witnesses_or_in_a_simulation():
     assert "void" not in await see_two_forks(users_transport(), witnesses=[MEMBERS["dan"]])
     assert not await see_two_forks(gb.MemoryNetwork().transport)
+
+
+@pytest.mark.parametrize(
+    ("witnesses", "remedies"), [([], ["add a witness"]), (["dan"], ["Bring them"]), (["ann"], [])]
+)
+@virtual_time
+async def test_large_unpruned_history_is_reported_once(witnesses, remedies, monkeypatch):
+    monkeypatch.setattr(notices, "LARGE_HISTORY_BYTES", 100_000)
+    genesis = gb.Genesis("club", [TEA], MEMBERS, witnesses=[MEMBERS[name] for name in witnesses])
+    stderr = io.StringIO()
+    with program_with(stderr):
+        async with member(users_transport(), "ann", genesis=genesis) as ann:
+            for expected in ([], remedies, remedies):
+                await ann.submit([ORDER] * 100)
+                await trio.sleep(45)
+                lines = [line for line in stderr.getvalue().splitlines() if "GB of memory" in line]
+                for line, remedy in zip(lines, expected, strict=True):
+                    assert remedy in line and "docs/guides/equal_peers.md" in line

@@ -1,0 +1,27 @@
+"""Estimates the memory of the history that a replica cannot prune, from its counters.
+
+The sizes are those of 64-bit CPython, with the indexes that reads build.
+"""
+
+from gossipbook.replica.replica import Replica
+
+COMMAND_BYTES = 750
+"""A decoded command, its outcome and its share of the undo journal."""
+ENTRY_BYTES = 600
+"""An entry with its id and its place in the merge order, beyond its size on the wire."""
+LOG_BYTES = 1_200
+"""An author's log, head and totals."""
+
+
+def unsealed_bytes(replica: Replica) -> int:
+    """Return the approximate memory of the unsealed entries, which without witnesses are all. The
+    cost is proportional to the number of logs and markets.
+    """
+    total = COMMAND_BYTES * replica.waiting_tail.command_count
+    for market in replica.genesis.markets:
+        engine = replica.market(market.symbol).engine
+        total += COMMAND_BYTES * (engine.position - engine.final_position)
+    for log in replica.logs.values():
+        if entry_count := log.length - log.sealed_length:
+            total += LOG_BYTES + ENTRY_BYTES * entry_count + log.size_from(log.sealed_length)
+    return total
