@@ -31,7 +31,10 @@ def encode(item: Encodable) -> bytes:
     Raises UsageError for a value outside the subset: a negative or too large integer, a bool, None,
     text, a float, or arrays nested too deep.
     """
-    _check((item,), MAX_DEPTH)
+    if isinstance(item, _ARRAYS):
+        _check(item, MAX_DEPTH - 1)
+    else:
+        _check((item,), 0)
     return cbor2.dumps(item)
 
 
@@ -52,8 +55,13 @@ def decode(data: bytes, *, max_size: int) -> Item:
     end = len(data)
     if end > max_size:
         raise EncodingError(f"input of {end} bytes where at most {max_size} are allowed")
+    item: Item
     try:
-        items, position = _decode_items(data, 0, 1, MAX_DEPTH, end)
+        count = data[0] - 0x80
+        if 0 <= count < 0x18 and count < end:  # a short array, as nearly every message is
+            item, position = _decode_items(data, 1, count, MAX_DEPTH - 1, end)
+        else:
+            (item,), position = _decode_items(data, 0, 1, MAX_DEPTH, end)
     except (IndexError, struct_error):
         raise EncodingError(f"the {end} bytes end inside an item") from None
     if position != end:
@@ -63,7 +71,7 @@ def decode(data: bytes, *, max_size: int) -> Item:
             else f"continue after the item ends at {position}"
         )
         raise EncodingError(f"the {end} bytes {what}")
-    return items[0]
+    return item
 
 
 def leading_integer(data: bytes) -> int | None:
