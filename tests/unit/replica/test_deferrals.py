@@ -2,11 +2,13 @@
 
 from collections import Counter
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
 
 from gossipbook.log.seal import Seal, SealedLog
+from gossipbook.replica import deferrals
 from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.market import NEVER, ReplicaSettings
 from gossipbook.replica.replica import Replica
@@ -100,3 +102,13 @@ def test_final_read_changes_no_outcome_while_a_seal_awaits_its_replay():
     replica.market("AAA").final_book()
     assert replica.book_root() == root
     assert add(replica) == [] and replica.book_root() != root
+
+
+@pytest.mark.parametrize(("entry_count", "wait_us"), [(1, 2_000), (3, 3_000), (30, 5_000)])
+def test_only_a_fast_download_outlasts_the_longest_wait(entry_count, wait_us, monkeypatch):
+    """Each entry earns a millisecond, up to one for each of the five steps to roll back."""
+    monkeypatch.setattr(deferrals, "MAX_WAIT_US", 2_000)
+    (replica, _), author = with_deferred_entry(), TestAuthor(3)
+    add(replica, *[author.write(buy(1), hlc=at(60)) for _ in range(entry_count - 1)])
+    assert not replica.apply_pending(now_us=wait_us - 1, local_ms=LATER_MS)
+    assert replica.apply_pending(now_us=wait_us, local_ms=LATER_MS)
