@@ -103,6 +103,19 @@ def test_replay_begins_when_the_source_is_lost(peer):
     assert peer.matched == 40
 
 
+def test_long_replay_waits_for_a_redial_with_the_chunks_of_a_lost_source(peer, monkeypatch):
+    monkeypatch.setattr("gossipbook.replica.deferrals.LONG_REPLAY_STEPS", 1_500)
+    monkeypatch.setattr("gossipbook.gossip.downloads.REDIAL_US", 800_000)
+    chunk = encode_run([peer.old.write(hlc=at(1))])
+    (verify,) = outputs_of(peer.receive(SOURCE, News((chunk,))), Verify)
+    peer.handle(LinkDown(SOURCE, "closed"))
+    peer.handle(Verified(verify.token, list(verify.entries)))
+    peer.fire_timers(700_000)
+    assert peer.matched == 0
+    peer.fire_timers(200_000)
+    assert peer.matched == 41
+
+
 def test_steady_traffic_earns_no_time(peer):
     for _ in range(80):
         peer.send(peer.neighbour, 2, time_ms=peer.now_us // 1_000)
