@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from struct import Struct
 from typing import Any
 
-from gossipbook.errors import ProtocolViolation
+from gossipbook.errors import ProtocolViolation, RemoteError
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import HEAD_BYTES, Head, unpack_heads
 from gossipbook.replica.divergence.cuts import Cut
@@ -59,3 +59,8 @@ def read_cuts(packed: Any) -> tuple[Cut, ...]:
         len(cuts) <= MAX_CUTS, f"a message has {len(cuts)} cuts; at most {MAX_CUTS} are allowed"
     )
     return cuts
+
+
+def in_message(kind: type, problem: RemoteError | str) -> str:
+    """Return the reason for a ban: the problem, and the kind of message that has it."""
+    return f"{problem} (in its {kind.__name__} message)"

@@ -617,3 +617,29 @@ def test_duplicate_key_report_blocks_only_a_peer_that_has_not_signed() -> None:
     peer.link(3, 4, b"", dialled=False)
     peer.receive(3, KeyInUse())
     assert peer.protocol.own.guard.is_confirmed
+
+
+@pytest.mark.parametrize(
+    ("frame", "kind"),
+    [
+        (encode([8, 1, 1])[:-1], "Ping"),  # truncated
+        (encode([8, 1]), "Ping"),  # a field is missing
+        (encode([0, 0, b"", [1]]), "News"),  # a field of the wrong type
+        (encode([0, 0, b"", b"no run"]), "News"),  # only the handler decodes runs and proofs
+        (encode([7, b"no proof"]), "ForkProofs"),
+    ],
+)
+def test_ban_names_the_kind_of_message_once(frame: bytes, kind: str) -> None:
+    peer = Peer()
+    peer.link(LinkId(1), 2, b"two", dialled=False)
+    (drop,) = outputs_of(peer.handle(Received(LinkId(1), frame)), DropLink)
+    assert drop.violation and drop.reason.count(f"(in its {kind} message)") == 1
+
+
+def test_ban_for_a_forged_entry_names_the_kind_of_message() -> None:
+    peer = Peer()
+    peer.link(LinkId(1), 2, b"two", dialled=False)
+    news = News((encode_run([TestAuthor(2).write()]),), ())
+    (verify,) = outputs_of(peer.receive(LinkId(1), news), Verify)
+    (drop,) = outputs_of(peer.handle(Verified(verify.token, (None,))), DropLink)
+    assert drop.reason.endswith("did not sign (in its News message)")
