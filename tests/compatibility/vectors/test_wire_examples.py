@@ -11,6 +11,7 @@ from compatibility.vectors.wire_page import BLOCKS, PAGE
 from nacl import bindings
 from reference.authors import GENESIS, START_MS, at
 from support import message_examples as examples
+from support.protocol_driver import Peer, outputs_of, sent_messages
 
 from gossipbook.book.digest import (
     book_root,
@@ -33,6 +34,7 @@ from gossipbook.book.payload import (
     encode_payload,
 )
 from gossipbook.continuation.last_word import LastWord
+from gossipbook.framework.interface import DropLink, LinkId, Received
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import Header, decode_run, encode_run
@@ -40,6 +42,7 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.log.frontier import Frontier, Head, pack_heads, unpack_heads
 from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree
+from gossipbook.overlay.pings import Pong
 from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 from gossipbook.replica.approval_payload import (
     LegacyListing,
@@ -59,7 +62,7 @@ NETWORK = BLOCKS["network-id"]
 
 
 def test_every_hex_block_is_parsed() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 102
+    assert len(BLOCKS) == PAGE.count("```hex ") == 103
 
 
 def test_example_keys_derive_from_their_seeds() -> None:
@@ -372,6 +375,18 @@ def test_message_vectors_contain_their_documented_values() -> None:
     assert BLOCKS["GetChunk"] == cbor2.dumps([19, 1, 1])
     assert BLOCKS["Chunk"] == cbor2.dumps([20, 1, 1, BLOCKS["market-part"]])
     assert BLOCKS["TunnelCall"] == cbor2.dumps([30, ALICE])
+
+
+@pytest.mark.parametrize("name", ["working-ping", "ping-with-flags", "Ping"])
+def test_only_the_working_ping_is_answered_and_keeps_its_link(name: str) -> None:
+    token = (1 + 4 + 512 + 1024) * 2**44 + 7
+    assert BLOCKS["working-ping"] == cbor2.dumps([8, token, START_MS * 1_000])
+    peer = Peer()
+    peer.link(LinkId(1), 2, b"bob", dialled=False)
+    outputs = peer.handle(Received(LinkId(1), BLOCKS[name]))
+    answers = [pong.token for pong in sent_messages(outputs, Pong)]
+    bans = [drop.violation for drop in outputs_of(outputs, DropLink)]
+    assert (answers, bans) == (([token], []) if name == "working-ping" else ([], [False]))
 
 
 def test_messages_for_trade_totals_follow_the_specification() -> None:

@@ -1,0 +1,108 @@
+"""The library passes the vectors in docs/reference/vectors/. Add cases, but never change one."""
+
+from typing import Any
+
+import cbor2
+import pytest
+from compatibility.vectors.files import REJECTIONS, market_state, read, to_json
+from reference.authors import TestAuthor
+from reference.replay import naive_replay
+
+from gossipbook.book.payload import decode_payload, encode_payload
+from gossipbook.errors import EncodingError
+from gossipbook.genesis import Genesis, Market
+from gossipbook.identity import is_valid_peer_id, verify
+from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
+from gossipbook.log.seal import NO_SEAL, Seal, SealedLog, UpgradeSeal
+from gossipbook.replica.approval_payload import encode_listing
+from gossipbook.replica.replica import Replica
+from gossipbook.util.ed25519_vectors import SIGNATURES
+
+MATCHING, PAYLOADS = read("matching"), read("payloads")
+NAMES = {bytes.fromhex(key): name for name, key in MATCHING["keys"].items()}
+KEY_NUMBERS = {"alice": 1, "bob": 2, "carol": 3}
+WITNESS_KEY_NUMBER = 4
+LATER_MS = 2**42
+
+
+def each_case(file: dict[str, Any]) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("case", file["cases"], ids=lambda case: case["name"])
+
+
+@each_case(MATCHING)
+def test_entries_give_the_published_outcomes_trades_and_roots(case: dict[str, Any]) -> None:
+    replica = replayed(case)
+    markets = replica.genesis.markets
+    assert [market_state(replica, market, NAMES) for market in markets] == case["markets"]
+    assert replica.book_root().hex() == case["root"]
+    for entry in case["entries"]:
+        commands = commands_in(entry["payload"], len(replica.genesis.revisions))
+        assert entry["commands"] == (commands if entry["kind"] == KIND_COMMANDS else [])
+
+
+def test_reference_model_confirms_the_case_that_the_second_peer_skips() -> None:
+    (case,) = [case for case in MATCHING["cases"] if case["revisions"]]
+    replica = replayed(case)
+    seals = [seal for seal, _ in replica.seals]
+    models = naive_replay(replica.genesis, replica.merged_entries(), until_ms=LATER_MS, seals=seals)
+    roots = [market["root"] for market in case["markets"]]
+    assert [model.root().hex() for model in models.values()] == roots
+
+
+def test_vectors_cover_every_outcome_and_self_trade_policy() -> None:
+    outcomes, policies = set(), set()
+    for case in MATCHING["cases"]:
+        outcomes |= {byte for market in case["markets"] for _, byte in market["outcomes"]}
+        policies.add(Genesis.decode(bytes.fromhex(case["genesis"])).markets[0].self_trade)
+    assert outcomes == {*range(5), *REJECTIONS.values()}
+    assert policies == {"allow", "cancel-resting", "cancel-incoming", "cancel-both"}
+
+
+@each_case(PAYLOADS)
+def test_payload_has_the_published_commands(case: dict[str, Any]) -> None:
+    assert commands_in(case["payload"], PAYLOADS["market_count"]) == case["commands"]
+
+
+def test_signatures_are_those_of_the_start_up_check_and_have_the_published_results() -> None:
+    for case, checked in zip(read("signatures")["cases"], SIGNATURES, strict=True):
+        key, message, signature = (
+            bytes.fromhex(case[name]) for name in ("key", "message", "signature")
+        )
+        assert (key, signature) == (checked.key, checked.signature)
+        assert verify(key, message, signature) == case["valid"]
+        assert is_valid_peer_id(key) == case["prime_order_key"]
+
+
+def replayed(case: dict[str, Any]) -> Replica:
+    """Sign and apply a case's entries one by one, so that the late ones cause rollbacks."""
+    genesis = Genesis.decode(bytes.fromhex(case["genesis"]))
+    replica = Replica(genesis)
+    for revision in case["revisions"]:
+        revise(replica, Market.read(cbor2.loads(bytes.fromhex(revision))))
+    authors = {name: TestAuthor(number, genesis) for name, number in KEY_NUMBERS.items()}
+    for fields in case["entries"]:
+        author, payload = authors[fields["author"]], bytes.fromhex(fields["payload"])
+        entry = author.write(hlc=int(fields["hlc"]), kind=fields["kind"], payload=payload)
+        assert entry.seq == fields["seq"]
+        assert replica.add([entry], local_ms=LATER_MS).invalid is None
+        replica.apply_pending(now_us=0, local_ms=LATER_MS, at_once=True)
+    return replica
+
+
+def revise(replica: Replica, market: Market) -> None:
+    """Let the sole witness list a revision in the first seal."""
+    genesis = replica.genesis
+    witness = TestAuthor(WITNESS_KEY_NUMBER, genesis)
+    approval = witness.write(payload=encode_listing(market, genesis), kind=KIND_APPROVAL, hlc=1)
+    replica.add([approval], local_ms=LATER_MS)
+    seal = Seal.make(genesis.network_id, 1, NO_SEAL, 1, [SealedLog(witness.author, 1, approval.id)])
+    replica.seal(UpgradeSeal.of(seal, genesis.network_id, *replica.pruned_history.digest_at(0)))
+    replica.apply_pending(now_us=0, local_ms=LATER_MS, at_once=True)
+
+
+def commands_in(payload: str, market_count: int) -> list[Any]:
+    try:
+        instructions = decode_payload(bytes.fromhex(payload), market_count)
+    except EncodingError:
+        return []
+    return to_json(cbor2.loads(encode_payload(instructions)))
