@@ -8,6 +8,7 @@ from support.repetition import repeated
 
 from gossipbook.book.commands import CommandId
 from gossipbook.book.events import Accepted, Cancelled, Rejected, Trade
+from gossipbook.book.level import Level
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, GTC, POST_ONLY
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
@@ -423,3 +424,14 @@ def test_commands_are_listed_in_merge_order_with_outcomes():
     assert [type(record.outcome) for record in records] == [Accepted, Cancelled, Rejected]
     assert records[2].command.price == engine.market.ticks_to_price(9)
     assert engine.commands(2) == records[2:]
+
+
+@pytest.mark.parametrize("self_trade", SELF_TRADES)
+@pytest.mark.parametrize(("price", "lots"), [(100, 6), (101, 11)])
+def test_fok_order_above_the_crossed_volume_visits_no_maker(self_trade, price, lots, monkeypatch):
+    engine = MatchingEngine(market(self_trade))
+    engine.apply((A, 0, 0), Placement(0, SELL, 100, 5, GTC))
+    engine.apply((A, 1, 0), Placement(0, SELL, 101, 5, GTC))
+    monkeypatch.delattr(Level, "__iter__")
+    engine.apply((B, 0, 0), Placement(0, BUY, price, lots, FOK))
+    assert engine.totals.rejections == 1
