@@ -1,0 +1,232 @@
+// Matching and the book root: wire.md sections 4 and 12.
+import { EMPTY, H, hex, join, max, merkle, min, pack, split, unhex, ZERO } from "./codec.mjs";
+import { BUY, CANCEL, FOK, GTC, POST, parse, REPLACE, SELL } from "./payload.mjs";
+
+const [CANCELS_RESTING, CANCELS_INCOMING] = [1n, 2n]; // the bits of a self-trade policy
+const [ACCEPTED, CANCELLED, KEPT, REQUEUED, REDUCED_TO_ZERO] = [0, 1, 2, 3, 4];
+const [UNFILLABLE, WOULD_TRADE, NOT_EARLIER, WAS_FILLED, WAS_CANCELLED] = [16, 17, 18, 19, 20];
+const [UNKNOWN, EXPIRED, CLOSED, NO_FUNDS, TOO_MANY] = [21, 22, 24, 25, 26];
+const SUM_WIDTHS = [8, 8, 8, 16, 32, 16];
+
+const crosses = (taker, maker) =>
+  !taker.price || (taker.side === BUY ? maker.price <= taker.price : maker.price >= taker.price);
+const reserves = (order) => (order.side === BUY ? order.price * order.lots : order.lots);
+const sum = (list) => list.reduce((a, b) => a + b, 0n);
+
+class Market {
+  sides = [[], []]; // resting orders, best first
+  orders = new Map(); // every accepted order
+  outcomes = [];
+  trades = [];
+  cancelledLots = 0n;
+  nextTicket = 0;
+
+  constructor([symbol, , , policy, opens, closes, funds = EMPTY, cap]) {
+    Object.assign(this, { symbol, policy, opens, closes, cap, hasFunds: funds.length > 0 });
+    this.funds = new Map(
+      split(funds, 48).map((row) => [
+        hex(row.subarray(0, 32)),
+        [row.readBigUInt64BE(32), row.readBigUInt64BE(40)],
+      ]),
+    );
+  }
+
+  apply(command, time) {
+    for (const side of this.sides) {
+      for (const order of side.filter((o) => o.expires <= time)) this.cancel(order);
+    }
+    this.outcomes.push({ command, outcome: this.decide(command, time) });
+  }
+
+  decide(command, time) {
+    const isClosed = time < this.opens || (this.closes && time >= this.closes);
+    if (isClosed && command.type !== CANCEL) return CLOSED;
+    return command.type < CANCEL ? this.place({ ...command }, time) : this.change(command, time);
+  }
+
+  place(order, time) {
+    const canRest = order.tif === GTC || order.tif === POST;
+    if (
+      canRest &&
+      this.cap &&
+      this.sides.flat().filter((o) => o.author === order.author).length >= this.cap
+    )
+      return TOO_MANY;
+    if (this.hasFunds && this.needs(order) > this.available(order)) return NO_FUNDS;
+    if (order.expires <= time) return EXPIRED;
+    if (order.tif === POST && this.makers(order).length) return WOULD_TRADE;
+    if (order.tif === FOK && this.fillable(order) < order.lots) return UNFILLABLE;
+    if (this.closes) order.expires = min(order.expires ?? this.closes, this.closes);
+    this.orders.set(order.id, order);
+    this.match(order);
+    if (order.lots && canRest) this.rest(order);
+    else if (order.lots) this.cancel(order);
+    return ACCEPTED;
+  }
+
+  change(
+    { type, author, seq, index, targetSeq, targetIndex, price, lots, reduceBy, expires },
+    time,
+  ) {
+    if (targetSeq > seq || (targetSeq === seq && targetIndex >= index)) return NOT_EARLIER;
+    const order = this.orders.get(`${author}/${targetSeq}/${targetIndex}`);
+    if (!order) return UNKNOWN;
+    if (!order.lots) return order.cancelled ? WAS_CANCELLED : WAS_FILLED;
+    if (type !== REPLACE) return this.cancel(order, CANCELLED);
+    const next = {
+      ...order,
+      price: price || order.price,
+      lots: lots || max(order.lots - reduceBy, 0n),
+    };
+    if (expires) next.expires = min(expires, this.closes || expires);
+    if (this.hasFunds && reserves(next) - reserves(order) > this.available(order)) return NO_FUNDS;
+    if (expires <= time) return this.cancel(order, CANCELLED);
+    if (!next.lots) return this.cancel(order, REDUCED_TO_ZERO);
+    if (order.tif === POST && this.makers(next).length) return WOULD_TRADE;
+    const keepsPlace = next.price === order.price && next.lots <= order.lots;
+    Object.assign(order, next);
+    if (keepsPlace) return KEPT;
+    this.remove(order);
+    this.match(order);
+    if (order.lots) this.rest(order);
+    return REQUEUED;
+  }
+
+  makers(taker) {
+    return this.sides[1n - taker.side].filter((maker) => crosses(taker, maker));
+  }
+
+  fillable(taker) {
+    let lots = 0n;
+    for (const maker of this.makers(taker)) {
+      if (!this.policy || maker.author !== taker.author) lots += maker.lots;
+      else if (this.policy & CANCELS_INCOMING) break;
+    }
+    return lots;
+  }
+
+  match(taker) {
+    for (const maker of this.makers(taker)) {
+      if (!taker.lots) break;
+      if (this.policy && maker.author === taker.author) {
+        if (this.policy & CANCELS_RESTING) this.cancel(maker);
+        if (this.policy & CANCELS_INCOMING) this.cancel(taker);
+        continue;
+      }
+      const lots = min(taker.lots, maker.lots);
+      this.trades.push({ taker, maker, price: maker.price, lots });
+      for (const order of [taker, maker]) {
+        const [cash, stock] = this.balance(order.author);
+        const bought = order.side === BUY ? lots : -lots;
+        this.funds.set(order.author, [cash - bought * maker.price, stock + bought]);
+        order.lots -= lots;
+      }
+      if (!maker.lots) this.remove(maker);
+    }
+  }
+
+  rest(order) {
+    const side = this.sides[order.side];
+    const ahead = side.findLastIndex((o) =>
+      order.side === BUY ? o.price >= order.price : o.price <= order.price,
+    );
+    side.splice(ahead + 1, 0, order);
+    order.ticket = this.nextTicket++;
+  }
+
+  remove(order) {
+    this.sides[order.side] = this.sides[order.side].filter((o) => o !== order);
+  }
+
+  cancel(order, outcome) {
+    this.cancelledLots += order.lots;
+    Object.assign(order, { lots: 0n, cancelled: true });
+    this.remove(order);
+    return outcome;
+  }
+
+  /** [cash, lots]: the endowment plus the holding. */
+  balance(author) {
+    return this.funds.get(author) ?? this.funds.get(hex(ZERO)) ?? [0n, 0n];
+  }
+
+  available({ author, side }) {
+    return (
+      this.balance(author)[side] -
+      sum(this.sides[side].filter((o) => o.author === author).map(reserves))
+    );
+  }
+
+  needs(order) {
+    if (order.price || order.side === SELL) return reserves(order);
+    let [wanted, cash] = [order.lots, 0n];
+    for (const { price, lots } of this.sides[SELL].filter((o) => o.author !== order.author)) {
+      cash += price * min(lots, wanted);
+      wanted -= min(lots, wanted);
+    }
+    return cash;
+  }
+
+  sums() {
+    const { outcomes, trades } = this;
+    const rejections = outcomes.filter(({ outcome }) => outcome >= 16);
+    const traded = [sum(trades.map((t) => t.lots)), sum(trades.map((t) => t.lots * t.price))];
+    return [outcomes.length, trades.length, rejections.length, ...traded, this.cancelledLots];
+  }
+
+  root() {
+    const outcomes = Buffer.from(this.outcomes.map(({ outcome }) => outcome));
+    const sums = this.sums().map((value, i) => pack(value, SUM_WIDTHS[i]));
+    return H("market", this.symbol, this.sides.map(sideRoot), sums, H("outcomes", outcomes));
+  }
+
+  /** The market in the form of section 21. An author without a name is given by its key. */
+  state(names = {}) {
+    const id = ({ author, seq, index }) => [names[author] ?? author, seq, index];
+    const [bids, asks] = this.sides.map((side) => side.map((o) => [id(o), o.price, o.lots]));
+    const outcomes = this.outcomes.map(({ command, outcome }) => [id(command), outcome]);
+    const trades = this.trades.map((t) => [id(t.taker), id(t.maker), t.price, t.lots]);
+    return { outcomes, trades, bids, asks, sums: this.sums(), root: hex(this.root()) };
+  }
+}
+
+function sideRoot(orders) {
+  const record = (o) => join(unhex(o.author), pack(o.seq, 8), pack(o.index, 2), pack(o.lots, 8));
+  const digest = (price) => {
+    const queue = orders.filter((o) => o.price === price);
+    const prefix = [pack(price, 8), pack(queue.length, 8)];
+    if (queue.length <= 64) return H("level", prefix, queue.map(record));
+    return H(
+      "queue",
+      prefix,
+      merkle(queue.map((o) => [hex(pack(o.ticket, 8)), H("order", record(o))])),
+    );
+  };
+  return merkle(
+    [...new Set(orders.map((o) => o.price))].map((price) => [hex(pack(price, 8)), digest(price)]),
+  );
+}
+
+/** Match the merged entries from the start. There is no rollback. */
+export function replay(genesis, entries) {
+  const markets = genesis.markets.map((fields) => new Market(fields));
+  for (const entry of entries.filter(({ kind }) => kind === 0n)) {
+    const [author, seq] = [hex(entry.author), entry.seq];
+    entry.commands ??= parse(entry.payload, markets.length).map((c, index) => ({
+      ...c,
+      author,
+      seq,
+      index,
+      id: `${author}/${seq}/${index}`,
+    }));
+    for (const command of entry.commands)
+      markets[command.market].apply(command, entry.effective >> 16n);
+  }
+  return {
+    markets,
+    root: H(
+      "book",
+      markets.map((market) => market.root()),
+    ),
+  };
+}
