@@ -147,6 +147,10 @@ def items_of(obj: griffe.Object, path: str, level: int, *, options: str = "") ->
         code, fields = code_of(obj) or obj.name + in_brackets, []
     yield section(path, code, text_of(obj), level)
     members += public(obj.inherited_members) if inherited else []
+    for member in members:
+        is_listed = is_record and is_field(member)
+        if member.is_attribute and not is_listed and not is_described(obj, member.name):
+            raise SystemExit(f"the reference would omit {path}.{member.name}; give it a docstring")
     shown = [member for member in members if text_of(member) or member in fields]
     if attributes := [member for member in shown if member.is_attribute]:
         yield "Attributes:"
@@ -161,6 +165,14 @@ def public(members: dict[str, griffe.Object | griffe.Alias]) -> list[griffe.Obje
     return [
         member.final_target if member.is_alias else member for member in found if member.is_public
     ]
+
+
+def is_described(cls: griffe.Class, name: str) -> bool:
+    """Return whether a class or a base has a docstring for an attribute, or names it in its own."""
+    return any(
+        f"`{name}`" in text_of(owner) or (name in owner.members and text_of(owner.members[name]))
+        for owner in (cls, *cls.mro())
+    )
 
 
 def is_field(obj: griffe.Object) -> bool:

@@ -49,6 +49,7 @@ class GossipStatistics:
 
     @property
     def total_sent_bytes(self) -> int:
+        """The sum of ``sent_bytes`` over all kinds of message."""
         return sum(self.sent_bytes.values())
 
 

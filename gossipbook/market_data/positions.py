@@ -46,10 +46,12 @@ class Position(NamedTuple):
 
     @property
     def average_buy_price(self) -> Decimal | None:
+        """``spent`` divided by ``bought``; None if nothing was bought."""
         return average(self.spent, self.bought) if self.bought else None
 
     @property
     def average_sell_price(self) -> Decimal | None:
+        """``received`` divided by ``sold``; None if nothing was sold."""
         return average(self.received, self.sold) if self.sold else None
 
     def profit(self, price: Decimal) -> Decimal:

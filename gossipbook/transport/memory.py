@@ -94,6 +94,7 @@ class MemoryNetwork:
     def __init__(self, *, seed: int = 0, link: Links | None = None) -> None:
         self.link = INSTANT if link is None else checked_links(link)
         self.counters = NetworkCounters()
+        """The totals of the network's traffic so far."""
         self._random_streams = RandomStreams(SeededRandom(plain(seed)))  # by sender and receiver
         self._endpoints: dict[Address, MemoryEndpoint] = {}
         self._partition = NO_PARTITION
@@ -181,7 +182,9 @@ class MemoryTransport:
 
     def __init__(self, network: MemoryNetwork, address: str) -> None:
         self.network = network
+        """The network that made this transport."""
         self.address = address
+        """The address at which other peers dial this one."""
         self._encoded = self.parse_address(address)
 
     def __repr__(self) -> str:

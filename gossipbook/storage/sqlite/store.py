@@ -72,6 +72,7 @@ class SqliteStore:
         if keep not in ("recent", "all"):
             raise UsageError(f'keep={keep!r}; write "recent" or "all"')
         self.path = Path(path)
+        """The path of the SQLite file."""
         self.keep = keep
         self.checkpoint = checkpoint
 

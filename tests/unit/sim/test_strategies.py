@@ -3,6 +3,7 @@
 import datetime
 import re
 import sys
+import warnings
 from decimal import Decimal
 from pathlib import Path
 from typing import ClassVar
@@ -10,7 +11,7 @@ from typing import ClassVar
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import run_state_machine_as_test
+from hypothesis.stateful import Bundle, run_state_machine_as_test
 from support.programs import run_python
 from support.repetition import repeated
 
@@ -313,3 +314,22 @@ def test_hypothesis_statistics_show_the_events(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout
     for label in ("trades: 10 or more", "trades busted", "peers crashed", "messages cut off"):
         assert re.search(rf"\d%, {label}\n", done.stdout), done.stdout
+
+
+def test_machine_that_sets_peers_is_told_of_peer_count_and_still_runs(shown_advice) -> None:
+    class Five(ClusterMachine):
+        peers = 5
+
+    with warnings.catch_warnings(record=True, action="error") as shown:
+        machine = Five()
+    assert len(machine.cluster.peers) == 3
+    assert [str(warning.message) for warning in shown] == [
+        "Five sets peers = 5, which ClusterMachine ignores, so it runs 3; write peer_count = 5"
+    ]
+
+
+@pytest.mark.parametrize("peers", [2, Bundle("peers"), property(lambda self: self.cluster.peers)])
+def test_machine_may_use_the_name_peers_otherwise(peers) -> None:
+    with warnings.catch_warnings(record=True, action="always") as shown:
+        type("Two", (ClusterMachine,), {"peers": peers, "peer_count": 2})()
+    assert shown == []
