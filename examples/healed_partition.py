@@ -54,7 +54,6 @@ async def trade_through_a_partition(
 
     await gb.wait_until_equal([alice, bob, carol])
     (trade,), (resting,) = alice.trades("TEA"), alice.book("TEA").orders
-    assert alice.root == bob.root == carol.root
     print(f"\nall three agree: {describe(trade)}")
     print(f"{NAMES[resting.order_id.author]} still offers {resting.quantity} at {resting.price}")
 

@@ -94,7 +94,7 @@ def rewrite(mutants: Iterable[Mutant], edit: Callable[[Mutant, ast.AST, ast.AST]
         sites = [site for site in _sites(file, tree) if site[0] in mutants]
         tree = ast.fix_missing_locations(_Editor(sites, edit).visit(tree))
         names = {mutant.function for mutant, _, _ in sites}
-        for code in _codes_in(compile(tree, SOURCE / file, "exec", dont_inherit=True)):
+        for code in codes_in(compile(tree, SOURCE / file, "exec", dont_inherit=True)):
             if code.co_qualname in names:
                 loaded_functions()[_place(code)].__code__ = code
 
@@ -188,11 +188,11 @@ def _functions(parent: ast.Module | ast.ClassDef, prefix: str = ""):
             yield from _functions(node, f"{prefix}{node.name}.")
 
 
-def _codes_in(code: CodeType) -> Iterator[CodeType]:
+def codes_in(code: CodeType) -> Iterator[CodeType]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield constant
-            yield from _codes_in(constant)
+            yield from codes_in(constant)
 
 
 def _parse(file: str) -> ast.Module:

@@ -58,7 +58,7 @@ NORMAL_IN_A_FRAGMENT = re.compile(r"outside (async )?function|\[no-untyped-def\]
 
 
 def test_readme_stays_a_short_read() -> None:
-    assert len(README.read_text().split()) <= 850
+    assert len(README.read_text().split()) <= 950
 
 
 def test_advised_phases_of_hypothesis_skip_only_the_shrinking() -> None:

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 import trio
-from hypothesis import Phase
+from hypothesis import Phase, seed
+from support.library_bugs import CONVERGENCE_BUGS
 from support.programs import run_python
 
 import gossipbook as gb
@@ -55,6 +56,37 @@ def test_property_test_fails_if_peers_do_not_repair_lost_pushes() -> None:
         run_property_test(broken, examples=5)
 
 
+@pytest.mark.parametrize("bug", CONVERGENCE_BUGS)
+def test_bug_can_be_planted(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    CONVERGENCE_BUGS[bug](monkeypatch)
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@pytest.mark.power
+@pytest.mark.parametrize("bug", CONVERGENCE_BUGS)
+def test_property_test_finds_bug_with_nine_of_ten_seeds(
+    bug: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    CONVERGENCE_BUGS[bug](monkeypatch)
+    missed = []
+    for draw_seed in range(10):
+        try:
+            run_property_test(PROPERTY_TEST, draw_seed=draw_seed)
+        except (AssertionError, gb.NotConverged):
+            continue
+        missed.append(draw_seed)
+    print(f"missed with the seeds {missed}")
+    assert len(missed) <= 1
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@pytest.mark.power
+def test_property_test_has_no_false_alarm() -> None:
+    run_property_test(PROPERTY_TEST, examples=1_000)
+
+
 def test_documented_make_targets_exist() -> None:
     makefile = (ROOT / "Makefile").read_text()
     for page in ("README.md", "CONTRIBUTING.md"):
@@ -63,9 +95,11 @@ def test_documented_make_targets_exist() -> None:
             assert f"\n{target}:" in makefile
 
 
-def run_property_test(code: str, *, examples: int) -> None:
-    """Run the README's test on fixed examples, without shrinking."""
-    faster = f"phases=[Phase.generate], derandomize=True, max_examples={examples}"
-    names: dict[str, Any] = {"__name__": "readme", "Phase": Phase}
-    exec(re.sub(r"max_examples=\d+", faster, code), names)
+def run_property_test(code: str, *, examples: int | None = None, draw_seed: int = 0) -> None:
+    """Run the README's test on fixed examples, by default as many as it says, without shrinking."""
+    if examples is not None:
+        code = re.sub(r"max_examples=\d+", f"max_examples={examples}", code)
+    fixed = f"@seed({draw_seed})\n@settings(phases=[Phase.generate], report_multiple_bugs=False, "
+    names: dict[str, Any] = {"__name__": "readme", "Phase": Phase, "seed": seed}
+    exec(code.replace("@settings(", fixed), names)
     names["test_peers_converge"]()

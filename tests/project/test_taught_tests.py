@@ -1,0 +1,190 @@
+"""Every assertion that the manual or an example teaches fails for some planted bug.
+
+CI checks that each assertion has a bug, and that the bug can still be planted. ``make power``
+runs them. ``test_readme.py`` rates the README's test.
+"""
+
+import ast
+import re
+from collections.abc import Callable, Iterator
+from functools import partial, wraps
+from traceback import extract_tb
+from typing import NamedTuple
+
+import pytest
+import trio
+from hypothesis import Phase, settings
+from support.library_bugs import CONVERGENCE_BUGS, Edit
+from support.programs import ROOT
+from trio.testing import MockClock
+
+import gossipbook as gb
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.market_data import Position
+
+
+class Case(NamedTuple):
+    assertion: str
+    """A part of the line that must fail."""
+    call: str
+    bug: Callable[[pytest.MonkeyPatch], None] | dict[str, str]
+    """A bug in the library, or replacements in the taught code."""
+
+
+def stub(owner: type, method: str, result: object = None):
+    return lambda monkeypatch: monkeypatch.setattr(owner, method, lambda *_: result)
+
+
+MISSES_A_TRADE = Edit(MatchingEngine._place, "ranks[-1] >= limit", "ranks[-1] > limit")
+RESTS_TOO_MUCH = Edit(MatchingEngine._place, "remaining = quantity", "remaining = quantity + 4")
+IGNORES_CANCELS = Edit(MatchingEngine._cancel, "self._cancel_resting", "")
+IGNORES_FINAL = Edit(gb.Peer.position, "final=final", "final=False")
+WRONG_CASH = Edit(Position.cash.fget, "self.received, self.spent", "self.spent, self.received")
+OVERBUYS = {'peer.exposure("TEA")["buy"]': 'peer.orders("TEA")'}
+STOPS_EARLY = {"quantity >= 2": "quantity >= 1"}
+
+CONVERGE = "test_peers_converge()"
+REAL_PEERS = "run_examples(test_real_peers_converge)"
+REPAIR = "test_corrupt_book_is_repaired()"
+PARTITION = "run(test_nothing_is_final_in_a_partition, None)"
+EARLIER_OFFER = "test_earlier_offer_wins_at_every_peer()"
+BUDGET = "test_bot_keeps_its_budget()"
+TRADERS = "test_traders_trade_at_most_their_units_and_none_at_a_loss()"
+
+CASES = {
+    "docs/guides/testing.md": [
+        Case("first.book(", CONVERGE, CONVERGENCE_BUGS["root_omits_lots"]),
+        Case("first.depth(", CONVERGE, CONVERGENCE_BUGS["undo_forgets_volume"]),
+        Case("check_rebuilds(", CONVERGE, CONVERGENCE_BUGS["undo_forgets_a_fill"]),
+        Case("bids[0].price <", "TestNeverCrossed().runTest()", MISSES_A_TRADE),
+        Case("peers[0].depth(", REAL_PEERS, CONVERGENCE_BUGS["undo_forgets_volume"]),
+        Case("== len(orders)", REAL_PEERS, {"restart(crashed)": "restart(crashed, store='lost')"}),
+        Case("!= book", REPAIR, stub(gb.sim.Cluster, "corrupt")),
+        Case("== book", REPAIR, CONVERGENCE_BUGS["roots_never_differ"]),
+        Case("quantity <= 2", "test_bot_stays_within_its_limit()", OVERBUYS),
+        Case(
+            "held <= 2",
+            "test_tentative_fill_counts_towards_the_limit()",
+            OVERBUYS | {"invariant=within_limit, ": ""},
+        ),
+        Case(
+            '"TEA").quantity == 2', "test_bot_finishes_after_a_crash_in_a_partition()", STOPS_EARLY
+        ),
+        Case("quantity == 0", PARTITION, IGNORES_FINAL),
+        Case("== 2, cluster.timeline", PARTITION, STOPS_EARLY),
+        Case("quantity == 30", "test_month()", MISSES_A_TRADE),
+    ],
+    "docs/guides/asyncio.md": [
+        Case("quantity == 10", "asyncio.run(trade_among_three())", RESTS_TOO_MUCH),
+    ],
+    "docs/tutorial.md": [
+        Case("== late.order_id", "run(busted_trade)", stub(gb.MemoryNetwork, "partition")),
+        Case('== "cancelled"', "run(test_cancel_reaches_other_peer, None)", IGNORES_CANCELS),
+        Case("== [early.order_id]", EARLIER_OFFER, MISSES_A_TRADE),
+        Case("peer.proofs()", EARLIER_OFFER, stub(gb.sim.SimulatedPeer, "proofs", [])),
+        Case("quantity <= 5", "test_careful_buyer_never_overbuys()", {"5, client_id=1": "5"}),
+    ],
+    "examples/classroom_auction.py": [Case("left ==", "run(main)", WRONG_CASH)],
+    "examples/own_invariant.py": [
+        Case("spent <= BUDGET", BUDGET, {'peer.exposure("TEA")["buy"]': "0"}),
+        Case("crossed", BUDGET, MISSES_A_TRADE),
+    ],
+    "examples/protocols/published.py": [
+        Case(
+            "len(reached) == peers",
+            "broadcast(Flood, peers=20, senders=1)",
+            {"(0.001, 0.001)": "(0.3, 0.3)"},
+        ),
+    ],
+    "examples/zero_intelligence/test_traders.py": [
+        Case("<= UNITS", TRADERS, RESTS_TOO_MUCH),
+        Case("trade.price <=", TRADERS, {"partial(trader,": "partial(trader, constrained=False,"}),
+    ],
+}
+each_case = pytest.mark.parametrize(
+    ("path", "case"),
+    [pytest.param(path, case, id=case.assertion) for path in CASES for case in CASES[path]],
+)
+
+
+def test_every_taught_assertion_has_a_planted_bug():
+    files = [
+        ROOT / "docs/tutorial.md",
+        *ROOT.glob("docs/guides/*.md"),
+        *ROOT.glob("examples/**/*.py"),
+    ]
+    for path in (file.relative_to(ROOT).as_posix() for file in files):
+        lines = re.findall(r"(?m)^ *(?:assert |check_\w+\(cluster).*", code_of(path))
+        lines = [line for line in lines if "address is not None" not in line]  # for type checkers
+        cases = CASES.get(path, [])
+        assert len(lines) == len(cases), f"{path}: give each assertion a case, in their order"
+        for line, case in zip(lines, cases, strict=True):
+            assert case.assertion in line, path
+
+
+@each_case
+def test_bug_can_be_planted(path, case, monkeypatch):
+    plant(case, code_of(path), monkeypatch)
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@pytest.mark.power
+@each_case
+def test_assertion_fails_for_its_bug(path, case, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend((ROOT / path).parent)
+    code = plant(case, code_of(path), monkeypatch)
+    module = ast.parse(code.replace("settings(", "thorough("))
+    module.body = [node for node in module.body if not isinstance(node, ast.Expr)]  # trio.run
+    names = {"__name__": "taught", "run": run, "run_examples": run_examples, "thorough": thorough}
+    exec(compile(module, f"<{path}>", "exec"), names)
+    with pytest.raises((AssertionError, ExceptionGroup)) as raised:
+        exec(case.call, names)
+    lines = [code.splitlines()[number - 1] for number in failed_lines(raised.value, f"<{path}>")]
+    assert any(case.assertion in line for line in lines), lines
+
+
+def code_of(path: str) -> str:
+    text = (ROOT / path).read_text("utf-8")
+    return (
+        "".join(re.findall(r"(?ms)^```python\n(.*?)^```", text)) if path.endswith(".md") else text
+    )
+
+
+def plant(case: Case, code: str, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Plant a case's bug, and return the code to run."""
+    if callable(case.bug):
+        case.bug(monkeypatch)
+        return code
+    for old, new in case.bug.items():
+        assert old in code
+        code = code.replace(old, new)
+    return code
+
+
+def thorough(**taught) -> settings:
+    """Return the taught settings with enough examples for a rare bug, and without shrinking."""
+    return settings(
+        settings(**taught), max_examples=100, phases=[Phase.generate], report_multiple_bugs=False
+    )
+
+
+def run(function, *arguments, **options) -> None:
+    trio.run(partial(function, *arguments, **options), clock=MockClock(autojump_threshold=0))
+
+
+def run_examples(test) -> None:
+    """Run an async property test, as pytest-trio does."""
+    example = test.hypothesis.inner_test
+    test.hypothesis.inner_test = wraps(example)(lambda **drawn: run(example, **drawn))
+    test(autojump_clock=None)
+
+
+def failed_lines(error: BaseException, filename: str) -> Iterator[int]:
+    """Yield the numbers of a file's lines through which an assertion has failed."""
+    if isinstance(error, AssertionError):
+        frames = extract_tb(error.__traceback__)
+        yield from (frame.lineno for frame in frames if frame.filename == filename)
+    for inner in getattr(error, "exceptions", ()):
+        yield from failed_lines(inner, filename)
