@@ -22,6 +22,7 @@ LATER_FAULTS = {
     96: "a witness that has moved is taken for one behind NAT, and forks after a lost store",
     90: "a laptop hears of a lasting peer's new address too late",
     168680638043: "a laptop never hears of a peer that joined just after it",
+    1065: "an address stays dormant although its peer has dialled in again",
 }
 
 
