@@ -25,11 +25,11 @@ WITNESS_KEY_NUMBER = 4
 LATER_MS = 2**42
 
 
-def each_case(file: dict[str, Any]) -> pytest.MarkDecorator:
-    return pytest.mark.parametrize("case", file["cases"], ids=lambda case: case["name"])
+def each_case(cases: list[dict[str, Any]]) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("case", cases, ids=lambda case: case["name"])
 
 
-@each_case(MATCHING)
+@each_case(MATCHING["cases"])
 def test_entries_give_the_published_outcomes_trades_and_roots(case: dict[str, Any]) -> None:
     replica = replayed(case)
     markets = replica.genesis.markets
@@ -40,8 +40,8 @@ def test_entries_give_the_published_outcomes_trades_and_roots(case: dict[str, An
         assert entry["commands"] == (commands if entry["kind"] == KIND_COMMANDS else [])
 
 
-def test_reference_model_confirms_the_case_that_the_second_peer_skips() -> None:
-    (case,) = [case for case in MATCHING["cases"] if case["revisions"]]
+@each_case([case for case in MATCHING["cases"] if case["revisions"]])
+def test_reference_model_confirms_a_case_that_the_second_peer_skips(case: dict[str, Any]) -> None:
     replica = replayed(case)
     seals = [seal for seal, _ in replica.seals]
     models = naive_replay(replica.genesis, replica.merged_entries(), until_ms=LATER_MS, seals=seals)
@@ -58,7 +58,7 @@ def test_vectors_cover_every_outcome_and_self_trade_policy() -> None:
     assert policies == {"allow", "cancel-resting", "cancel-incoming", "cancel-both"}
 
 
-@each_case(PAYLOADS)
+@each_case(PAYLOADS["cases"])
 def test_payload_has_the_published_commands(case: dict[str, Any]) -> None:
     assert commands_in(case["payload"], PAYLOADS["market_count"]) == case["commands"]
 
