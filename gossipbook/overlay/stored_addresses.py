@@ -51,7 +51,9 @@ class StoredAddresses(Component):
         self._book.standings.presume(newest[:ORDERED_PEERS])
 
     def hold(self) -> None:
-        """Keep new addresses out of the store until ``release``."""
+        """Keep new addresses out of the store until ``release``, or until a bootstrap peer links:
+        the next start may rely on the store for that address.
+        """
         self._is_held = True
 
     def release(self) -> None:
@@ -65,6 +67,8 @@ class StoredAddresses(Component):
         now_us = self._outbox.now_us
         if self._first_link_us is None:
             self._first_link_us = now_us
+        if self._is_held and self._book.is_bootstrap(address):
+            self.release()
         if self.by_peer.get(peer_id) == address:
             return
         are_we_visiting = now_us < self._first_link_us + LASTING_US  # nobody can be lasting yet

@@ -143,3 +143,14 @@ async def test_sole_witness_beside_a_visitor_makes_no_seal_until_the_wait_is_ove
         began = trio.current_time()
         await visitor.place(ORDER)
         assert 43 < trio.current_time() - began < 46
+
+
+@virtual_time
+async def test_run_that_stops_during_the_wait_remembers_its_bootstrap_peer():
+    shop, store = Shop(), gb.MemoryStore()
+    async with shop.open(BOB, alone=True) as bob:
+        async with shop.open(ANN, BOB, store=store, rejoin=True):
+            await trio.sleep(10)
+        async with shop.open(ANN, store=store) as ann:
+            await trio.sleep(1)
+            assert ann.peers() == [bob.peer_id]
