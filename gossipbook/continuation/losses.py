@@ -20,18 +20,25 @@ OLD_TRADES = "A store file's copy, STORE.until-N, has the old trades (docs/opera
 class Losses:
     """What one store may have lost by moving to a continuation."""
 
+    first_seal: int = 0
+    """The number of the continuation's first checkpoint."""
     busted_count: int = 0
     """The number of tentative trades that the closing seals have rolled back."""
     heads: Mapping[PeerId, Head] = field(default_factory=dict)
     """The heads of the logs with unsealed entries, which the continuation may lack."""
+    doubtful_count: int = 0
+    """The number of tentative trades that closing seals of another store may have rolled back."""
 
     @staticmethod
-    def of(replica: Replica) -> "Losses":
+    def of(replica: Replica, *, first_seal: int) -> "Losses":
         """Return the losses of a replica of the old network, after any closing seals."""
         heads = {author: replica.head(author) for author in replica.unsealed_authors()}
-        return Losses(replica.busted_count, heads)
+        doubtful_count = 0
+        if replica.has_witnesses:
+            doubtful_count = replica.trade_count() - replica.final_trade_count()
+        return Losses(first_seal, replica.busted_count, heads, doubtful_count)
 
-    def warnings(self, state: Checkpoint | None, *, first_seal: int) -> list[str]:
+    def warnings(self, state: Checkpoint | None) -> list[str]:
         """Describe the losses, given the continuation's oldest checkpoint that is known, if any."""
         warnings = []
         if count := self.busted_count:
@@ -39,7 +46,12 @@ class Losses:
                 f"the continuation has rolled back {count:,} tentative {plural('trade', count)}, "
                 f"for example because orders expired before they were sealed. {OLD_TRADES}"
             )
-        if lack := self._lack(state, first_seal):
+        if count := self.doubtful_count:
+            warnings.append(
+                f"the continuation may have rolled back {count:,} tentative "
+                f"{plural('trade', count)}, so check the positions. {OLD_TRADES}"
+            )
+        if lack := self._lack(state):
             warnings.append(
                 f"the new network {lack} that this store held, so past trades, positions and open "
                 "orders may have changed. An author that follows with its own store signs its "
@@ -47,7 +59,7 @@ class Losses:
             )
         return warnings
 
-    def _lack(self, state: Checkpoint | None, first_seal: int) -> str | None:
+    def _lack(self, state: Checkpoint | None) -> str | None:
         if state is None:
             return "has not been fetched yet, and may lack entries" if self.heads else None
         begins, count, is_uncertain = state.begins, 0, False
@@ -58,7 +70,7 @@ class Losses:
             elif begin.length == head.length:
                 is_uncertain |= begin.head_id != head.head_id
             else:  # after the first state, the log may have grown in the new network
-                is_uncertain |= state.number > first_seal
+                is_uncertain |= state.number > self.first_seal
         if count:
             return f"lacks {count:,} {'entry' if count == 1 else 'entries'}"
         return "may lack entries" if is_uncertain else None

@@ -9,6 +9,7 @@ continuation (``ListMarket``).
 import logging
 import os
 import sqlite3
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -23,6 +24,7 @@ from gossipbook.continuation.names import with_names
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.log.clock import hlc_at
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
@@ -100,6 +102,8 @@ def continue_network(
             next_genesis = genesis if terms is None else genesis.named_like(terms)
             roster = replica_of(genesis, stored, file.peer_id).roster
         else:
+            if not genesis.witnesses:
+                stored.clock_high_water = _clock_with_due_entries(stored)
             following = continue_store(
                 genesis, stored, file.peer_id, terms, last_words, accept_loss=accept_loss
             )
@@ -108,18 +112,27 @@ def continue_network(
         next_genesis = with_names(next_genesis, roster, load_member_names(file.path))
         temporary = _write_temporary(next_genesis, Path(network_file))
         if following is not None:
-            file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))
+            votes_from = _after_last_word(genesis, stored, file.peer_id)
+            file.append(Write(votes_from=votes_from, clock_high_water=stored.clock_high_water))
             with closing(LedgerFile(ledger_path(file.path))) as ledger:
                 ledger.put(following.blocks)
             file.go_on(following.genesis, following.write, is_founder=True)
-            first, first_seal = following.write.checkpoint, following.genesis.first_seal
-            for warning in following.losses.warnings(first, first_seal=first_seal):
+            for warning in following.losses.warnings(following.write.checkpoint):
                 log.warning(warning)
                 print_if_unconfigured(warning, log.name)
         # Last, so that the file never describes a network that has not begun.
         os.replace(temporary, network_file)
         sync_folder(temporary.parent)
     return next_genesis
+
+
+def _clock_with_due_entries(stored: StoredState) -> int:
+    """Return the store's clock, advanced to the latest entry that is due by now. An entry from a
+    fast clock is stored while it is held back, and may have traded after the last write.
+    """
+    now_hlc = hlc_at(time.time_ns() // 1_000_000)
+    due_hlc = max((entry.hlc for entry in stored.entries if entry.hlc <= now_hlc), default=0)
+    return max(stored.clock_high_water, due_hlc)
 
 
 def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> int:

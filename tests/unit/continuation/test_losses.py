@@ -4,11 +4,13 @@ from datetime import timedelta
 
 import pytest
 import trio
+from reference.authors import TestAuthor, at, buy, sell
 from support.programs import run_python
 from support.protocol_driver import key
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.replica.stored import Write
 
 pytestmark = pytest.mark.long
 
@@ -112,3 +114,36 @@ async def test_store_that_is_opened_with_a_changed_genesis_names_continue(new_st
     with pytest.raises(gb.StoreError, match="gossipbook continue"):
         async with shop.open(TERMS, BOB):
             pass
+
+
+@virtual_time
+async def test_follower_whose_start_fails_after_the_migration_still_warns(tmp_path, caplog):
+    shop = Shop(tmp_path)
+    following = await shop.continued(ahead=BOB)
+    async with gb.open_peer(GENESIS, key(9), transport=shop.network.transport(f"at-{BOB}")):
+        with pytest.raises(gb.GossipbookError, match="another peer is open"):
+            async with shop.open(following, BOB):
+                pass
+    assert losses_in(caplog) == ["the new network has not been fetched yet"]
+
+
+@virtual_time
+async def test_follower_that_is_behind_after_a_stall_doubts_its_trades(tmp_path, caplog):
+    shop, stalled = Shop(tmp_path), GENESIS.changed(witnesses=[key(WITNESS).peer_id])
+    await shop.trade(stalled)
+    async with shop.open(stalled, ANN, alone=True) as ann:
+        await ann.submit(order("buy"))
+    following = gb.continue_network(shop.stores[ANN], shop.file, TERMS, accept_loss=True)
+    async with shop.open(following, ANN), shop.open(following, BOB):
+        await trio.sleep(10)
+    assert losses_in(caplog)[1:] == ["the continuation may have rolled back 3 tentative trades"]
+
+
+@virtual_time
+async def test_entry_that_became_due_after_the_last_write_keeps_its_trade(tmp_path):
+    shop, ann, bob = Shop(tmp_path), TestAuthor(ANN, GENESIS), TestAuthor(BOB, GENESIS)
+    entries = [ann.write(sell(5), hlc=at(0)), bob.write(buy(5), hlc=at(30_000))]
+    async with gb.SqliteStore(shop.stores[ANN]).open(GENESIS, ann.author) as store:
+        await store.write(Write(entries, clock_high_water=at(0)))
+    async with shop.open(gb.continue_network(shop.stores[ANN], shop.file, TERMS), ANN) as peer:
+        assert peer.position("TEA").quantity == -1

@@ -1,5 +1,7 @@
 """However a peer's block is left, its commands reach its links, or a warning names them."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 from support.endings import ENDINGS, ended_by
@@ -117,20 +119,26 @@ async def test_cancel_orders_does_not_wait_for_the_backpressure_on_queued_orders
                 assert len(await peer.cancel_orders()) == 2
 
 
+@pytest.mark.parametrize(("is_cancelled", "stored_count"), [(False, 1), (True, 0)])
 @virtual_time
-async def test_cancelled_peer_stores_the_orders_that_it_has_shown():
+async def test_interrupted_peer_stores_what_it_has_shown_unless_cancelled(
+    is_cancelled, stored_count
+):
+    """A cancellation also ends the tasks of a user's store, so a write could hang."""
     genesis = gb.Genesis("shop", [gb.Market("TEA")])
     network, store = gb.MemoryNetwork(), gb.MemoryStore()
     options = {"transport": network.transport(), "bootstrap": ["ann"], "store": store}
     async with gb.open_peer(
         genesis, gb.Keypair.generate(), transport=network.transport("ann")
     ) as ann:
-        with trio.CancelScope() as scope:
+        with trio.CancelScope() as scope, suppress(KeyboardInterrupt):
             async with gb.open_peer(genesis, gb.Keypair.generate(), **options) as bob:
                 await trio.sleep(5)
                 await ann.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
                 await gb.wait_until_equal([ann, bob])
                 assert len(store) == 0
+                if not is_cancelled:
+                    raise KeyboardInterrupt
                 scope.cancel()
                 await trio.sleep_forever()
-    assert len(store) == 1
+    assert len(store) == stored_count
