@@ -33,14 +33,14 @@ def dials_of(peer, outputs, *, seconds):
     return addresses
 
 
-def test_throttled_peer_dials_the_first_address_of_the_latest_gossip():
+def test_throttled_peer_dials_an_untried_link_from_the_latest_gossip():
     peer = Peer()
     peer.link(1, 2, b"server", dialled=True)
     peer.receive(1, dead_addresses(range(100, 130)))
     for number in range(100, 130):
         peer.handle(DialFailed(b"dead%d" % number))
     outputs = peer.receive(1, dead_addresses(range(130, 160)))
-    outputs += peer.receive(1, dead_addresses([150, *range(160, 200)]))
+    outputs += peer.receive(1, dead_addresses([100, 101, 102, 150, *range(160, 200)]))
     assert b"dead150" in dials_of(peer, outputs, seconds=150)[:2]
 
 
