@@ -23,6 +23,7 @@ LATER_FAULTS = {
     90: "a laptop hears of a lasting peer's new address too late",
     168680638043: "a laptop never hears of a peer that joined just after it",
     1065: "an address stays dormant although its peer has dialled in again",
+    1200: "two peers lose their stores in turn, and the first has seen the other only briefly",
 }
 
 
